@@ -1,5 +1,5 @@
-"""Opens databases. ``contract.py`` describes what each must do. Each kind of database has a folder; ``common/`` has the code
-that they share."""
+"""Opens the database that holds the outbox and inbox tables. ``contract.py`` describes what each database adapter must do. Each
+kind of database has a folder; ``common/`` has the code that they share."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ __all__ = ["Store", "open_store"]
 
 
 def open_store(url: str, schema: str = "bothends") -> Store:
-    """Returns the store behind ``url``. Raises ConfigError for an unknown scheme, and for a URL that asks for a replication
-    connection."""
+    """Returns the database adapter (``Store``) for the scheme of ``url``. Raises ConfigError for an unknown scheme, and for a
+    URL that asks for a replication connection."""
     scheme = url.partition("://")[0].partition("+")[0]
     for name, adapter in STORES.items():
         if scheme == name or scheme in adapter.aliases:

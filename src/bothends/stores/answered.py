@@ -1,10 +1,12 @@
-"""Records for which events a consumer answers: if one of them is not in its inbox, it has not run, here or in another consumer.
+"""Records a consumer's coverage: the events that it must have handled. If a covered event is not in the consumer's inbox, it
+has not run, here or in another consumer.
 
-Only such an event can be missing, and only its copy may run (ADR 56). A consumer answers for a type in a topic from where it
-began with a handler for it, until that handler left. Resets, dismissals and purges move the beginning on. Without a record it
-answers for nothing.
+Only a covered event can be reported as missing, and only for such an event may a resent copy run (ADR 56). Coverage of a type
+in a topic starts where the consumer began to read with a handler for that type, and ends when the handler is removed. Resets,
+dismissals and purges move the start forward. Without a record, a consumer covers nothing.
 
-Times are Unix seconds. Workers and commands of 0.2.0 write the same rows, except those of handlers. Alone or inside.
+Times are Unix seconds. Workers and commands of 0.2.0 write the same rows, except those about handlers. The step functions run
+in or outside a transaction.
 """
 
 from __future__ import annotations
@@ -44,35 +46,36 @@ __all__ = [
 ]
 
 NEVER = -1.0
-"""A time before every event."""
+"""A timestamp that is earlier than every event."""
 NO_INBOX_S = 30.0
 _ROWS_MAX = 10_000
 
 
 class Stretch(NamedTuple):
-    """The time in which a consumer has had a handler for one type in one topic."""
+    """The period during which a consumer has had a handler for one event type in one topic."""
 
     function: str
     noted: float
     read_until: float = NEVER
-    """The time of the newest record that it had read without the handler. It is its position, in terms that outlast a loss."""
+    """The timestamp of the newest record that the consumer read before it had the handler. Unlike an offset, it stays
+    meaningful if the broker loses data."""
     after: float = NEVER
-    """A time by this database's clock, where a position says too little."""
+    """The database's time at which coverage starts, for cases in which the consumer's position does not determine that."""
     taken_over: float = NEVER
-    """Up to when the handler may have run in another consumer."""
+    """The time up to which the handler may have run in another consumer."""
     ended: float | None = None
-    """When the handler left."""
+    """When the handler was removed; None while it exists."""
 
 
 class Reading(NamedTuple):
-    """What the starts of a consumer's workers have recorded about one topic."""
+    """The coverage of one topic by one consumer, as its workers recorded it when they started."""
 
     stretches: Mapping[str, Stretch]
-    """By type."""
+    """The period in which the consumer had a handler, by event type."""
     provable: bool = True
-    """Whether the last worker that started had an inbox with the producers' ids."""
+    """Whether the last worker that started had an inbox that stores the producers' event ids."""
     oldest: float | None = None
-    """When the consumer got the topic, the log had removed no record after this time. None if that is unknown."""
+    """When the consumer subscribed to the topic, the broker still had every record after this time. None if that is unknown."""
 
 
 class Start(NamedTuple):
@@ -80,27 +83,31 @@ class Start(NamedTuple):
 
     at: float
     skipped_until: float = NEVER
-    """Earlier events have no inbox row by an operator's choice, or because the consumer wrote none."""
+    """Events before this time have no inbox row, because an operator skipped them or because the consumer wrote none."""
 
 
 class Recovery(NamedTuple):
-    """Says which records a consumer reads again because the broker has lost its position."""
+    """The records that a consumer reads again because the broker has lost its position: those of ``partitions`` up to the time
+    ``until``."""
 
     until: float
     partitions: Sequence[int]
 
 
 class Answered(NamedTuple):
+    """The record from which a consumer's coverage is computed: for each topic and event type, the time after which the consumer
+    must have handled every event."""
+
     now_s: float
     purged_until: float
-    """0 if no row was purged."""
+    """The time up to which inbox rows were purged; 0 if none was."""
     first_start: float
     declared: str
-    """The ``start=`` of the first start, which later releases cannot change."""
+    """The consumer's ``start=`` option at its first start, which later releases cannot change."""
     starts: Mapping[str, Start]
     topics: Mapping[str, Reading]
     ignored: Mapping[str, float]
-    """By type, when a worker last passed over one."""
+    """By event type, when a worker last skipped an event for lack of a handler."""
 
     def start(self, topic: str) -> Start:
         return self.starts.get(topic, Start(self.first_start))
@@ -109,55 +116,63 @@ class Answered(NamedTuple):
         return self.topics[topic].stretches.get(type_) if topic in self.topics else None
 
     def since(self, topic: str, type_: str) -> float:
-        """Returns the time of publication after which the consumer answers for these events; infinity if for none."""
+        """Returns the publication time after which the consumer must have handled events of this topic and type; infinity if it
+        covers none."""
         if (stretch := self.stretch(topic, type_)) is None or not self.topics[topic].provable:
             return math.inf
         return max(self.purged_until or NEVER, stretch.read_until, self.clocked(topic, type_))
 
     def clocked(self, topic: str, type_: str) -> float:
-        """Returns the part of ``since`` that was read from a clock as it happened, and so may be off by a moment."""
+        """Returns the latest of the bounds in ``since`` that were read from a clock, not from a record, and so may be slightly
+        off."""
         stretch = self.stretch(topic, type_) or Stretch("", NEVER)
-        beside = self.ignored.get(type_, NEVER)  # a worker of the release before may run beside the one with the handler
-        return max(stretch.after, beside if beside > stretch.noted else NEVER, self.given_until(topic, type_))
+        # During a deployment, an old worker without the handler may still skip events after a new worker has recorded the
+        # handler.
+        ignored_at = self.ignored.get(type_, NEVER)
+        return max(stretch.after, ignored_at if ignored_at > stretch.noted else NEVER, self.given_until(topic, type_))
 
     def given_until(self, topic: str, type_: str) -> float:
-        """Returns up to when these events were left to another consumer, skipped on purpose, or run without an inbox."""
+        """Returns the time up to which events of this topic and type were left to another consumer, skipped on purpose, or run
+        without an inbox."""
         stretch = self.stretch(topic, type_)
         return max(NEVER if stretch is None else stretch.taken_over, self.skipped_until(topic))
 
     def skipped_until(self, topic: str) -> float:
-        """Returns the part of that which holds for all types."""
+        """Returns the time up to which events of every type in the topic were skipped on purpose or run without an inbox."""
         start = self.start(topic)
-        if topic in self.topics and not self.topics[topic].provable:  # its workers move ``start`` on all the time
+        # Workers without a usable inbox keep moving ``start`` forward, so use the consumer's first start instead.
+        if topic in self.topics and not self.topics[topic].provable:
             start = Start(self.first_start)
         chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
         return max(chosen, start.skipped_until, start.at if self.declared == "latest" else NEVER)
 
     def ended(self, topic: str) -> dict[str, float]:
-        """Returns by type when its handler has left."""
+        """Returns when each removed handler of the topic was removed, by event type."""
         stretches = self.topics[topic].stretches if topic in self.topics else {}
-        return {type_: one.ended for type_, one in stretches.items() if one.ended is not None}
+        return {type_: period.ended for type_, period in stretches.items() if period.ended is not None}
 
     def before_the_end(self) -> Answered:
-        """Returns the record for events from before their handler left. What was ignored later says nothing about those."""
+        """Returns the coverage that applies to events published before their handler was removed. Events that workers ignored
+        after the removal say nothing about the earlier ones, so they are left out."""
         return self._replace(ignored={})
 
     def without(self, topic: str, types: Container[str]) -> Reading:
-        """Returns the topic's record after the handlers of these types have left."""
+        """Returns the topic's coverage with the handlers of ``types`` marked as removed now."""
         stretches = {
-            type_: one._replace(after=self.clocked(topic, type_), ended=self.now_s)
-            if type_ in types and one.ended is None
-            else one
-            for type_, one in self.topics[topic].stretches.items()
+            type_: period._replace(after=self.clocked(topic, type_), ended=self.now_s)
+            if type_ in types and period.ended is None
+            else period
+            for type_, period in self.topics[topic].stretches.items()
         }
         return self.topics[topic]._replace(stretches=stretches)
 
 
 def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
-    found = yield texts.sql(
+    """Reads the consumer's coverage from the database."""
+    result = yield texts.sql(
         "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
     )
-    now_s, purged_until, age_s, declared = found.rows[0] if found.rows else (0.0, 0.0, 0.0, "")
+    now_s, purged_until, age_s, declared = result.rows[0] if result.rows else (0.0, 0.0, 0.0, "")
     by_topic = yield from _read(texts, meta.ANSWERS, consumer)
     return Answered(
         now_s,
@@ -171,9 +186,10 @@ def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
 
 
 def _reading(row: dated_rows.DatedRow) -> Reading:
-    """``oldest`` is the timestamp of a record, which any producer may have set."""
-    found = Reading({type_: Stretch(*one[:6]) for type_, one in row.fields[0].items()}, *row.fields[1:3])
-    return found if found.oldest is None else found._replace(oldest=min(found.oldest, row.at_s))
+    """Builds a topic's coverage from its row in ``meta``. Caps ``oldest`` at the time of the row, because it is a record's
+    timestamp, which any producer may have set."""
+    coverage = Reading({type_: Stretch(*fields[:6]) for type_, fields in row.fields[0].items()}, *row.fields[1:3])
+    return coverage if coverage.oldest is None else coverage._replace(oldest=min(coverage.oldest, row.at_s))
 
 
 def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_rows.DatedRow]]:
@@ -181,29 +197,35 @@ def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_ro
     return {row.name.removeprefix(prefix): row for row in (yield from dated_rows.read(texts, prefix, _ROWS_MAX))}
 
 
-# Beginnings
+# Where coverage starts
 
 
 def note_reading(texts: SqlTexts, consumer: int, topic: str, reading: Reading) -> Steps[None]:
-    """Inside, under the lock of a registration. Replaces what is recorded for the topic."""
+    """Replaces the coverage that is stored for a consumer and topic. Runs in the caller's transaction, which must hold the
+    registration lock."""
     yield from dated_rows.write(texts, meta.topic_row(meta.ANSWERS, consumer, topic), reading)
 
 
 def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
-    """Records the time ``ahead_s`` seconds from now, unless a later one is recorded."""
-    was = (yield from _starts(texts, consumer)).get(topic, Start(0.0))
+    """Records that the consumer reads the topic from ``ahead_s`` seconds after now, unless a later time is recorded. With
+    ``skipped``, earlier events count as skipped on purpose."""
+    previous = (yield from _starts(texts, consumer)).get(topic, Start(0.0))
     at = (yield texts.sql("select {unix}")).rows[0][0] + ahead_s
-    until = max(was.skipped_until, at if skipped else NEVER)
-    yield from dated_rows.write(texts, meta.topic_row(meta.READS, consumer, topic), [until > NEVER, max(was.at, at), until])
+    until = max(previous.skipped_until, at if skipped else NEVER)
+    yield from dated_rows.write(
+        texts, meta.topic_row(meta.READS, consumer, topic), [until > NEVER, max(previous.at, at), until]
+    )
 
 
 def _starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
-    """Has no entry for a topic that the consumer has read since its first start, unless the broker has given it an id."""
+    """Returns when the consumer began to read each topic. A topic that it has read since its first start has no entry, unless
+    the broker has given that topic an id."""
     return {topic: _start(row.at_s, *row.fields[:3]) for topic, row in (yield from _read(texts, meta.READS, consumer)).items()}
 
 
 def _start(written: float, skipped: bool, at: float, until: float | None = None) -> Start:
-    """0.2.0 writes no ``until``, and takes any time from a manifest that is dismissed."""
+    """Builds a ``TopicReadingStart`` from the stored fields, and caps implausible future times. Release 0.2.0 writes no
+    ``until``, and copies the time from a dismissed manifest without checking it."""
     if at > written and not believable(at, written):
         at = written
         until = until and min(until, written)
@@ -211,20 +233,21 @@ def _start(written: float, skipped: bool, at: float, until: float | None = None)
 
 
 def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Steps[None]:
-    """Records that a worker handles events whose ids the inbox will not have, perhaps beside one of the next release.
-    Must be called at its start, and every ten seconds while it handles any."""
+    """Records that a worker handles events of these topics without storing their ids in the inbox, so that a worker of the next
+    release does not take them for lost. Must be called when the worker starts, and every ten seconds while it handles
+    events."""
     for topic in filter(manifests.has_manifests, topics):
         yield from note_start(texts, consumer, topic, skipped=True, ahead_s=NO_INBOX_S)
 
 
 def note_retired(texts: SqlTexts, types: Iterable[str]) -> Steps[None]:
-    """Records that a consumer with handlers for these types is being forgotten. The rows stay for ever."""
+    """Records that an operator is removing a consumer that had handlers for these event types. The rows are never deleted."""
     for type_ in sorted(set(types)):
         yield from dated_rows.write(texts, meta.RETIRED + type_, [])
 
 
 def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
-    """Returns by type when a consumer that had a handler for it was last forgotten."""
+    """Returns, by event type, when an operator last removed a consumer that had a handler for that type."""
     return {
         row.name.removeprefix(meta.RETIRED): row.at_s for row in (yield from dated_rows.read(texts, meta.RETIRED, _ROWS_MAX))
     }
@@ -234,8 +257,8 @@ def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
 
 
 def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
-    """Inside. Records messages (source, id) that need no inbox row: an upcaster or an operator has dropped them, or they had
-    no handler. Leaves out names that no message can have."""
+    """Records messages (source, id) that need no inbox row, because an upcaster or an operator dropped them or they had no
+    handler. Skips invalid sources and ids. Runs in the caller's transaction."""
     yield from texts.insert_new(
         "insert into {s}.dropped (consumer, id, source, at) select :consumer, id, source, {unix} "
         "from {rows:names id text, source text} where true order by id, source",
@@ -247,7 +270,8 @@ def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]
 
 
 def forget_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
-    """Inside. Undoes ``note_dropped`` for messages that the consumer is about to read again."""
+    """Undoes ``note_dropped`` for messages (source, id) that the consumer is about to read again. Runs in the caller's
+    transaction."""
     yield texts.change(
         "delete from {s}.dropped where consumer = :consumer and (id, source) in "
         "(select id, source from {rows:names id text, source text})",
@@ -257,20 +281,20 @@ def forget_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, st
 
 
 def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[bool]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
         consumer=consumer,
         source=name[0],
         id=name[1],
     )
-    return bool(found.rows)
+    return bool(result.rows)
 
 
 # Recoveries
 
 
 def last_read(texts: SqlTexts, consumer: int) -> Steps[float]:
-    """Returns when a worker of the consumer last reported a message."""
+    """Returns the Unix time at which a worker of the consumer last reported a received or ignored message, or ``NEVER``."""
     ages_s = [*(yield from seen(texts, "received", consumer)).values(), *(yield from seen(texts, "ignored", consumer)).values()]
     return float((yield texts.sql("select {unix}")).rows[0][0] - min(ages_s)) if ages_s else NEVER
 
@@ -278,15 +302,16 @@ def last_read(texts: SqlTexts, consumer: int) -> Steps[float]:
 def note_recovery(
     texts: SqlTexts, consumer: int, topic: str, *, lost: Collection[int], chosen: Collection[int] = ()
 ) -> Steps[None]:
-    """Records the partitions whose position was ``lost``, and those in which an operator has since ``chosen`` to go back."""
-    was = (yield from recoveries(texts, consumer)).get(topic, Recovery(NEVER, ()))
-    if lost or not set(was.partitions).isdisjoint(chosen):
-        until = (yield from last_read(texts, consumer)) if lost else was.until
-        partitions = sorted({*was.partitions, *lost}.difference(chosen))
+    """Records that the broker has lost the consumer's position in the partitions ``lost``. Removes from that record the
+    partitions ``chosen``, which an operator has since rewound on purpose."""
+    previous = (yield from recoveries(texts, consumer)).get(topic, Recovery(NEVER, ()))
+    if lost or not set(previous.partitions).isdisjoint(chosen):
+        until = (yield from last_read(texts, consumer)) if lost else previous.until
+        partitions = sorted({*previous.partitions, *lost}.difference(chosen))
         yield from dated_rows.write(texts, meta.topic_row(meta.RECOVERED, consumer, topic), Recovery(until, partitions))
 
 
 def recoveries(texts: SqlTexts, consumer: int) -> Steps[dict[str, Recovery]]:
-    """Returns them by topic."""
-    found = yield from _read(texts, meta.RECOVERED, consumer)
-    return {topic: Recovery(*row.fields[:2]) for topic, row in found.items() if row.fields[1]}
+    """Returns, by topic, the partitions that the consumer reads again because the broker lost its position."""
+    rows = yield from _read(texts, meta.RECOVERED, consumer)
+    return {topic: Recovery(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}

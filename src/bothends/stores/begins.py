@@ -1,4 +1,5 @@
-"""Enters the transaction that a user's ``begin=`` opens, and refuses one that would not commit."""
+"""Enters the transaction that the user's ``begin=`` function opens, and rejects a function whose transaction would not
+commit."""
 
 from __future__ import annotations
 
@@ -14,8 +15,9 @@ __all__ = ["Strict", "check_begin", "check_commits"]
 
 def check_begin(begin: object) -> None:
     """Raises ConfigError if calling ``begin`` cannot give a new context manager each time."""
-    called = isinstance(begin, ContextDecorator | AsyncContextDecorator)  # callable, but only as a decorator
-    if called or not callable(begin) or inspect.isgeneratorfunction(begin) or inspect.isasyncgenfunction(begin):
+    # A context manager made by @contextmanager is callable too, but only as a decorator.
+    is_already_called = isinstance(begin, ContextDecorator | AsyncContextDecorator)
+    if is_already_called or not callable(begin) or inspect.isgeneratorfunction(begin) or inspect.isasyncgenfunction(begin):
         raise ConfigError(
             "begin= takes a function that opens a transaction: pass Session.begin or engine.begin, without parentheses. "
             "A function with `yield` needs @contextmanager or @asynccontextmanager, and must commit at its end"
@@ -34,7 +36,8 @@ def check_commits(manager: object) -> None:
 
 
 class Strict:
-    """Enters what ``begin`` has returned, and lets every error pass. A ``begin`` that only logs it would report success."""
+    """Wraps the context manager that the user's ``begin=`` function returned, and never lets it suppress an exception.
+    Otherwise a ``begin`` that only logs errors would make a failed transaction look successful."""
 
     def __init__(self, block: Any) -> None:
         self._block = block

@@ -1,4 +1,4 @@
-"""Runs step functions in the caller's transaction, on the session or connection that the caller has.
+"""Runs step functions in the caller's transaction, on the session or connection (the *handle*) that the caller passes.
 
 A handle is recognised by its class's name, so that bothends imports no driver that the caller has not imported. A connection
 that would commit each statement by itself is refused. That is checked at the driver, since an SQLAlchemy engine in AUTOCOMMIT
@@ -29,6 +29,8 @@ Work = Callable[[Dialect], Steps[T]]
 
 
 class Handle(NamedTuple):
+    """The kind of session or connection that a caller has passed as its transaction: which library, and whether it is async."""
+
     name: str
     asynchronous: bool
 
@@ -53,21 +55,23 @@ _HANDLES = {
     "bothends.contexts.AsyncContext": Handle("context", True),
 }
 _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pysqlite", "aiosqlite")
-_NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # table, column, schema, function
+_NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # SQLSTATEs of an undefined table, column, schema and function
 _UNTRANSLATABLE = "22P05"
-_IDLE = 0  # of libpq's transaction states, in psycopg and psycopg2 alike
+_IDLE = 0  # libpq's status for "no transaction", in psycopg and psycopg2 alike
 
 
 @lru_cache(maxsize=64)
 def handle_of_class(cls: type[Any]) -> Handle | None:
+    """Returns the kind of session or connection that ``cls`` or one of its bases is, or None if bothends does not know it."""
     for parent in cls.__mro__:
-        if found := _HANDLES.get(f"{parent.__module__}.{parent.__qualname__}"):
-            return found
+        if handle := _HANDLES.get(f"{parent.__module__}.{parent.__qualname__}"):
+            return handle
     return None
 
 
 def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: str = "add") -> Handle:
-    """Returns the kind of ``tx``. Raises TypeError that names the right method, or the handle to pass instead."""
+    """Returns which kind of session or connection ``tx`` is. Raises TypeError if it is unsupported, or is async where a
+    synchronous one is needed or the reverse; the message names the object to pass or the method to call instead."""
     cls: Any = type(tx)
     handle = handle_of_class(cls)
     if handle is None and cls.__qualname__.endswith("BatchContext"):
@@ -86,8 +90,8 @@ def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: st
 
 
 def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
-    """Runs ``work`` on a synchronous handle (not a context). Raises NoTransaction, UnsafeSavepoint, ConfigError.
-    Only work that ``writes`` needs an open transaction."""
+    """Runs the step function ``work`` in the transaction of ``tx``, a synchronous session or connection (not a handler's
+    context). With ``writes``, a transaction must be open. Raises NoTransaction, UnsafeSavepoint or ConfigError."""
     name = handle_of(tx, asynchronous=False).name
     if name == "psycopg":
         if writes:
@@ -105,24 +109,27 @@ def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
         with _EXPLAINING:
             return run(work(django_connections.dialect_of(tx)), django_connections.DjangoExecutor(tx))
     if name == "psycopg2":
+        # In autocommit mode the caller may have sent BEGIN itself, so refuse only if no transaction is open.
         if writes and tx.autocommit and tx.info.transaction_status == _IDLE:
             raise _no_transaction("psycopg2 in autocommit mode", "connection.autocommit = False, then `with connection:`")
         with _EXPLAINING:
             return run(work("postgresql"), executors.Psycopg2Executor(tx))
     if name == "sqlalchemy":
         return _join_sqlalchemy(tx, work, writes)
+    # A scoped_session is only a registry: calling it returns the current session.
     return _join_session(tx() if name == "registry" else tx, work, writes)
 
 
 def tell_psycopg(connection: Any, statement: Sql) -> None:
-    """Executes one statement on a connection of psycopg, as ``join`` does, without waiting for its result."""
+    """Executes one statement in the open transaction of a psycopg connection, with the checks of ``join``. In pipeline mode it
+    does not wait for the result."""
     _check_psycopg(connection)
     with _EXPLAINING:
         executors.PsycopgExecutor(connection).execute(statement)
 
 
 async def join_async(tx: Any, work: Work[T], *, writes: bool = True) -> T:
-    """Does the same as ``join`` for asynchronous handles."""
+    """Runs the step function ``work`` in the transaction of an asynchronous session or connection. See ``join``."""
     name = handle_of(tx, asynchronous=True).name
     if name == "psycopg":
         if writes:
@@ -139,7 +146,7 @@ async def join_async(tx: Any, work: Work[T], *, writes: bool = True) -> T:
             _check_sqlite(tx)
         with _EXPLAINING:
             return await run_async(work("sqlite"), executors.AiosqliteExecutor(tx))
-    # SQLAlchemy runs its synchronous code inside a greenlet, and so this code too.
+    # run_sync calls a synchronous function in a greenlet that awaits the driver, so the synchronous code path can be reused.
     if name == "sqlalchemy":
         return await tx.run_sync(_join_sqlalchemy, work, writes)  # type: ignore[no-any-return]
     session = tx() if name == "registry" else tx
@@ -147,23 +154,29 @@ async def join_async(tx: Any, work: Work[T], *, writes: bool = True) -> T:
 
 
 def _join_session(session: Any, work: Work[T], writes: bool) -> T:
+    """Flushes an SQLAlchemy session, and runs ``work`` on the session's connection."""
     from sqlalchemy.exc import UnboundExecutionError
 
-    if not session._flushing:  # during a flush, a hook may add events; the flush goes on afterwards
+    # Flush first, so that the caller's pending rows are written before ours. If a flush hook is adding the event, a flush is
+    # already running: SQLAlchemy would refuse a second one, and the first continues afterwards.
+    if not session._flushing:
         session.flush()
     try:
         connection = session.connection()
     except UnboundExecutionError as error:
         raise _several_databases("no default one") from error
-    binds = session.binds if hasattr(session, "binds") else getattr(session, "_Session__binds", None)  # public since 2.1
+    # public since SQLAlchemy 2.1
+    binds = session.binds if hasattr(session, "binds") else getattr(session, "_Session__binds", None)
+    # A session with several engines commits them one after the other. A crash between two commits would store the business rows
+    # without the event, or the event without the rows.
     if writes and binds and not session.twophase and any(bind.engine is not connection.engine for bind in binds.values()):
         raise _several_databases("commits one after the other")
     return _join_sqlalchemy(connection, work, writes)
 
 
-def _several_databases(trouble: str) -> ConfigError:
+def _several_databases(problem: str) -> ConfigError:
     return ConfigError(
-        f"this session has several databases and {trouble}; use a session without binds=, or the connection that the business "
+        f"this session has several databases and {problem}; use a session without binds=, or the connection that the business "
         f"rows go through: add(session.connection(bind_arguments={{'mapper': Order}}), ...)"
     )
 
@@ -180,8 +193,9 @@ def _join_sqlalchemy(connection: sqlalchemy.Connection, work: Work[T], writes: b
 
 
 class _Explaining:
-    """Adds a hint to a driver's error if our tables are missing, and raises InvalidEvent for a character that the database
-    lacks. A class, since it surrounds each ``add``, and a generator would cost a microsecond more."""
+    """A context manager that explains driver errors: it adds a hint if bothends's tables may be missing, and raises
+    InvalidEvent for a character that the database's encoding lacks. It is a class because it surrounds each ``add``, where
+    ``@contextmanager`` would cost a microsecond more."""
 
     def __enter__(self) -> None:
         return None
@@ -189,13 +203,14 @@ class _Explaining:
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         if not isinstance(error, Exception):
             return
-        lite = unwrapped(error)
-        if isinstance(lite, UnicodeEncodeError) or sqlstate_of(error) == _UNTRANSLATABLE:
+        driver_error = unwrapped(error)
+        if isinstance(driver_error, UnicodeEncodeError) or sqlstate_of(error) == _UNTRANSLATABLE:
             raise InvalidEvent(
                 "an id, source, type or attribute has a character that the encoding of the database or the connection lacks; "
                 "roll back, and leave the character out or use the encoding UTF8"
             ) from error
-        unknown_in_sqlite = attribute_of(lite, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
+        # SQLite has no code for a missing table or column; it reports them with its generic error code.
+        unknown_in_sqlite = attribute_of(driver_error, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
             error.add_note(
                 hint(
@@ -208,28 +223,35 @@ _EXPLAINING = _Explaining()
 
 
 def _check_sqlalchemy(connection: sqlalchemy.Connection) -> None:
+    # Ask the driver, because SQLAlchemy reports an open transaction even on an engine in AUTOCOMMIT.
+    """Raises NoTransaction if the driver would commit each statement by itself, and UnsafeSavepoint if releasing an SQLite
+    savepoint would commit."""
     pooled = connection.connection
     driver: Any = pooled.driver_connection
     name = connection.dialect.driver
     if name in ("psycopg", "psycopg2"):
-        alone = driver.autocommit and driver.info.transaction_status == _IDLE
-    elif name == "asyncpg":  # its adapter sends BEGIN with the first statement
-        alone = pooled.dbapi_connection.autocommit and not driver.is_in_transaction()  # type: ignore[union-attr]
+        autocommits = driver.autocommit and driver.info.transaction_status == _IDLE
+    elif name == "asyncpg":
+        # SQLAlchemy's adapter sends BEGIN only with the first statement, so an idle asyncpg connection is fine unless it
+        # autocommits.
+        autocommits = pooled.dbapi_connection.autocommit and not driver.is_in_transaction()  # type: ignore[union-attr]
     else:
-        alone = _sqlite_commits_by_itself(driver)
-    if alone:
+        autocommits = _sqlite_commits_by_itself(driver)
+    if autocommits:
         raise _no_transaction(
             "SQLAlchemy in AUTOCOMMIT",
             "with engine.begin() as connection: ..., on an engine without isolation_level='AUTOCOMMIT'",
         )
-    if connection.dialect.name == "sqlite" and connection.in_nested_transaction() and not _begun(connection, driver):
+    # sqlite3 sends no BEGIN before a SAVEPOINT. The savepoint then is the outermost transaction, so releasing it commits the
+    # event, and the caller's later rollback cannot undo that.
+    if connection.dialect.name == "sqlite" and connection.in_nested_transaction() and not _sqlite_has_begun(connection, driver):
         raise UnsafeSavepoint(
             "SQLite's driver has not begun a transaction for this savepoint: its release would commit for good. Call "
             "bothends.integrations.sqlalchemy.explicit_begin(engine) once, right after create_engine"
         )
 
 
-def _begun(connection: Any, driver: Any) -> bool:
+def _sqlite_has_begun(connection: Any, driver: Any) -> bool:
     """Returns whether BEGIN was really sent to SQLite: by ``explicit_begin``, by the recipe of SQLAlchemy's documentation (a
     listener, and a driver that begins nothing by itself), or by the driver (Python 3.12's ``autocommit=False``)."""
     if getattr(driver, "autocommit", None) is False:
@@ -240,9 +262,13 @@ def _begun(connection: Any, driver: Any) -> bool:
 
 
 def _check_psycopg(connection: Any) -> None:
+    # Without autocommit, psycopg sends BEGIN before the first statement, so the event is always part of a transaction.
+    """Raises NoTransaction if a psycopg connection is in autocommit mode and has no open transaction."""
     if not connection.autocommit:
         return
-    if _is_unknown(connection):
+    # In pipeline mode the status only reflects statements that the server has answered. Wait for the queued ones, or a BEGIN or
+    # COMMIT among them would be missed.
+    if _needs_pipeline_sync(connection):
         with connection.pipeline() as pipeline:
             pipeline.sync()
     if connection.info.transaction_status == _IDLE and not _blocks(connection):
@@ -252,16 +278,16 @@ def _check_psycopg(connection: Any) -> None:
 async def _check_psycopg_async(connection: Any) -> None:
     if not connection.autocommit:
         return
-    if _is_unknown(connection):
+    if _needs_pipeline_sync(connection):
         async with connection.pipeline() as pipeline:
             await pipeline.sync()
     if connection.info.transaction_status == _IDLE and not _blocks(connection):
         raise _no_transaction("psycopg in autocommit mode", "async with connection.transaction(): ...")
 
 
-def _is_unknown(connection: Any) -> bool:
-    """Returns whether only the server can tell if a transaction is open: in pipeline mode a BEGIN may still be queued. Inside
-    a ``connection.transaction()`` block the answer is known without waiting."""
+def _needs_pipeline_sync(connection: Any) -> bool:
+    """Returns whether the pipeline must be synchronised to learn if a transaction is open: in pipeline mode a BEGIN may still
+    be queued. Inside a ``connection.transaction()`` block the answer is known without waiting."""
     return bool(connection.info.pipeline_status) and not _blocks(connection)
 
 
@@ -279,11 +305,12 @@ def _check_sqlite(connection: Any) -> None:
 def _sqlite_commits_by_itself(connection: Any) -> bool:
     if connection.in_transaction:
         return False
+    # In any other mode, sqlite3 opens a transaction itself before the INSERT.
     return connection.isolation_level is None or getattr(connection, "autocommit", None) is True
 
 
-def _no_transaction(what: str, cure: str) -> NoTransaction:
+def _no_transaction(driver: str, remedy: str) -> NoTransaction:
     return NoTransaction(
-        f"no transaction is open ({what}): the event or inbox row would be committed by itself, without your change. "
-        f"Open one around both: {cure}"
+        f"no transaction is open ({driver}): the event or inbox row would be committed by itself, without your change. "
+        f"Open one around both: {remedy}"
     )

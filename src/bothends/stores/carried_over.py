@@ -1,7 +1,7 @@
-"""Keeps the note about a consumer that was carried over from the release ``deacb9c``: how that release named its messages,
-and how far its retry topics are taken over.
+"""Stores the state of a consumer that was migrated from the first release (``deacb9c``): how that release named its messages,
+and how far the messages in its retry topics have been taken over.
 
-The migration writes the topics that the consumer read, as a JSON array. The consumer's first start makes it an object.
+The migration writes the topics that the consumer read, as a JSON array. The consumer's first start replaces that by an object.
 """
 
 from __future__ import annotations
@@ -34,51 +34,55 @@ RETRY = ".retry"
 
 
 class Carried(msgspec.Struct, frozen=True):
-    """Describes how a carried-over consumer differs from any other."""
+    """What a consumer that was migrated from the first release needs in addition: its old name, topics and retry topics."""
 
     group: str
     name: str
     """The group without its ``group_prefix``. Ids of emitted events and keys of ``ctx.once`` are derived from it."""
     topics: tuple[str, ...]
-    """The topics that it read, with their retry topics."""
+    """The topics that the consumer read under the first release, including their retry topics."""
     started: bool = False
     """Whether a worker has confirmed ``name`` and ``foreign``."""
     foreign: bool = True
-    """Whether its ``format`` reads every record, also a CloudEvent."""
+    """Whether the consumer's ``format`` decodes every record, even a CloudEvent."""
     topic_ids: dict[str, str] | None = None
     """The ids that ``topics`` had when a worker first saw them. None before that."""
     elsewhere: tuple[str, ...] = ()
-    """Brokers that had none of ``topics``. A topic that appears there is a new one."""
+    """Brokers that had none of ``topics``. A topic that appears on one of them later is a new topic."""
     positions: dict[str, int] = {}
     """The next offset to take over, by ``<retry topic>:<partition>``."""
     done: bool = False
-    """Whether nothing is left to take over."""
+    """Whether all messages of the retry topics have been taken over."""
 
     def retry_topics(self) -> list[str]:
-        """Returns those of ``topics`` in which failed messages of the others wait."""
+        """Returns the retry topics among ``topics``, in which the first release kept failed messages."""
         return [topic + RETRY for topic in self.topics if topic + RETRY in self.topics]
 
     def as_then(self, record: Record) -> Record:
-        """Returns a record of a carried-over topic without the topic's id, and any other unchanged. So the ids of
-        ``ForeignJson.POSITION``, and the positions of dead letters, are those that are stored."""
+        """Returns ``record`` without its topic id if it comes from a topic of the first release, and otherwise unchanged. That
+        release knew no topic ids, so this makes the ids of ``ForeignJson.POSITION`` and the positions of dead letters match the
+        stored ones."""
         topic = record.origin.topic
         old = topic in self.topics and not self.elsewhere if self.topic_ids is None else self.topic_ids.get(topic) == record.log
         return replace(record, log="") if old else record
 
 
 NOTE = Carried | list[str]
-"""What the row may hold."""
+"""The two forms of a migrated consumer's row in ``meta``: a list of topics before its first start, and the full state after
+it."""
 
 
 def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False, to_show: bool = False) -> Steps[Carried | None]:
-    """Returns the consumer's note, or None if it was not carried over. With ``lock`` no other transaction can change it.
-    A note that cannot be read raises ConfigError, unless it is only wanted ``to_show`` something: ``status`` names it."""
-    found = yield texts.sql(
-        f"select value from {{s}}.meta where name = :name {'{lock}' * lock}", name=meta.carried_over_row(consumer.id)
+    """Returns the state of a consumer that was migrated from the first release, or None for any other consumer. ``lock`` keeps
+    other transactions from changing it. An unreadable row raises ConfigError; with ``to_show`` it gives None, and ``status``
+    reports it."""
+    lock_clause = "{lock}" if lock else ""
+    result = yield texts.sql(
+        f"select value from {{s}}.meta where name = :name {lock_clause}", name=meta.carried_over_row(consumer.id)
     )
-    if not found.rows:
+    if not result.rows:
         return None
-    note: Carried | list[str] | None = json_rows.parsed(found.rows[0][0], NOTE)
+    note: Carried | list[str] | None = json_rows.parsed(result.rows[0][0], NOTE)
     if note is None and not to_show:
         raise json_rows.unreadable(meta.carried_over_row(consumer.id))
     if not isinstance(note, list):
@@ -87,7 +91,7 @@ def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False, to_show:
 
 
 def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
-    """Inside, after ``carried`` with ``lock``. Stores the note."""
+    """Stores the state of a migrated consumer. Runs in the caller's transaction, after ``carried`` has locked the row."""
     yield texts.change(
         "update {s}.meta set value = :value where name = :name",
         name=meta.carried_over_row(consumer),
@@ -100,20 +104,21 @@ def id_name(note: Carried | None, group: str) -> str:
     return note.name if note is not None and note.group == group else group
 
 
-# The rows that the release has left
+# Rows written by the first release
 
 
 def latest_source(texts: SqlTexts, consumer: int) -> Steps[str | None]:
     """Returns the source of the message that the consumer has processed last, or None if its inbox has none."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
         consumer=consumer,
     )
-    return str(found.rows[0][0]) if found.rows else None
+    return str(result.rows[0][0]) if result.rows else None
 
 
 def shorten_keys(texts: SqlTexts, consumer: int) -> Steps[None]:
-    """Inside. Gives long keys the form under which later messages wait behind them."""
+    """Rewrites the overlong ordering keys that the first release stored to today's shortened form, so that new messages with
+    the same key wait behind the old ones. Runs in the caller's transaction."""
     keyed = "where consumer = :consumer and keyed"
     for table in ("blocked_keys", "parked", "dead_letters"):
         select = f"select distinct key from {{s}}.{table} {keyed} and length(key) > {KEY_MAX} limit 1000"
@@ -129,9 +134,9 @@ def shorten_keys(texts: SqlTexts, consumer: int) -> Steps[None]:
 
 def with_effects(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[set[tuple[str, str]]]:
     """Returns those of these messages (source, id) for which the consumer has begun a call to another system."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",
         consumer=consumer,
         **texts.names(names),
     )
-    return {(source, id) for source, id in found.rows}
+    return {(source, id) for source, id in result.rows}

@@ -1,4 +1,4 @@
-"""Defines the connections that bothends opens itself: what step functions need of a driver's connection."""
+"""Defines the interface of the database connections that bothends opens itself."""
 
 from __future__ import annotations
 
@@ -19,7 +19,8 @@ class TransactionIs(enum.Enum):
 
 
 class PipelineGivenUp(BothendsError):
-    """Ends a pipelined run. It hides the database's error, since the write that failed may be another message's."""
+    """Aborts a handler run whose writes were pipelined, so that it runs again without pipelining. It hides the database's
+    error, since the write that failed may be another message's."""
 
     def __init__(self, why: str) -> None:
         super().__init__(f"{why}; the message runs again without pipeline=True, and this run does not count as an attempt")
@@ -27,7 +28,8 @@ class PipelineGivenUp(BothendsError):
 
 
 class NoAnswer(Exception):
-    """The cause of the driver's error when a connection's owner has stopped waiting for the server, and closed it."""
+    """Set as the cause of the driver's error when bothends has stopped waiting for the database server, and closed the
+    connection."""
 
 
 class CommitRefused(BothendsError):
@@ -38,7 +40,7 @@ class CommitRefused(BothendsError):
 
 
 class Connection(Protocol):
-    """Executes statements on one driver's connection. It is in autocommit mode outside ``begin`` .. ``commit``/``rollback``.
+    """A database connection that bothends has opened. It is in autocommit mode outside ``begin`` .. ``commit``/``rollback``.
     Only the thread that owns it may use or close it, except for ``cancel``."""
 
     driver: Any
@@ -49,7 +51,7 @@ class Connection(Protocol):
     def begin(self) -> None: ...
 
     def begin_with(self, first: Sql, /) -> Result:
-        """Runs ``begin`` and then ``execute``, in one round trip if the driver can."""
+        """Begins a transaction and executes its ``first`` statement, in one round trip if the driver can."""
         ...
 
     def commit_with(self, check: Sql, /) -> None:
@@ -79,7 +81,7 @@ class Connection(Protocol):
 
 
 class AsyncConnection(Protocol):
-    """Does the same as ``Connection`` for an asynchronous driver."""
+    """A database connection that bothends has opened with an asynchronous driver. The methods are as in ``Connection``."""
 
     driver: Any
 
@@ -103,6 +105,6 @@ class AsyncConnection(Protocol):
 
 
 def is_pooled(connection: object) -> bool:
-    """Returns whether a pooler stands between the server and a connection of a store, or a relay's executor. It may then give
-    each transaction another session. Asks nobody."""
+    """Returns whether a store's connection, or a relay's executor, goes through a connection pooler, which may give each
+    transaction another server session. Does no I/O."""
     return getattr(connection, "pooler", None) is not None

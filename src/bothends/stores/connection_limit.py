@@ -9,7 +9,7 @@ __all__ = ["ConnectionLimit"]
 
 
 class ConnectionLimit(NamedTuple):
-    """The connections that the role which has logged in may have, by each limit. Infinite where there is none."""
+    """How many connections the current database role may open under each of three limits. Infinite where there is no limit."""
 
     role: float = math.inf
     database: float = math.inf

@@ -22,9 +22,10 @@ class ReadingHistory(NamedTuple):
 
 
 def reading_history(texts: SqlTexts, consumer: int) -> Steps[ReadingHistory]:
-    """Returns an empty history if the consumer has no row."""
-    found = yield texts.sql("select start_at, topic_ids from {s}.consumers where id = :id", id=consumer)
-    return next((ReadingHistory(start, list(json.loads(ids))) for start, ids in found.rows), ReadingHistory("", []))
+    """Returns a consumer's original start position and every topic that it has read. Both are empty if the consumer has no
+    row."""
+    result = yield texts.sql("select start_at, topic_ids from {s}.consumers where id = :id", id=consumer)
+    return next((ReadingHistory(start, list(json.loads(ids))) for start, ids in result.rows), ReadingHistory("", []))
 
 
 def reset_ages_s(texts: SqlTexts, name: str, topic: str) -> Steps[list[float]]:
@@ -34,7 +35,8 @@ def reset_ages_s(texts: SqlTexts, name: str, topic: str) -> Steps[list[float]]:
         name=name,
         most=_RESETS_MAX,
     )
-    return [float(age_s) for age_s, detail in resets.rows if f'"topic": "{topic}"' in detail]  # a long one's JSON is cut off
+    # Matches text instead of parsing, because a long detail's JSON is truncated.
+    return [float(age_s) for age_s, detail in resets.rows if f'"topic": "{topic}"' in detail]
 
 
 def has_inbox_rows(texts: SqlTexts, consumer: int) -> Steps[bool]:

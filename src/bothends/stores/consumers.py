@@ -39,29 +39,31 @@ WORKER_GONE_S = 30.0
 STALLED_S = 60.0
 """Seconds, beyond the time limit of a handler, for which live workers may finish nothing while a message waits."""
 SEEN_MAX = 200
-"""Names that are kept of each kind for one consumer, the latest."""
+"""How many of the most recently reported names of each kind (workers, handlers, event types) are kept for one consumer."""
 _log = logs.get("store")
 
 
 class Recorded(NamedTuple):
-    """Describes one consumer that has run on this database."""
+    """A consumer that has run on this database, as stored in the table ``consumers``."""
 
     id: int
     name: str
-    """The full name under which it was started last."""
+    """The full name under which the consumer last started."""
     group: str
-    """The full name of its first start. It names the consumer group, and ids and idempotency keys are derived from it."""
+    """The consumer's full name at its first start. It names the consumer group, and ids and idempotency keys are derived from
+    it."""
     service: str
     former: tuple[str, ...]
-    """Other names under which it is found."""
+    """Earlier names and aliases under which the consumer is found."""
     topics: tuple[str, ...]
-    """Empty for a job and for a loop."""
+    """The topics that the consumer reads. Empty for a periodic job, and for a consumer that no worker runs."""
     database: str
-    """Identity of the database in which it ran last. It differs from this database's if this one is a copy, or was moved."""
+    """Identity of the database in which the consumer last ran. It differs from this database's if this one is a copy, or was
+    moved."""
     handled: bool
-    """True if it has handled a message."""
+    """True if the consumer has handled a message."""
     loop: bool
-    """True if no worker has run it: only ``inbox.add`` has written its rows."""
+    """True if no worker has run the consumer: only ``inbox.add``, in the application's own loop, has written its rows."""
 
     @property
     def names(self) -> frozenset[str]:
@@ -72,9 +74,9 @@ class Recorded(NamedTuple):
         return self.database not in ("", database)
 
     def group_for(self, name: str, database: str, *, adopt: bool) -> str:
-        """Returns the consumer group for a start as ``name`` in ``database``. In a copy, a new name begins a group of its own,
-        since the old group belongs to the original. With ``adopt`` the database was moved: there is no original, and the group
-        stays."""
+        """Returns the consumer group to use when this consumer starts as ``name`` in ``database``. In a copy of the database, a
+        new name gets a group of its own, since the old group belongs to the original. ``adopt`` says that the database was
+        moved: there is no original, and the group stays."""
         if self.loop:
             return name
         return name if self.is_copy(database) and name not in self.names and not adopt else self.group
@@ -82,13 +84,13 @@ class Recorded(NamedTuple):
 
 def by_name(recorded: Sequence[Recorded], *names: str) -> Recorded | None:
     """Returns the consumer with the first of ``names`` that any consumer has, or None."""
-    return next((one for name in names for one in recorded if name in one.names), None)
+    return next((consumer for name in names for consumer in recorded if name in consumer.names), None)
 
 
 def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
     """Returns the consumers that have run on this database, the oldest first. ``table`` gives the quoted name of one of our
     tables."""
-    found = yield Sql(
+    result = yield Sql(
         f"select id, name, group_name, service, former, topics, database, processed > 0 or "  # EXISTS may read all inboxes
         f"(select min(i.id) from {table('inbox')} i where i.consumer = c.id) is not null, topics = '[]' and start_at = '' "
         f"from {table('consumers')} c order by id limit {CONSUMERS_MAX}"
@@ -97,7 +99,7 @@ def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
         Recorded(
             id, name, group, service, tuple(json.loads(former)), tuple(json.loads(topics)), database, bool(handled), bool(loop)
         )
-        for id, name, group, service, former, topics, database, handled, loop in found.rows
+        for id, name, group, service, former, topics, database, handled, loop in result.rows
     ]
 
 
@@ -107,59 +109,62 @@ def is_paused(texts: SqlTexts, consumer: int) -> Steps[bool]:
 
 
 def seen(texts: SqlTexts, kind: Seen, consumer: int) -> Steps[dict[str, float]]:
-    """Returns the names that workers of this consumer have reported, with the seconds since then, the latest first."""
-    first = seen_row(kind, consumer, "")
-    found = yield texts.sql(
+    """Returns the names of this ``kind`` (such as workers, handlers or event types) that the consumer's workers have reported,
+    each with the seconds since its last report, the latest first."""
+    prefix = seen_row(kind, consumer, "")
+    result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc, name limit :most",
-        **beginning(first),
+        **beginning(prefix),
         most=SEEN_MAX,
     )
     ages_s = {}
-    for name, at, now_s in found.rows:
+    for name, at, now_s in result.rows:
         if (at_s := unix_of(at)) is None:
-            _tell_once(name)
+            _warn_unreadable_once(name)
         else:
-            ages_s[name.removeprefix(first)] = max(0.0, now_s - at_s)
+            ages_s[name.removeprefix(prefix)] = max(0.0, now_s - at_s)
     return ages_s
 
 
 @lru_cache(maxsize=1_000)
-def _tell_once(row: str) -> None:
+def _warn_unreadable_once(row: str) -> None:
     _log.warning("row_unreadable", table="meta", row=row, effect="it counts as absent until a worker writes it again")
 
 
 def functions_of(texts: SqlTexts, consumer: int) -> Steps[dict[str, dict[str, float]]]:
-    """Returns by type the names of the functions that the consumer has had for it, with the seconds since their last start."""
-    found: dict[str, dict[str, float]] = {}
+    """Returns, by event type, the names of the handler functions that the consumer has had, each with the seconds since a
+    worker last started with it."""
+    functions: dict[str, dict[str, float]] = {}
     for name, age_s in (yield from seen(texts, "handler", consumer)).items():
         type_, _, function = name.rpartition(" ")
-        found.setdefault(type_, {})[function] = age_s
-    return found
+        functions.setdefault(type_, {})[function] = age_s
+    return functions
 
 
 def applications(texts: SqlTexts, consumer: int) -> Steps[list[str]]:
     """Returns the applications that have a live worker of this consumer."""
-    found = yield from seen(texts, "application", consumer)
-    return sorted(name for name, age_s in found.items() if age_s <= WORKER_GONE_S)
+    ages_s = yield from seen(texts, "application", consumer)
+    return sorted(name for name, age_s in ages_s.items() if age_s <= WORKER_GONE_S)
 
 
 def one_of_each_name(applications: Sequence[str]) -> list[str]:
-    """Leaves out applications that differ only by their checksum. For a queue of tasks, that is of our own code."""
-    return list({one.rpartition(" #")[0]: one for one in applications}.values())
+    """Removes application names that differ from another only by their `` #checksum`` suffix. For a task queue, the checksum is
+    of bothends's own code."""
+    return list({application.rpartition(" #")[0]: application for application in applications}.values())
 
 
 def band_readers_are_gone(texts: SqlTexts, consumer: int) -> Steps[bool]:
-    """Returns whether the consumer has live workers, and none of them reads bands of priority."""
+    """Returns whether the consumer has live workers, and none of them reads the topics of priority bands."""
     live = {name for name, age_s in (yield from seen(texts, "worker", consumer)).items() if age_s <= WORKER_GONE_S}
     return bool(live) and live.isdisjoint((yield from seen(texts, "bands", consumer)))
 
 
 def topics_of(texts: SqlTexts, service: str, name: str) -> Steps[set[str]]:
-    """Returns the topics of the consumer's worker that has started last, under any group prefix. Empty if none has."""
-    found = yield texts.sql(
+    """Returns the topics with which this consumer was last started, under any group prefix. Empty if it never was."""
+    result = yield texts.sql(
         "select topics from {s}.consumers where service = :service and substr(name, length(name) - :more) = :name",
         service=service,
         more=len(name) - 1,
         name=name,
     )
-    return {topic for (topics,) in found.rows for topic in json.loads(topics)}
+    return {topic for (topics,) in result.rows for topic in json.loads(topics)}

@@ -9,16 +9,16 @@ A store has tables, connections, and *step functions*. A step function is a gene
 each ``Result``, and returns its answer (``stores.steps``). So one source serves synchronous and asynchronous drivers, and the
 caller chooses the connection and the transaction. Each group below says which of two it expects:
 
-- **alone**: the connection is in no transaction. Each change is one atomic statement, or a transaction that the step function
-  begins and ends itself. No lock may outlive the step: a process that freezes afterwards must not hold up others.
-- **inside**: the caller has begun a transaction and ends it. The step function never commits or rolls back.
+- **outside a transaction**: each change is one atomic statement, or a transaction that the step function begins and ends
+  itself. No lock may outlive the step: a process that freezes afterwards must not hold up others.
+- **in the caller's transaction**: the caller has begun it and ends it. The step function never commits or rolls back.
 
 For all of them:
 
 - ``Dialect`` (``stores.dialect``) says how databases differ. Other code asks for its capabilities, never for a name.
 - Tables and columns are those of ``migrations/``, by the same names in each dialect, since ``admin`` reads them too.
-- The caller may have died after any statement, and may call again after any error. "May be repeated" below means that the
-  second call leaves the same rows as the first.
+- The caller may have died after any statement, and may call again after any error. "Safe to repeat" means that the second call
+  leaves the same rows as the first.
 - Leases and delays are judged by one clock that all processes of the database share, never by a process's own. Durations are
   seconds (``_s``) unless a name says otherwise (``_ms``).
 - Errors are the driver's. ``stores.faults.fault_of`` must know which mean "unavailable" and which "run it again".
@@ -84,10 +84,11 @@ def _without_log() -> NoReturn:
 
 
 class OutboxSteps(Protocol):
-    """Adds events. Inside: the application's own transaction."""
+    """The step function that adds events to the outbox. It runs in the application's own transaction."""
 
     def add(self, rows_added: Sequence[OutboxRow], *, again: bool = False) -> Steps[None]:
-        """Writes the rows, in their order. They exist if and when the transaction commits. Must not be repeated.
+        """Inserts events into the outbox, in the given order. They exist if and when the transaction commits. Not safe to
+        repeat.
 
         Rows with ``strict`` must be published in the order in which their transactions commit, per topic and key. So a second
         transaction that adds such a row for the same key must wait until the first one ends.
@@ -98,15 +99,17 @@ class OutboxSteps(Protocol):
         ends.
 
         ``again`` is for a handler that runs again: rows whose ids bothends made, and that exist already, are left out without
-        an error."""
+        an error.
+        """
 
 
 class RowSteps(Protocol):
-    """Gives rows of the outbox to relays, and records how far it is done. Alone.
+    """Step functions with which a relay reads the outbox and records what it has published. They run outside a transaction.
 
-    **No row may be skipped.** Transactions do not commit in the order of their rows' numbers: when row 7 is read, row 5 may
-    not be committed yet. If the database has only one writer at a time, the number alone is enough. Every other store must
-    find row 5 later, and must never delete or pass "all rows up to 7"."""
+    **No row may be skipped.** Transactions do not commit in the order of their rows' numbers: when row 7 is read, row 5 may not
+    be committed yet. If the database has only one writer at a time, the number alone is enough. Every other store must find row
+    5 later, and must never delete or pass "all rows up to 7".
+    """
 
     def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
         """Returns the next page: committed rows of the streams' lanes. Each row is returned once, also if its transaction
@@ -138,13 +141,13 @@ class RowSteps(Protocol):
         twice, and inboxes drop the copies."""
 
     def free(self) -> Steps[list[str]]:
-        """Frees the space of published events, also by their age, and returns the names of tables that it emptied. Called
-        every two seconds by each relay, so it must not wait for a lock, nor hold one that others wait for. A store that deletes
-        rows as they are settled may do small regular clean-ups here."""
+        """Frees the disk space of published events, also by their age, and returns the names of the tables that it emptied.
+        Called every two seconds by each relay, so it must not wait for a lock, nor hold one that others wait for. A store that
+        deletes rows as they are settled may do small regular clean-ups here."""
 
 
 class RelaySteps(ABC):
-    """Groups the step functions of relays, and the connection that they are written for."""
+    """Groups all step functions that a relay needs from a database, and the kind of connection that they run on."""
 
     dialect: ClassVar[Dialect]
     leases: LeaseSteps
@@ -155,18 +158,19 @@ class RelaySteps(ABC):
 
     @abstractmethod
     def executor(self, connection: Connection, /) -> Executor:
-        """Returns an executor that runs these steps on a relay's connection. It should be a ``stores.steps.Asking`` if the
-        driver can send a statement and fetch its result later: the database then reads the next page while this one is
-        published."""
+        """Returns an executor that runs the relay's step functions on ``connection``. It should be a
+        ``stores.steps.PrefetchingExecutor`` if the driver can send a statement and fetch its result later: the database then
+        reads the next page while this one is published."""
 
     def log(self, *, messages: bool) -> LogSteps:
-        """Returns the steps of a relay that reads the database's log. They read rows of the outbox, or with ``messages`` the
-        events that exist only in the log. Raises ConfigError without ``Dialect.has_log``."""
+        """Returns the step functions of a relay that reads the database's write-ahead log. They read rows of the outbox, or
+        with ``messages`` the events that exist only in the log. Raises ConfigError without ``Dialect.has_log``."""
         _without_log()
 
 
 class Store(ABC):
-    """Opens one database that has our tables. Creating the object does no I/O, and importing its module imports no driver."""
+    """The adapter for one database that has bothends's tables: it opens connections and provides the step functions. Creating
+    the object does no I/O, and importing its module imports no driver."""
 
     dialect: ClassVar[Dialect]
     outbox: OutboxSteps
@@ -189,8 +193,8 @@ class Store(ABC):
 
     @property
     def messages(self) -> OutboxSteps:
-        """Replaces ``outbox`` if ``relay_source`` is ``message``: events then go only into the database's log. Raises
-        ConfigError without a log."""
+        """The step function that is used instead of ``outbox`` if ``relay_source`` is ``message``: events then go only into the
+        database's write-ahead log. Raises ConfigError if the database has no such log."""
         _without_log()
 
     @property
@@ -208,28 +212,30 @@ class Store(ABC):
 
     @abstractmethod
     def connect_groups(self, *, name: str = "bothends") -> Connection:
-        """Opens a connection on which ``groups`` run, and nothing else. No handler's transaction keeps it waiting, and it
-        breaks within seconds if the network is cut. Raises StoreUnavailable."""
+        """Opens a connection that is reserved for the consumer group step functions (``groups``). No handler's transaction
+        keeps it waiting, and it breaks within seconds if the network is cut. Raises StoreUnavailable."""
 
     def guard_class(self, *, is_async: bool) -> type[Guard]:
-        """Returns the ``factory`` of a worker's connections, which keeps handlers from ending its transactions. Raises
-        ConfigError if the store has none."""
+        """Returns the connection class for a worker's connections, which keeps handlers from ending the worker's transactions.
+        Pass it to ``connect`` as ``factory``. Raises ConfigError if the store has none."""
         raise ConfigError(f"workers cannot run on {self.dialect.name}: implement guard_class in its Store")
 
     def connection_limit(self) -> Steps[ConnectionLimit]:
-        """Alone. Returns how many connections the role may have. Needs no special rights."""
+        """Returns how many connections the database role may open. Needs no special privileges. Runs outside a transaction."""
         yield from ()
         return ConnectionLimit()
 
     def risks(self, connection: Connection) -> list[Risk]:
-        """Returns the settings of the database that can break a promise. Only reads, and needs no special rights."""
+        """Returns the database settings that can break a delivery guarantee. Only reads, and needs no special privileges."""
         return []
 
     def log_tables(self, time_left: Callable[[float], float]) -> LogTables:
-        """Returns the tables in which this database serves as a broker, without any I/O yet. ``time_left`` shortens the
-        seconds for which an answer is awaited. Raises ConfigError if the store has none."""
+        """Returns access to the tables in which this database serves as a broker, without any I/O yet. ``time_left`` gets a
+        timeout in seconds and returns it, shortened to the caller's deadline. Raises ConfigError if the store has no such
+        tables."""
         raise ConfigError(f"{self.dialect.name} cannot serve as a broker: use PostgreSQL, or embedded:///events.db")
 
     def replicate(self, *, name: str) -> Replication:
-        """Opens a connection that reads the database's log. Raises ConfigError without a log, and ReplicationFailed."""
+        """Opens a replication connection that reads the database's write-ahead log. Raises ConfigError without such a log, and
+        ReplicationFailed."""
         _without_log()

@@ -1,7 +1,7 @@
-"""Keeps JSON lists in the table ``meta``, each behind the database's time of its writing.
+"""Stores JSON lists in the table ``meta``, each prefixed with the database's time of writing.
 
-A report that cannot be read is passed over, so that all others are shown. Any other such row is an error, since it decides
-which events may run. ``status`` names both.
+An unreadable row that is only a report is skipped, so that all other reports are shown. Any other unreadable row is an error,
+since it decides which events may run. ``status`` lists both kinds.
 """
 
 from __future__ import annotations
@@ -23,37 +23,39 @@ from bothends.stores.steps import Steps
 __all__ = ["KINDS", "DatedRow", "parsed", "read", "write"]
 
 
-def _begins(*types: Any) -> type:
-    """Returns the type of lists that begin with such values."""
-    return msgspec.defstruct("Fields", [(f"field_{n}", one) for n, one in enumerate(types)], array_like=True)
+def _array_starting_with(*types: Any) -> type:
+    """Returns a msgspec type that accepts JSON arrays whose first elements have these ``types``."""
+    return msgspec.defstruct("Fields", [(f"field_{n}", type_) for n, type_ in enumerate(types)], array_like=True)
 
 
 _REPORTS = {
-    meta.TROUBLE: _begins(str, str, str, str, str),
-    meta.WARNING: _begins(str, str, str, str),
-    meta.RECEIPT: _begins(tuple[str, str, int, str, int], bool),
+    meta.TROUBLE: _array_starting_with(str, str, str, str, str),
+    meta.WARNING: _array_starting_with(str, str, str, str),
+    meta.RECEIPT: _array_starting_with(tuple[str, str, int, str, int], bool),
 }
 _FIELDS = _REPORTS | {
-    meta.READS: _begins(bool, float),
-    meta.ANSWERS: _begins(GenericAlias(dict, (str, _begins(str, float)))),
-    meta.RECOVERED: _begins(float, list[int]),
-    meta.RETIRED: _begins(),
-    meta.RESTORED: _begins(int, object, float),
+    meta.READS: _array_starting_with(bool, float),
+    meta.ANSWERS: _array_starting_with(GenericAlias(dict, (str, _array_starting_with(str, float)))),
+    meta.RECOVERED: _array_starting_with(float, list[int]),
+    meta.RETIRED: _array_starting_with(),
+    meta.RESTORED: _array_starting_with(int, object, float),
 }
-"""By the prefix of a row's name."""
+"""The type that a row's JSON must match, by the prefix of the row's name."""
 KINDS = tuple(_FIELDS)
 
 
 class DatedRow(NamedTuple):
+    """A row of ``meta`` that holds a JSON list and the time at which it was written."""
+
     name: str
     fields: list[Any]
-    """A later release may have appended some."""
+    """The row's JSON list. A later release may have appended further elements."""
     at_s: float
     age_s: float
 
 
 def write(texts: SqlTexts, name: str, fields: Sequence[object]) -> Steps[None]:
-    """Stores a row, in place of the last one of that name."""
+    """Stores ``fields`` with the current time in the ``meta`` row ``name``, replacing any earlier value."""
     yield from texts.upsert(
         "insert into {s}.meta (name, value) values (:name, cast({unix} as {type:text}) || ' ' || cast(:value as {type:text}))",
         unique="name",
@@ -64,14 +66,14 @@ def write(texts: SqlTexts, name: str, fields: Sequence[object]) -> Steps[None]:
 
 
 def read(texts: SqlTexts, prefix: str, most: int) -> Steps[list[DatedRow]]:
-    """Returns the rows whose names begin with ``prefix``, the latest first."""
-    found = yield texts.sql(
+    """Returns up to ``most`` timestamped ``meta`` rows whose names begin with ``prefix``, the latest first."""
+    result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit :most",
         **beginning(prefix),
         most=most,
     )
     rows = []
-    for name, value, now_s in found.rows:
+    for name, value, now_s in result.rows:
         if (row := parsed(name, value, now_s)) is not None:
             rows.append(row)
         elif meta.prefix_of(name) not in _REPORTS:
@@ -80,7 +82,7 @@ def read(texts: SqlTexts, prefix: str, most: int) -> Steps[list[DatedRow]]:
 
 
 def parsed(name: str, value: str, now_s: float) -> DatedRow | None:
-    """Returns None if the row cannot be read."""
+    """Parses the value of a timestamped ``meta`` row. Returns None if it is damaged."""
     at, _, text = value.partition(" ")
     try:
         fields = json.loads(text)

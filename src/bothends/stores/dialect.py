@@ -28,7 +28,7 @@ class Dialect:
     """Lists the capabilities of a database. Code outside ``stores/`` asks for these, never for the name."""
 
     name: str
-    """For messages, tests, and the few tables that are keyed by it."""
+    """The database's name, used only in messages, tests, and the few lookup tables that are keyed by it."""
     many_writers: bool
     """False: only one transaction at a time can write, and while it is open all others wait."""
     has_server: bool
@@ -48,7 +48,8 @@ class Dialect:
     end_reading: tuple[Sql, ...] = ()
     """Statements that allow writing again after that transaction has ended."""
     pipelines: bool = False
-    """True if its guard can collect the writes of handlers with ``pipeline=True``, and send them together."""
+    """True if the store's guarded connection can collect the writes of handlers with ``pipeline=True``, and send them
+    together."""
     inserts_in_with: bool = False
     """True if an INSERT may stand in the WITH of another statement."""
 
@@ -76,7 +77,7 @@ class SqlTexts(ABC):
 
     SQL that databases share gets ``ON CONFLICT`` and ``RETURNING`` only from ``insert_new``, ``upsert``, ``change_returning``
     and ``on_conflict``. A database that lacks them overrides these. The first three are step functions, so they may then send
-    several statements, or catch an error. They must be atomic, alone and inside, and leave a transaction usable."""
+    several statements, or catch an error. They must be atomic, in or outside a transaction, and leave a transaction usable."""
 
     dialect: ClassVar[Dialect]
     fragments: ClassVar[Mapping[str, str]]
@@ -92,29 +93,30 @@ class SqlTexts(ABC):
 
     @abstractmethod
     def rows(self, param: str, columns: str) -> str:
-        """Returns the SQL for ``{rows:param columns}``."""
+        """Returns the SQL for the placeholder ``{rows:param columns}``: a table built from the JSON array in the parameter
+        ``param``."""
 
     def lease_clock(self) -> dict[str, Any]:
-        """Returns the parameters of the lease clock; none if that is the database's own clock."""
+        """Returns the SQL parameters that supply the clock for leases; none if leases use the database's own clock."""
         return {}
 
     def values(self, values: Iterable[Any]) -> Any:
-        """Returns the parameter of ``{any:param}`` and ``{text:param}``."""
+        """Converts a list to the SQL parameter that the membership tests ``{any:param}`` and ``{text:param}`` expect."""
         return json.dumps(list(values))
 
     def names(self, names: Sequence[tuple[str, str]]) -> dict[str, str]:
-        """Returns the parameters of ``{names}`` for these messages (source, id)."""
+        """Converts the (source, id) pairs of messages to the SQL parameters that the placeholder ``{names}`` expects."""
         return {"names": json.dumps(names)}
 
     def write(self, text: str) -> str:
-        """Returns ``text`` for this database. Each text is written once."""
+        """Returns the SQL template ``text`` with its placeholders filled in for this database. The result is cached."""
         return _written(self, text)
 
     def sql(self, text: str, **params: Any) -> Sql:
         return Sql(_written(self, text), params)
 
     def change(self, text: str, **params: Any) -> Sql:
-        """Returns a statement whose result is not needed."""
+        """Builds a statement from an SQL template, for a write whose result rows are not needed."""
         return Sql(_written(self, text), params, rows=False)
 
     def insert_new(self, insert: str, /, *, unique: str = "", returning: str | None = None, **params: Any) -> Steps[Result]:
@@ -142,56 +144,58 @@ class SqlTexts(ABC):
 
 
 class AdminSteps(SqlTexts):
-    """Tells ``bothends.admin`` how to write SQL for this database, and answers the questions that each database answers
-    differently."""
+    """Adds to ``SqlBuilder`` the database-specific SQL that migrations and operators' commands (``bothends.admin``) need:
+    locks, catalog queries and outbox statistics."""
 
     def contains(self, column: str, param: str) -> str:
-        """Returns the condition that a column of text or bytes has the parameter, which is of the same type, in it."""
+        """Returns an SQL condition: the text or bytes in ``column`` contain the parameter ``param``, which has the same
+        type."""
         return f"position(:{param} in {column}) > 0"
 
     def prepare(self) -> Steps[None]:
-        """Inside, before a migration. Keeps other migrations out until the end of the transaction, and makes the schema. Raises
-        ConfigError if the database cannot keep our tables. Nothing to do if only one transaction can write."""
+        """Prepares the caller's transaction for a migration: blocks other migrations until it ends, and creates the schema.
+        Raises ConfigError if the database cannot hold our tables. Does nothing if only one transaction can write at a time."""
         yield from ()
 
     def lock(self, name: str) -> Steps[None]:
-        """Inside. Takes the lock ``name`` until the transaction ends. Nothing to do if only one transaction can write."""
+        """Takes the named lock until the caller's transaction ends. Does nothing if only one transaction can write at a
+        time."""
         yield from ()
 
     def try_lock(self, name: str) -> Steps[bool]:
-        """Inside. Does the same as ``lock``, but returns False where that would wait."""
+        """Takes the named lock until the caller's transaction ends, or returns False if another transaction holds it."""
         yield from ()
         return True
 
     def lock_ahead(self, migrations: str) -> Steps[None]:
-        """Inside, after ``give_way``. Locks the tables of that SQL, so that it cannot deadlock with running workers. Nothing to
-        do if only one transaction can write."""
+        """Locks the tables that the SQL in ``migrations`` will change, so that it cannot deadlock with running workers. Does
+        nothing if only one transaction can write at a time. Runs in the caller's transaction, after ``give_way``."""
         yield from ()
 
     def give_way(self, lock_s: float, silent_s: float) -> Steps[None]:
-        """Inside. Makes this transaction fail after waiting ``lock_s`` for a lock, and end after ``silent_s`` without a
-        statement. Nothing to do if only one transaction can write."""
+        """Sets timeouts on the caller's transaction: it fails after waiting ``lock_s`` seconds for a lock, and ends after
+        ``silent_s`` seconds without a statement. Does nothing if only one transaction can write at a time."""
         yield from ()
 
     @abstractmethod
     def exists(self) -> Sql:
-        """Returns a statement for one row with one value: whether our tables are there."""
+        """Returns a query for one boolean: whether bothends's tables exist."""
 
     @abstractmethod
     def objects(self) -> Sql:
-        """Returns a statement for all parts of our tables that are in working order, in words: ("inbox", "column id text").
-        ``stores.drift`` compares them with those of a new database."""
+        """Returns a query that describes every valid column, index and other part of bothends's tables, such as ("inbox",
+        "column id text"). ``stores.drift`` compares the rows with those of a new database."""
 
     def columns(self) -> Steps[dict[str, frozenset[str]]]:
-        """Returns the names of the columns of each table, named as in ``objects``. It must not wait for a lock on one."""
-        found: dict[str, set[str]] = {}
+        """Returns the column names of each of bothends's tables, named as in ``objects``. Must not wait for a table lock."""
+        columns: dict[str, set[str]] = {}
         for table, part in (yield self._columns()).rows:
             if part.startswith("column "):
-                found.setdefault(table, set()).add(part.split()[1])
-        return {table: frozenset(names) for table, names in found.items()}
+                columns.setdefault(table, set()).add(part.split()[1])
+        return {table: frozenset(names) for table, names in columns.items()}
 
     def _columns(self) -> Sql:
-        """Returns ``objects``, or a cheaper statement for its rows about columns."""
+        """Returns the query of ``objects``, or a cheaper one that yields only its rows about columns."""
         return self.objects()
 
     @abstractmethod
@@ -201,22 +205,24 @@ class AdminSteps(SqlTexts):
 
     @abstractmethod
     def backlog(self) -> Sql:
-        """Returns a statement for about how many events wait: one row with one value, cheap however many there are."""
+        """Returns a query that estimates the number of unpublished events: one row with one value, cheap however many there
+        are."""
 
     def unread_events(self, indexed: str = "") -> str:
-        """Returns the text of a table: the rows of the outbox that no relay has recorded as published, held or delayed. It may
-        leave out those behind the first ``:scan_max``. ``indexed`` is a condition that an index answers, and lifts that limit.
-        Without ``Dialect.keeps_published`` it is the outbox."""
+        """Returns an SQL table expression for the outbox rows that no relay has recorded as published, held or delayed. It may
+        leave out rows after the first ``:scan_max``. ``indexed`` is a condition that an index answers, and lifts that limit.
+        Without ``Dialect.keeps_published`` it is the whole outbox."""
         return "{s}.outbox"
 
     def free_outbox(self) -> Steps[list[str]]:
-        """Alone. Removes published events by their age, as relays do, and returns the names of the tables that it has emptied.
-        Nothing to do without ``Dialect.keeps_published``."""
+        """Removes published events by their age, as relays do, and returns the names of the tables that it has emptied. Does
+        nothing without ``Dialect.keeps_published``. Runs outside a transaction."""
         yield from ()
         return []
 
     def repair_sequences(self) -> Steps[None]:
-        """Alone. Lets new rows of a copied database have higher numbers than the copied ones, except in the outbox."""
+        """Advances the id sequences of a copied database past the copied rows, except the outbox's. Runs outside a
+        transaction."""
         yield from ()
 
     def recent_times(self, rows_max: int) -> Sql:
@@ -246,14 +252,14 @@ def _written(texts: SqlTexts, text: str) -> str:
 
 @lru_cache(maxsize=256)
 def _written_with_clauses(texts: SqlTexts, change: str, unique: str | None, update: str, returning: str | None) -> str:
-    """``unique`` is None for a statement without ``ON CONFLICT``."""
+    """Fills in an SQL template and appends its ON CONFLICT and RETURNING clauses. ``unique=None`` leaves out ON CONFLICT."""
     conflict = "" if unique is None else texts.on_conflict(unique, update)
     return _written(texts, change + conflict + (f" returning {returning}" if returning else ""))
 
 
 def quoted_schema(schema: str) -> str:
-    """Returns ``schema`` as an identifier in SQL text. Raises ConfigError if it is none (at most 63 bytes; letters, digits,
-    ``_``, ``$``, ``-`` and spaces; not beginning with a digit)."""
+    """Returns ``schema`` as a quoted SQL identifier. Raises ConfigError unless it is a valid name (at most 63 bytes; letters,
+    digits, ``_``, ``$``, ``-`` and spaces; not beginning with a digit)."""
     if not _SCHEMA.fullmatch(schema) or len(schema.encode()) > _SCHEMA_MAX:
         raise ConfigError(
             f"schema={schema!r}: give a name of at most {_SCHEMA_MAX} bytes that begins with a letter or '_' "

@@ -1,4 +1,5 @@
-"""Knows Django's connections to each database: their URL, their statements, and how one is put on the worker's connection.
+"""Adapts Django's database connections: derives their URL, executes statements on them, and makes Django's ORM use the worker's
+connection.
 
 It imports nothing of Django. A ``wrapper`` is what Django calls a connection, an element of ``django.db.connections``.
 """
@@ -50,14 +51,14 @@ _IN_TRANSACTION = (2, 3)
 
 
 def dialect_of(wrapper: Any) -> Literal["postgresql", "sqlite"]:
-    """Raises ConfigError for a database that bothends does not support."""
+    """Returns the SQL dialect of a Django connection. Raises ConfigError for a database that bothends does not support."""
     if wrapper.vendor not in ("postgresql", "sqlite"):
         raise ConfigError(f"Django's database {wrapper.alias!r} is {wrapper.display_name}; use one on PostgreSQL or SQLite")
     return "sqlite" if wrapper.vendor == "sqlite" else "postgresql"
 
 
 def url_of(wrapper: Any) -> str:
-    """Returns the URL by which relays and workers reach the same database, as the same role."""
+    """Returns the URL by which relays and workers reach the database of a Django connection, as the same role."""
     settings = wrapper.settings_dict
     if dialect_of(wrapper) == "sqlite":
         name = str(settings["NAME"]).removeprefix("file:").partition("?")[0]
@@ -71,7 +72,9 @@ def url_of(wrapper: Any) -> str:
         query |= {key: value for key, value in (("host", host), ("port", port)) if value}
         host = port = ""
     login = quote(user, safe="") + (f":{quote(password, safe='')}" if password else "")
-    url = f"postgresql://{login}{login and '@'}{host}{port and ':'}{port}/{quote(name, safe='')}"
+    at_sign = "@" if login else ""
+    colon = ":" if port else ""
+    url = f"postgresql://{login}{at_sign}{host}{colon}{port}/{quote(name, safe='')}"
     return f"{url}?{urlencode(query, quote_via=quote)}" if query else url
 
 
@@ -84,20 +87,22 @@ def own_broker(wrapper: Any) -> str:
 
 
 def may_fail_on_locks(wrapper: Any) -> bool:
-    """Returns whether a transaction that reads and then writes fails at once while a relay or worker writes."""
+    """Returns whether a Django connection uses SQLite with deferred transactions, so that a transaction that reads and then
+    writes fails at once while a relay or worker writes."""
     mode = wrapper.settings_dict["OPTIONS"].get("transaction_mode") or ""
     return dialect_of(wrapper) == "sqlite" and mode.upper() not in ("IMMEDIATE", "EXCLUSIVE")
 
 
 def in_transaction(wrapper: Any) -> bool:
-    """The blocks of a ``TestCase`` do not count: they would hide a missing ``atomic()`` until production."""
+    """Returns whether a Django connection is in a transaction. The atomic blocks of a ``TestCase`` do not count: they would
+    hide a missing ``atomic()`` until production."""
     if wrapper.in_atomic_block:
         return not all(block._from_testcase for block in wrapper.atomic_blocks)
     return not wrapper.get_autocommit()
 
 
 def is_left_open(wrapper: Any) -> bool:
-    """Returns whether a transaction is open, also one that Django has not begun."""
+    """Returns whether a Django connection has an open transaction, even one that Django has not begun."""
     if (driver := wrapper.connection) is None:
         return False
     if wrapper.vendor == "postgresql":
@@ -108,8 +113,9 @@ def is_left_open(wrapper: Any) -> bool:
 
 
 def alias_of(error: BaseException) -> str | None:
-    """Returns the alias of the connection that has raised an error of Django's, unless it is the worker's. The error does not
-    name it, but has passed through the ``DatabaseErrorWrapper`` of that connection."""
+    """Returns the alias of the Django connection that raised ``error``; None if it is the worker's connection or cannot be
+    found. The error does not name the alias, but its traceback passes through the ``DatabaseErrorWrapper`` of that
+    connection."""
     for frame, _ in walk_tb(error.__traceback__):
         if frame.f_code.co_qualname == "DatabaseErrorWrapper.__exit__":
             wrapper = frame.f_locals["self"].wrapper
@@ -138,7 +144,8 @@ class DjangoExecutor:
 
 
 def typed(guarded: type[Guard]) -> type[Guard]:
-    """Returns a class of connections that gives dates and times as Django needs them. SQLite takes that only when it opens."""
+    """Returns the guarded connection class to use with Django. For SQLite that is a subclass which converts dates and times,
+    since that option can only be set when the connection opens."""
     return _typed(cast("Any", guarded)) if issubclass(guarded, sqlite3.Connection) else guarded
 
 
@@ -151,11 +158,11 @@ def _typed(guarded: Any) -> type[Guard]:
 
 
 class _Lent:
-    """Comes before the project's backend class, which sets the worker's connection up as if it had opened it. Django then only
-    makes savepoints on it."""
+    """A mixin for the project's Django database backend that makes it use the worker's connection. The backend sets that
+    connection up as if it had opened it, and Django then only makes savepoints on it."""
 
     bothends_driver: Any
-    """None while the runner has given its connection back."""
+    """The worker's driver connection, or None while the runner has returned it to the pool."""
     vendor: str
 
     def get_new_connection(self, params: dict[str, Any]) -> Any:
@@ -180,8 +187,8 @@ class _Lent:
         return cursor
 
     def check_constraints(self: Any, table_names: list[str] | None = None) -> None:
-        """PostgreSQL also fires the trigger that refuses a handler's COMMIT. So this check is allowed for the length of a
-        savepoint, whose rollback makes that trigger due again."""
+        """Checks deferred constraints like Django's method. On PostgreSQL that also fires the trigger that refuses a handler's
+        COMMIT. So the trigger is allowed to pass inside a savepoint, whose rollback makes it pending again."""
         check = super().check_constraints  # type: ignore[misc]
         if self.vendor == "sqlite":
             check(table_names)
@@ -206,7 +213,7 @@ class _Lent:
 
 
 def is_behind_pooler(wrapper: Any) -> bool:
-    """Takes a result of ``lent``."""
+    """Returns whether a Django connection that was made by ``lent`` goes through a connection pooler."""
     if wrapper.vendor == "sqlite":
         return False
     from bothends.stores.postgresql.pooler import pooler_of  # its package needs psycopg 3
@@ -215,8 +222,9 @@ def is_behind_pooler(wrapper: Any) -> bool:
 
 
 def forget_session(wrapper: Any) -> None:
-    """Makes a backend drop what it remembers of the session, as when it closes, since the worker rolls back and resets
-    settings without Django. django-tenants remembers that it has set the ``search_path``."""
+    """Makes a Django backend drop its cached session state, as when it closes, but keeps the connection open. The worker rolls
+    back and resets settings without Django's knowledge, and django-tenants, for example, caches the ``search_path`` that it has
+    set."""
     driver = wrapper.connection
     callbacks = wrapper.run_on_commit
     wrapper.connection = None
@@ -228,16 +236,17 @@ def forget_session(wrapper: Any) -> None:
 
 
 def lent(wrapper: Any, driver: object) -> Any:
-    """Returns a connection of Django with the backend and settings of ``wrapper``, on the worker's connection ``driver``."""
+    """Returns a new Django connection with the backend and settings of ``wrapper``, which runs on the worker's connection
+    ``driver``."""
     options = {
         name: value for name, value in wrapper.settings_dict["OPTIONS"].items() if name not in ("pool", "isolation_level")
     }
     settings = wrapper.settings_dict | {"OPTIONS": options, "AUTOCOMMIT": True, "CONN_HEALTH_CHECKS": False}
-    made = _lent_class(wrapper.__class__)(settings, wrapper.alias)
-    made.bothends_driver = driver
-    made.inc_thread_sharing()  # the guard of the connection knows which threads may use it
-    made.connect()
-    return made
+    connection = _lent_class(wrapper.__class__)(settings, wrapper.alias)
+    connection.bothends_driver = driver
+    connection.inc_thread_sharing()  # the guard of the connection knows which threads may use it
+    connection.connect()
+    return connection
 
 
 @cache

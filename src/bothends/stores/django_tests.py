@@ -36,29 +36,32 @@ def is_test_database(wrapper: Any) -> bool:
 
 
 def urls_of(wrappers: Iterable[Any]) -> list[str]:
-    """Returns the URLs of those databases that bothends supports."""
+    """Returns the URLs of those Django connections whose database bothends supports."""
     return [url_of(wrapper) for wrapper in wrappers if wrapper.vendor in ("postgresql", "sqlite")]
 
 
 def borrowed(wrapper: Any) -> Any:
-    """Returns a second connection of Django on the driver of ``wrapper``, with blocks and callbacks of its own."""
+    """Returns a second Django connection that shares the driver connection of ``wrapper``, but has its own atomic blocks and
+    commit callbacks."""
     wrapper.ensure_connection()
-    made = copy.copy(wrapper)
-    made.__class__ = _lent_class(wrapper.__class__)
-    made.bothends_driver = wrapper.connection
-    made.execute_wrappers = []
-    made.queries_log = deque(maxlen=wrapper.queries_limit)
-    made.settings_dict = dict(wrapper.settings_dict)
-    return made
+    connection = copy.copy(wrapper)
+    connection.__class__ = _lent_class(wrapper.__class__)
+    connection.bothends_driver = wrapper.connection
+    connection.execute_wrappers = []
+    connection.queries_log = deque(maxlen=wrapper.queries_limit)
+    connection.settings_dict = dict(wrapper.settings_dict)
+    return connection
 
 
 class InnerTransaction:
-    """A savepoint in the test's transaction, or a transaction if the test has none. It begins at once."""
+    """Stands in for a handler's transaction in a Django test: a savepoint in the test's transaction, or a real transaction if
+    the test has none. It begins when it is created."""
 
     def __init__(self, wrapper: Any) -> None:
         wrapper.ensure_connection()
         self._driver = wrapper.connection
-        self._nested = wrapper.in_atomic_block or wrapper.vendor == "sqlite"  # there a savepoint begins a transaction
+        # on SQLite a savepoint begins a transaction if none is open
+        self._nested = wrapper.in_atomic_block or wrapper.vendor == "sqlite"
         self._send(_SAVEPOINT if self._nested else "begin")
 
     def end(self, *, committed: bool) -> None:
@@ -76,7 +79,8 @@ class InnerTransaction:
 
 @contextmanager
 def kept_open(driver: Any, refuse: Callable[[str], None]) -> Iterator[None]:
-    """Keeps a handler from ending the test's transaction through the driver. psycopg2's connections cannot be changed."""
+    """Keeps a handler from ending the test's transaction through the driver, by calling ``refuse`` instead. Has no effect on
+    psycopg2, whose connections cannot be patched."""
     if isinstance(driver, sqlite3.Connection):
         driver.set_authorizer(partial(_authorize, refuse))
         try:
@@ -84,14 +88,14 @@ def kept_open(driver: Any, refuse: Callable[[str], None]) -> Iterator[None]:
         finally:
             driver.set_authorizer(None)
         return
-    own = getattr(driver, "__dict__", {})
+    attributes = getattr(driver, "__dict__", {})
     names = ("commit", "rollback", "close")
-    own.update({name: partial(refuse, f"called {name}()") for name in names})
+    attributes.update({name: partial(refuse, f"called {name}()") for name in names})
     try:
         yield
     finally:
         for name in names:
-            del own[name]
+            del attributes[name]
 
 
 def _authorize(refuse: Callable[[str], None], action: int, name: str | None, *_: object) -> int:

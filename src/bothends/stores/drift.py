@@ -21,20 +21,21 @@ def expected_file(admin: AdminSteps) -> Path:
 
 def present(admin: AdminSteps) -> Steps[dict[str, list[str]]]:
     """Returns the parts of each table, sequence and function in the database, sorted."""
-    found: dict[str, list[str]] = {}
+    parts: dict[str, list[str]] = {}
     for name, part in sorted(set((yield admin.objects()).rows)):
-        found.setdefault(name, []).append(part)
-    return found
+        parts.setdefault(name, []).append(part)
+    return parts
 
 
 def missing(admin: AdminSteps) -> Steps[list[str]]:
-    """Returns one line for each object that is missing or incomplete. Anything that was added is no drift."""
+    """Returns a line of text for each database object that the migrations created and that is now missing or incomplete.
+    Objects that were added are not reported."""
     expected: dict[str, list[str]] = json.loads(expected_file(admin).read_text("utf-8"))
-    found = yield from present(admin)
+    actual = yield from present(admin)
     lines = []
     for name, parts in expected.items():
-        if name not in found:
+        if name not in actual:
             lines.append(f"{name} is missing")
-        elif absent := [part for part in parts if part not in found[name]]:
+        elif absent := [part for part in parts if part not in actual[name]]:
             lines.append(f"{name} was changed: expected {', '.join(absent)}")
     return lines

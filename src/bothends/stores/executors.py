@@ -1,6 +1,6 @@
-"""Executes statements on a connection that belongs to the caller, in each driver's own way.
+"""Executes statements on a connection that belongs to the caller, with one executor class for each driver.
 
-They never begin, commit or close, and they leave the connection's row factories and cursor classes alone.
+The executors never begin, commit or close, and they leave the connection's row factories and cursor classes alone.
 """
 
 from __future__ import annotations
@@ -90,7 +90,9 @@ class Psycopg2Executor:
 def fetched(cursor: Any, statement: Sql) -> Result:
     """Returns the result of a DB-API cursor, with bytes in place of psycopg2's memoryviews."""
     rows = cursor.fetchall() if statement.rows and cursor.description else []
-    return Result([tuple(bytes(one) if type(one) is memoryview else one for one in row) for row in rows], cursor.rowcount)
+    return Result(
+        [tuple(bytes(value) if type(value) is memoryview else value for value in row) for row in rows], cursor.rowcount
+    )
 
 
 class AsyncpgExecutor:
@@ -111,8 +113,8 @@ class SqliteExecutor:
 
     def execute(self, statement: Sql, /) -> Result:
         connection = self._connection
-        texts = connection.text_factory
-        if texts is not str:
+        text_factory = connection.text_factory
+        if text_factory is not str:
             connection.text_factory = str
         cursor = connection.cursor()
         cursor.row_factory = None
@@ -121,8 +123,8 @@ class SqliteExecutor:
             return Result(cursor.fetchall() if statement.rows else [], cursor.rowcount)
         finally:
             cursor.close()
-            if texts is not str:
-                connection.text_factory = texts
+            if text_factory is not str:
+                connection.text_factory = text_factory
 
 
 class AiosqliteExecutor:
@@ -134,8 +136,8 @@ class AiosqliteExecutor:
         if not statement.rows:  # one hop to the driver's thread instead of two
             await connection.execute_fetchall(statement.text, dict(statement.params))
             return _UNKNOWN
-        texts = connection.text_factory
-        if texts is not str:
+        text_factory = connection.text_factory
+        if text_factory is not str:
             connection.text_factory = str
         try:
             async with connection.execute(statement.text, dict(statement.params)) as cursor:
@@ -143,13 +145,13 @@ class AiosqliteExecutor:
                 rows = [tuple(row) for row in await cursor.fetchall()]
                 return Result(rows, cursor.rowcount)
         finally:
-            if texts is not str:
-                connection.text_factory = texts
+            if text_factory is not str:
+                connection.text_factory = text_factory
 
 
 class SqlalchemyExecutor:
-    """Executes statements on a ``Connection``, also the one inside an ``AsyncConnection`` (by ``run_sync``). The driver gets
-    the statement unchanged, in its own parameter style, and SQLAlchemy's hooks and echo see it."""
+    """Executes statements on an SQLAlchemy ``Connection``, including the one inside an ``AsyncConnection`` (by ``run_sync``).
+    The driver gets the statement unchanged, in its own parameter style, and SQLAlchemy's hooks and echo see it."""
 
     def __init__(self, connection: sqlalchemy.Connection) -> None:
         self._connection = connection

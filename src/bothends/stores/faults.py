@@ -42,11 +42,13 @@ _CONTENTION = frozenset({"40001", "40P01", "55P03"})
 _TIMED_OUT = frozenset({"25P03", "25P04", "57014", "57P05"})
 _UNAVAILABLE = frozenset({"57P01", "57P02", "57P03", "53100", "53300", "53400", "58000", "58030"})
 _PASSING = ("25006", "40", "53", "55006", "57")
-"""Further codes and classes that end by themselves: a server that is read-only during a failover, or lacks a resource."""
+"""Further SQLSTATEs and classes of them that are transient: a server that is read-only during a failover, or lacks a
+resource."""
 _LOGIN_REFUSED = re.compile(
     r'(database|role) "[^"]*" (does not exist|is not permitted)|authentication failed|no pg_hba.conf entry'
 )
-"""libpq gives no SQLSTATE when a login is refused, so this needs the server's messages in English."""
+"""Matches the server's messages for a refused login. libpq gives no SQLSTATE for these, so this only works if they are in
+English."""
 _SQLITE_CONTENTION = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED})
 _SQLITE_UNAVAILABLE = frozenset({sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_FULL})
 
@@ -65,7 +67,8 @@ def sqlstate_of(error: BaseException) -> str | None:
 
 
 def fault_of(error: BaseException) -> StoreFault | None:
-    """Returns the class of ``error``, or None if no database driver raised it."""
+    """Classifies a database driver's error as an outage, contention, a timeout or other. Returns None if no driver raised
+    ``error``."""
     error = unwrapped(error)
     if isinstance(error, sqlite3.Error):
         return _sqlite_fault(error)
@@ -94,39 +97,46 @@ def _is_outdated_plan(error: BaseException) -> bool:
 
 def within(error: BaseException) -> Iterator[BaseException]:
     """Yields ``error`` and the errors behind it: its cause or context, and the members of a group."""
-    found = [error]
-    for one in found:
-        yield one
-        parts = one.exceptions if isinstance(one, BaseExceptionGroup) else (one.__cause__ or one.__context__,)
-        found += [part for part in parts if part is not None][: _WITHIN_MAX - len(found)]
+    errors = [error]
+    for current in errors:
+        yield current
+        parts = current.exceptions if isinstance(current, BaseExceptionGroup) else (current.__cause__ or current.__context__,)
+        errors += [part for part in parts if part is not None][: _WITHIN_MAX - len(errors)]
 
 
 def fault_within(error: BaseException) -> StoreFault | None:
-    """Returns ``fault_of`` the first driver's error behind ``error``, since applications raise their own errors from it."""
-    return next((fault for one in within(error) if (fault := fault_of(one)) is not None), None)
+    """Classifies the first database driver error in the exception chain of ``error``, since applications raise their own errors
+    from it. Returns None if there is none."""
+    return next((fault for cause in within(error) if (fault := fault_of(cause)) is not None), None)
 
 
 def cannot_work(error: BaseException) -> bool:
-    """Returns whether ``error`` shows an outage of a database that still answers. A connection error is then about a foreign
-    server, and a limit such as ``temp_file_limit`` about one statement."""
+    """Returns whether ``error`` shows an outage of a database that still accepts statements, such as a full disk. Connection
+    errors do not count, as they are then about a foreign server; nor does a limit such as ``temp_file_limit``, which is about
+    one statement."""
     return fault_within(error) is StoreFault.UNAVAILABLE and not any(
-        (sqlstate_of(one) or "").startswith(("08", "53400")) for one in within(error)
+        (sqlstate_of(cause) or "").startswith(("08", "53400")) for cause in within(error)
     )
 
 
 def is_refusal(error: BaseException) -> bool:
-    """Returns whether a database or a broker has answered with an error that lasts until somebody acts, unlike an outage. An
-    error of a database counts as such unless its code is known to pass."""
+    """Returns whether a database or broker error is permanent, and so lasts until somebody acts, unlike an outage. A database
+    error counts as permanent unless its code is known to be transient."""
     if isinstance(error, PublishError):
         return error.lasts
-    if any(isinstance(one, StoreUnavailable) and _LOGIN_REFUSED.search(str(one)) for one in within(error)):
+    if any(isinstance(cause, StoreUnavailable) and _LOGIN_REFUSED.search(str(cause)) for cause in within(error)):
         return True
-    found = next((one for one in within(error) if fault_of(one) is not None), None)
-    return found is not None and fault_of(found) is StoreFault.OTHER and not (sqlstate_of(found) or "").startswith(_PASSING)
+    driver_error = next((cause for cause in within(error) if fault_of(cause) is not None), None)
+    return (
+        driver_error is not None
+        and fault_of(driver_error) is StoreFault.OTHER
+        and not (sqlstate_of(driver_error) or "").startswith(_PASSING)
+    )
 
 
 def is_cancelled_twice(error: BaseException) -> bool:
-    """Returns whether a driver was cancelled again while it ended a cancelled statement, as within anyio's cancel scopes."""
+    """Returns whether an async driver was cancelled again while it cleaned up after a cancelled statement, as happens within
+    anyio's cancel scopes."""
     return isinstance(error, CancelledError) and isinstance(error.__context__, CancelledError)
 
 

@@ -43,7 +43,8 @@ _LOCKED = (
     f"(select v.* from {{s}}.group_positions as p join {_ROWS} on {_SAME} "
     "where {patience} order by p.group_name, p.log, p.number {lock}) as v"
 )
-"""Locks the given positions in one order. Without it, two members that change the same rows at once could be a deadlock."""
+"""SQL that locks the given positions in a fixed order. Otherwise two members that change the same rows at once could
+deadlock."""
 _FORGOTTEN_S = 3_600
 """Members that were silent for this many seconds are deleted. They lost their partitions much earlier, when their lease
 ended."""
@@ -59,7 +60,7 @@ RENEW = """update {s}.group_members set seen = {seconds} where group_name {text:
         select token from {s}.group_members where group_name {text:groups} and token {text:tokens} {skip})
     returning 'renewed', group_name, token, 0, 0, 0"""
 _BUSY = "!busy"
-"""Follows the topics in the row of a member that is not free. No topic has this name, so earlier releases ignore it."""
+"""A pseudo-topic that ends the topic list of a busy member. No topic has this name, so earlier releases ignore it."""
 DIGESTS = f"""select 'live', group_name, token, case when topics like '%"{_BUSY}"]' then 1 else 0 end, 0, 0
     from {{s}}.group_members where group_name {{text:groups}} and {_LIVE}
     union all select 'positions', group_name, '', count(*), sum(epoch), count(nullif(member, ''))
@@ -68,23 +69,24 @@ DIGESTS = f"""select 'live', group_name, token, case when topics like '%"{_BUSY}
 
 
 class Load(enum.Enum):
-    """Says whether a member can take work. ``worker/load_reporter.py`` decides that."""
+    """Whether a consumer group member can take more work. ``worker/load_reporter.py`` decides that."""
 
     FREE = enum.auto()
     BUSY = enum.auto()
-    """It reads its share of the partitions, but others do not give up theirs for it."""
+    """The member reads its share of the partitions, but other members do not give up theirs for it."""
     BLOCKED = enum.auto()
-    """It is busy, and messages wait behind its long runs. It gives up all partitions if other members are free."""
+    """The member is busy, and messages wait behind its long runs. It gives up all partitions if other members are free."""
     ASIDE = enum.auto()
-    """It is blocked, and has given them up. It is still a member, but its row lists no topic."""
+    """The member is blocked, and has given up its partitions. It is still a member, but its row lists no topic."""
 
     def token(self, own: str) -> str:
-        """Returns the token in the member's row. The others share the partitions anew when it changes, as after a join."""
+        """Returns the token to store in the member's row under this load. When the token changes, the other members rebalance
+        the partitions, as after a join."""
         return f"{own}-aside" if self is Load.ASIDE else own
 
 
 class TopicLog(NamedTuple):
-    """A topic as the broker has it now."""
+    """A topic's name, id and number of partitions, as the broker has them now."""
 
     topic: str
     log: str
@@ -93,7 +95,7 @@ class TopicLog(NamedTuple):
 
 
 class LogPosition(NamedTuple):
-    """A position in one partition of a log."""
+    """A consumer group's position in one partition of a topic, whose id is ``log``."""
 
     log: str
     number: int
@@ -103,71 +105,74 @@ class LogPosition(NamedTuple):
 
 
 class Digest(NamedTuple):
-    """Sums up the rows from which the members of a group decide. It changes when one of them may decide otherwise."""
+    """A summary of a consumer group's members and partition assignments. When it changes, a member may have to rebalance."""
 
     members: frozenset[str]
-    """The tokens of the live ones."""
+    """The tokens of the live members."""
     partitions: int = 0
     epochs: int = 0
-    """Their sum, which grows whenever a partition is taken."""
+    """The sum of the partitions' epochs, which grows whenever a partition is taken."""
     taken: int = 0
-    """Partitions that name a member. It falls when one is given up."""
+    """The number of partitions that are assigned to a member. It falls when one is given up."""
     busy: int = 0
-    """Live members that are not free."""
+    """The number of live members that are busy."""
 
 
 class Renewal(NamedTuple):
+    """The result of renewing the leases of several consumer group members."""
+
     digests: dict[str, Digest]
-    """For the token of each member whose lease was renewed: that of its group."""
+    """By the token of each member whose lease was renewed, the digest of its group."""
     server: str | None
-    """What ``SessionSteps.server`` would return, if the statement can tell."""
+    """The database server's identity, as from ``DatabaseSessionSteps.server``; None if the statement cannot determine it."""
 
 
 class GroupShare(NamedTuple):
-    """Lists the partitions of a member, as of its last heartbeat."""
+    """The partitions that are assigned to a consumer group member, as of its last heartbeat."""
 
     mine: list[LogPosition]
     surplus: list[tuple[str, int]]
-    """Partitions (log, number) among ``mine`` that it should give up to other members."""
+    """Partitions (log, number) among ``mine`` that the member should give up to other members."""
     wanting: bool
-    """True while other members still have partitions that this one should get."""
+    """True while other members still have partitions that this member should get."""
     missing: list[TopicLog]
     """Topics in which the group has partitions without a position. Call ``begin`` for them, then ``beat`` again."""
     digest: Digest
-    """Of the rows from which this was decided."""
+    """The digest of the rows from which this assignment was computed."""
     others_are_free: bool
-    """Whether each of its topics is also read by another member that is free."""
+    """Whether each of the member's topics is also read by another member that is not busy."""
 
 
 class GroupRows:
-    """Has the step functions for groups, the same for all stores."""
+    """Step functions that keep consumer group membership, partition assignments and positions in the database. They are the
+    same for all stores."""
 
     _server = "null"
-    """The SQL for ``Renewal.server``."""
+    """The SQL for ``GroupLeaseRenewal.server``."""
     _patience = _impatience = "true"
-    """Conditions that are always true, and set how long their statement waits for a row's lock."""
+    """SQL conditions that are always true, and as a side effect set how long their statement waits for a row lock."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
 
     def impatient(self) -> Self:
-        """Returns the same step functions, for a connection that serves many groups: their statements fail soon, with
-        ``StoreFault.CONTENTION``, where they would wait for a row."""
+        """Returns a copy of these step functions whose statements soon fail with ``StoreFault.CONTENTION`` instead of waiting
+        for a row lock. It is for a connection that serves many groups."""
         other = copy.copy(self)
         other._patience = self._impatience
         return other
 
     def _sql(self, text: str, rows: Iterable[LogPosition] = (), **parameters: Any) -> Sql:
-        return self._sql_for(text, [(parameters["group_name"], one) for one in rows], **parameters)
+        return self._sql_for(text, [(parameters["group_name"], position) for position in rows], **parameters)
 
     def _sql_for(self, text: str, rows: Iterable[tuple[str, LogPosition]], **parameters: Any) -> Sql:
-        values = json.dumps([dict(zip(_COLUMNS, (group, *one), strict=True)) for group, one in sorted(rows)])
+        values = json.dumps([dict(zip(_COLUMNS, (group, *position), strict=True)) for group, position in sorted(rows)])
         text = text.replace("{patience}", self._patience).replace("{server}", self._server)
         return self._texts.sql(text, **parameters, v=values, **self._texts.lease_clock())
 
     def join(self, group: str, name: str, token: str, topics: Sequence[str]) -> Steps[None]:
-        """Makes the process ``token`` the member of that name. If another process had the name, its partitions are free at
-        once."""
+        """Adds the process ``token`` to a consumer group as the member ``name``. If another process had that name, its
+        partitions are free at once."""
         yield self._sql(
             "delete from {s}.group_members where group_name = :group_name and name in (select name from {s}.group_members "
             f"where group_name = :group_name and abs({{seconds}} - seen) > {_FORGOTTEN_S} {{skip}})",
@@ -182,7 +187,8 @@ class GroupRows:
         )
 
     def renew(self, groups: Collection[str], tokens: Collection[str], *, lease_s: float) -> Steps[Renewal]:
-        """Renews the leases of many members. Leaves out those whose row is locked or gone, or has another token by now."""
+        """Renews the leases of many consumer group members, and returns their groups' digests. Leaves out members whose row is
+        locked or deleted, or has another token by now."""
         values = self._texts.values
         rows = yield from self._renew(groups=values(groups), tokens=values(tokens), lease_s=lease_s)
         live: dict[str, set[str]] = defaultdict(set)
@@ -218,8 +224,9 @@ class GroupRows:
         lease_s: float,
         load: Load = Load.FREE,
     ) -> Steps[GroupShare | None]:
-        """Renews the member's lease and takes the free partitions that it should get. Returns None if another process has
-        taken the name. ``logs`` are the existing ones among the member's ``topics``."""
+        """Sends a consumer group member's heartbeat: renews its lease, takes the free partitions that it should get, and
+        returns its assignment. Returns None if another process has taken the name. ``logs`` are those of the member's
+        ``topics`` that exist."""
         listed = ([] if load is Load.ASIDE else sorted(topics)) + ([] if load is Load.FREE else [_BUSY])
         renewed = yield self._sql(
             _MEMBER + self._texts.on_conflict("group_name, name", f"{_REPLACED} where m.token in (:own, :aside)"),
@@ -237,41 +244,53 @@ class GroupRows:
             group_name=group,
             lease_s=lease_s,
         )
-        readers = {who: (whose, json.loads(read)) for who, whose, read in live.rows} | {name: (load.token(token), listed)}
-        free = [read for who, (_, read) in readers.items() if who != name and _BUSY not in read]
-        others_are_free = all(any(topic in read for read in free) for topic in topics)
+        readers = {member: (member_token, json.loads(member_topics)) for member, member_token, member_topics in live.rows} | {
+            name: (load.token(token), listed)
+        }
+        free = [
+            member_topics for member, (_, member_topics) in readers.items() if member != name and _BUSY not in member_topics
+        ]
+        others_are_free = all(any(topic in member_topics for member_topics in free) for topic in topics)
         steps_aside = load is Load.ASIDE or (load is Load.BLOCKED and others_are_free)
-        names = {whose: who for who, (whose, _) in readers.items()}
-        found = yield self._sql(
+        names = {member_token: member for member, (member_token, _) in readers.items()}
+        result = yield self._sql(
             "select log, number, epoch, position, member from {s}.group_positions where group_name = :group_name",
             group_name=group,
         )
         owners: dict[str, dict[int, str]] = {}
         known: dict[str, dict[int, LogPosition]] = {}
-        for *position, owner in found.rows:
-            one = LogPosition(*position)
-            known.setdefault(one.log, {})[one.number] = one
+        for *position, owner in result.rows:
+            stored = LogPosition(*position)
+            known.setdefault(stored.log, {})[stored.number] = stored
             if owner in names:
-                owners.setdefault(one.log, {})[one.number] = names[owner]
+                owners.setdefault(stored.log, {})[stored.number] = names[owner]
         taking: list[LogPosition] = []
         surplus: list[tuple[str, int]] = []
         wanting = False
         missing = [log for log in logs if len(known.get(log.log, ())) < log.partitions]
-        there = [log for log in logs if log not in missing]
-        for topic, log, partitions in () if steps_aside else there:
-            readers_of_it = sorted(who for who, (_, read) in readers.items() if topic in read)
-            due = share(partitions, owners.get(log, {}), readers_of_it, name, zlib.crc32(topic.encode()))
+        positioned = [log for log in logs if log not in missing]
+        for topic, log, partitions in () if steps_aside else positioned:
+            topic_readers = sorted(member for member, (_, member_topics) in readers.items() if topic in member_topics)
+            due = share(partitions, owners.get(log, {}), topic_readers, name, zlib.crc32(topic.encode()))
             taking += [known[log][number] for number in due.take]
             surplus += [(log, number) for number in due.give_up]
             wanting = wanting or due.wanting
-        mine = [known[log][number] for _, log, _ in there for number, who in owners.get(log, {}).items() if who == name]
+        mine = [
+            known[log][number] for _, log, _ in positioned for number, member in owners.get(log, {}).items() if member == name
+        ]
         if steps_aside:
-            surplus = [(one.log, one.number) for one in mine]
+            surplus = [(partition.log, partition.number) for partition in mine]
         if taking:
             mine += yield from self._take(group, token, taking)
-        epochs = sum(row[2] for row in found.rows)
-        taken = sum(bool(row[4]) for row in found.rows)
-        digest = Digest(frozenset(names), len(found.rows), epochs, taken, sum(_BUSY in read for _, read in readers.values()))
+        epochs = sum(row[2] for row in result.rows)
+        taken = sum(bool(row[4]) for row in result.rows)
+        digest = Digest(
+            frozenset(names),
+            len(result.rows),
+            epochs,
+            taken,
+            sum(_BUSY in member_topics for _, member_topics in readers.values()),
+        )
         return GroupShare(sorted(mine), surplus, wanting, missing, digest, others_are_free)
 
     def _take(self, group: str, token: str, taking: Sequence[LogPosition]) -> Steps[list[LogPosition]]:
@@ -286,7 +305,7 @@ class GroupRows:
         return [LogPosition(*row) for row in taken.rows]
 
     def begin(self, group: str, topic: str, log: str, positions: Mapping[int, int]) -> Steps[None]:
-        """Stores first positions for partitions that have none."""
+        """Stores a consumer group's starting positions for those partitions of a topic that have none."""
         yield self._sql(
             "insert into {s}.group_positions (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where {{patience}} "
@@ -297,15 +316,17 @@ class GroupRows:
         )
 
     def store(self, group: str, positions: Sequence[LogPosition]) -> Steps[list[tuple[str, int]]]:
-        """Moves positions forward, never back. Returns the partitions (log, number) that no other member has taken since."""
-        stored = yield from self.store_all([(group, one) for one in positions])
+        """Commits a consumer group's positions; they only move forward. Returns the partitions (log, number) that no other
+        member has taken meanwhile."""
+        stored = yield from self.store_all([(group, position) for position in positions])
         return [(log, number) for _, log, number, _ in stored]
 
     def store_all(
         self, positions: Sequence[tuple[str, LogPosition]], server: str | None = None
     ) -> Steps[list[tuple[str, str, int, int]]]:
-        """Does the same for many groups, and returns (group, log, number, epoch). Stores nothing unless the database still
-        runs on ``server``, if that is given: behind a pooler, a connection outlasts a failover."""
+        """Commits the positions of many consumer groups, like ``store``, and returns (group, log, number, epoch) of those
+        stored. If ``server`` is given, stores nothing unless the database still runs on that server: behind a pooler, a
+        connection outlasts a failover."""
         stored = yield self._sql_for(
             "update {s}.group_positions as p "
             f"set position = case when v.to_position > p.position then v.to_position else p.position end from {_LOCKED} "
@@ -317,7 +338,7 @@ class GroupRows:
         return [(group, log, number, epoch) for group, log, number, epoch in stored.rows]
 
     def give_up(self, group: str, token: str, partitions: Iterable[tuple[str, int]]) -> Steps[None]:
-        """Frees partitions, if the member still has them."""
+        """Releases these partitions (log, number), if the consumer group member ``token`` still owns them."""
         yield self._sql(
             f"update {{s}}.group_positions as p set member = '' from {_LOCKED} where {_SAME} and p.member = :token",
             [LogPosition(log, number, 0, 0) for log, number in partitions],
@@ -334,23 +355,24 @@ class GroupRows:
         )
 
     def positions(self, group: str) -> Steps[list[LogPosition]]:
-        found = yield self._sql(
+        result = yield self._sql(
             "select log, number, epoch, position from {s}.group_positions where group_name = :group_name order by log, number",
             group_name=group,
         )
-        return [LogPosition(*row) for row in found.rows]
+        return [LogPosition(*row) for row in result.rows]
 
     def has_read(self, group: str, topic: str) -> Steps[bool]:
         """Returns whether the group has a position in this topic, or in a deleted one of the same name."""
-        found = yield self._sql(
+        result = yield self._sql(
             "select count(*) from {s}.group_positions where group_name = :group_name and topic = :topic",
             group_name=group,
             topic=topic,
         )
-        return bool(found.rows[0][0])
+        return bool(result.rows[0][0])
 
     def set_position(self, group: str, topic: str, log: str, number: int, position: int, *, lease_s: float) -> Steps[bool]:
-        """Moves a position anywhere, also back. Returns False, and changes nothing, if the group has a live member."""
+        """Sets a consumer group's position in one partition, even backwards. Returns False, and changes nothing, if the group
+        has a live member."""
         done = yield self._sql(
             "insert into {s}.group_positions as p (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} "
@@ -374,8 +396,8 @@ class GroupRows:
 
     def is_deserted(self, group: str, *, lease_s: float) -> Steps[bool]:
         """Returns whether the group has no live member."""
-        found = yield self._sql(f"select {_DESERTED}", group_name=group, lease_s=lease_s)
-        return bool(found.rows[0][0])
+        result = yield self._sql(f"select {_DESERTED}", group_name=group, lease_s=lease_s)
+        return bool(result.rows[0][0])
 
 
 def sqlite_groups() -> GroupRows:

@@ -35,27 +35,29 @@ if TYPE_CHECKING:
 __all__ = ["NOBODY", "Guard", "Phase", "flushes", "guard_of", "outside_refusal", "refusal", "too_late"]
 
 NOBODY = object()
-"""The ``user`` of a connection that waits for its next loan."""
+"""The ``user`` of a pooled connection that no runner has borrowed at the moment."""
 _FLUSHES = re.compile(r"\b(savepoint|release|rollback)\b|outbox|pg_logical_emit_message", re.I)
 _READ_CHARS = 2_000
-"""Longer statements are not searched for savepoints and events. They are treated as if they had some."""
+"""Statements with more characters than this are not searched for savepoints and events. They are treated as if they had
+some."""
 _log = logs.get("worker")
 
 
 class Phase(enum.Enum):
-    """Says whose statements a guarded connection gets."""
+    """Whose statements a guarded connection is running: the worker's or a handler's."""
 
     FREE = "free"
-    """The worker's, and no handler has run in this transaction. Only now may it be ended."""
+    """The worker uses the connection, and no handler has run in this transaction. Only now may the transaction be ended."""
     OUTSIDE = "outside"
-    """Those of an ``effects=True`` handler that has not called ``ctx.begin()``. They would be committed at once."""
+    """An ``effects=True`` handler runs and has not called ``ctx.begin()``. Its statements would be committed at once."""
     HANDLER = "handler"
-    """A handler's, in the transaction."""
+    """A handler runs in the transaction."""
     BETWEEN = "between"
-    """The worker's, after a handler has run in this transaction."""
+    """The worker uses the connection, after a handler has run in this transaction."""
 
 
 _FREE, _OUTSIDE, _HANDLER, _BETWEEN = Phase
+# The phases that may follow each phase.
 _MOVES = {
     "free": (_HANDLER, _OUTSIDE, _FREE),
     "outside": (_HANDLER, _FREE),
@@ -65,6 +67,8 @@ _MOVES = {
 
 
 def refusal(what: str) -> HandlerEndedTransaction:
+    """Returns the error for a handler that tried to end the worker's transaction; ``what`` says how, such as "called
+    commit()"."""
     return HandlerEndedTransaction(
         f"a handler {what} on the worker's connection: the worker commits after the handler has returned, together "
         f"with the inbox row; remove that (raise an error to roll back; a savepoint is fine)"
@@ -72,6 +76,7 @@ def refusal(what: str) -> HandlerEndedTransaction:
 
 
 def outside_refusal() -> EffectNotAllowed:
+    """Returns the error for an ``effects=True`` handler that uses the worker's connection before ``ctx.begin()``."""
     return EffectNotAllowed(
         "an effects=True handler uses the worker's connection outside of a transaction, where a retry would repeat "
         "what it writes: call ctx.begin() first (ctx.reading() gives the connection for its block only)"
@@ -79,7 +84,8 @@ def outside_refusal() -> EffectNotAllowed:
 
 
 def too_late(text: str, **about: object) -> EffectNotAllowed:
-    """Returns the error for a task or thread that has outlived its handler. Logs it too, since nobody may wait for them."""
+    """Returns the error for a task or thread that has outlived its handler. Logs it too, since that task's exception may never
+    be retrieved."""
     _log.warning("used_after_handler", **about, error=text, effect="that work is not done, and is not retried by itself")
     return EffectNotAllowed(text)
 
@@ -91,33 +97,37 @@ def flushes(text: str) -> bool:
 
 
 class Guard:
-    """Base of the guarded connections. Each store has a subclass that is also its driver's connection class.
+    """Base class of connections that keep a handler from committing, rolling back or closing the worker's transaction. Each
+    store has a subclass that is also its driver's connection class.
 
-    Only the connection's owner reads and writes these fields, except for SQLite's ``cut``."""
+    Only the connection's owner reads and writes these fields, except for SQLite's ``cut``.
+    """
 
     phase = Phase.FREE
 
-    # What the owner has set
+    # Set by the worker that owns the connection
     user: object = None
-    """The runner that has borrowed the connection, or NOBODY. None if it is not one that is lent."""
+    """The runner that has borrowed the connection, or NOBODY. None if the connection is not shared between runners."""
     revoked: Callable[[], bool] | None = None
-    """Returns whether the work has gone to another thread. Every statement is refused then."""
+    """A callback that returns whether another thread has taken over the work item. Every statement is refused then."""
     may_wait: Callable[[float], bool] | None = None
-    """Gets the seconds for which a server has not answered. If it returns False, the connection is closed."""
+    """A callback that gets the seconds for which the server has not answered. If it returns False, the connection is closed."""
     work_while_waiting: Callable[[], bool] | None = None
-    """Does a little other work in place of waiting for a server's BEGIN or COMMIT. Returns whether there is more."""
+    """A callback that does a little other work while the server executes a BEGIN or COMMIT, and returns whether there is
+    more."""
     overdue: Callable[[], bool] = staticmethod(lambda: False)
-    """Returns whether the worker has cancelled the running coroutine, for its timeout or for a stop."""
+    """A callback that returns whether the worker has cancelled the running coroutine, because it timed out or the worker
+    stops."""
     thread: int | None = None
     """The thread of a synchronous runner. Other threads may send statements only while a handler runs."""
     pipelining = False
     """Whether writes of the running handler may wait in the pipeline."""
     setup: Sequence[Any] = ()
-    """The statements that ``noting_setup`` has found."""
+    """The statements with which an ORM set the connection up, as recorded by ``noting_setup``."""
 
-    # What handlers have done
+    # Records of what handlers have done
     statement_count = 0
-    """Statements that anybody has tried to send on this connection."""
+    """The number of statements that anybody has tried to send on this connection."""
     tried_commit_or_close = False
     """A handler has tried to commit this transaction, or to close the connection."""
     rolled_back = False
@@ -129,11 +139,12 @@ class Guard:
     emitted: list[OutboxRow]
     """Events that the handlers of this transaction have emitted and that are not written yet."""
     contended: BaseException | None = None
-    """The latest error with which a statement of the running handler lost against another transaction."""
+    """The latest deadlock, serialization or lock error of a statement of the running handler."""
     raised: BaseException | None = None
     """The latest error or cancellation of a statement in this transaction, unless it only follows from an earlier one."""
     write_error: BaseException | None = None
-    """Why emitted events or pipelined writes have failed. The run has failed then, even if the handler caught the error."""
+    """The error with which writing emitted events or pipelined statements failed. The run has failed then, even if the handler
+    caught it."""
 
     _allowing_blocks = 0
     _owner_pid: int | None = None
@@ -152,25 +163,28 @@ class Guard:
         self.emitted = []
         self._add_events = add
         self._execute_steps = ask
+        # A process that a handler forks inherits this connection. ``check_caller`` recognises it by its different pid.
         self._owner_pid = os.getpid()
         self._read_attributes = attrgetter(*self._attribute_names)
         self._saved_attributes = self._read_attributes(self)
 
     @contextmanager
     def noting_setup(self) -> Iterator[None]:
-        """Surrounds an ORM's first use of the connection. The settings that it makes are repeated after each reset."""
+        """Records the settings that an ORM makes during its first use of the connection, which this context manager surrounds,
+        so that they can be repeated after each reset."""
         yield
 
     def lend(self, add: Callable[[Sequence[OutboxRow]], Steps[None]]) -> None:
-        """Gives the connection to another consumer's handlers, with ``add`` as in ``remember_settings``."""
+        """Hands the connection to another consumer's handlers, by replacing the function ``add`` that writes their emitted
+        events."""
         self._add_events = add
 
     def is_cut(self) -> bool:
-        """Returns whether the server, or something on the way to it, has ended this idle connection. Never waits."""
+        """Returns whether the server, or a proxy or firewall on the way, has closed this idle connection. Never waits."""
         return False
 
     def note_thread(self) -> None:
-        """Notes that the calling thread is the runner's."""
+        """Records the calling thread as the runner's, the only one that may send statements between handler runs."""
         self.thread = get_ident()
 
     def state(self) -> TransactionIs:
@@ -182,35 +196,41 @@ class Guard:
         return False
 
     def is_busy(self) -> bool:
-        """Returns whether a driver's own thread has statements to run. ``move`` must then wait for ``wait_until_idle``."""
+        """Returns whether the driver's background thread still has statements to run. The caller must then await
+        ``wait_until_idle`` before it changes the phase."""
         return False
 
     async def wait_until_idle(self) -> None:
-        """Waits for these statements, and interrupts them once the run is ``overdue``."""
+        """Waits until the driver's background thread has run its statements, and interrupts them once the run is
+        ``overdue``."""
 
     def discard(self) -> None:
-        """Closes what is left after the driver was closed."""
+        """Releases any resources that remain after the driver's connection was closed."""
 
     # Phases
 
     def move(self, to: Phase) -> None:
-        """Goes to the next phase. Raises RuntimeError for one that cannot follow."""
+        """Changes the guard's phase. Raises RuntimeError if ``to`` cannot follow the current phase."""
         phase = self.phase
         if to not in _MOVES[phase._value_]:
             raise RuntimeError(f"a guard cannot go from {phase.name} to {to.name}")
+        # Leaving FREE begins a new transaction or run. Forget what handlers tried in the previous one, or this one would fail
+        # for it too.
         if phase is _FREE:
             self.tried_commit_or_close = self.rolled_back = False
+        # A handler is about to run, so a lock conflict that an earlier statement had must not be attributed to it.
         if to is _HANDLER or to is _OUTSIDE:
             self.contended = None
         self.phase = to
 
     def end_run(self) -> None:
-        """Ends a handler's run, and resets the driver's own settings."""
+        """Leaves the phase of a handler's run, and restores driver attributes that the handler has changed."""
         if self.phase is _HANDLER:
             self.move(_BETWEEN)
         elif self.phase is _OUTSIDE:
             self.move(_FREE)
         self.pipelining = False
+        # If this handler changed an attribute such as the row factory, the next handler on this connection would inherit it.
         if self._read_attributes(self) != self._saved_attributes:
             for name, value in zip(self._attribute_names, self._saved_attributes, strict=True):
                 setattr(self, name, value)
@@ -223,16 +243,21 @@ class Guard:
     # Emitted events and pipelined writes
 
     def write(self) -> Any:
-        """Writes the emitted events, or returns a coroutine that does."""
+        """Writes the buffered events that handlers have emitted to the outbox. On an async connection, returns a coroutine that
+        does."""
         return self._execute_steps(self._write_emitted_events())
 
     def _write_emitted_events(self) -> Steps[None]:
-        count = len(self.emitted)  # aiosqlite's thread may take events while the event loop's thread adds some
-        taken = self.emitted[:count]
+        # aiosqlite's thread may run this while a handler on the event loop's thread emits another event. Remove only the events
+        # counted here: clearing the list would lose one that was appended in between.
+        count = len(self.emitted)
+        events = self.emitted[:count]
         del self.emitted[:count]
         try:
-            yield from self._add_events(taken)
+            yield from self._add_events(events)
         except BaseException as error:
+            # The events have left the buffer. If the handler catches this error and returns, the worker must still fail the
+            # run, or the message would be committed without its events.
             self.write_error = error
             raise
 
@@ -242,21 +267,26 @@ class Guard:
         return bool(self.emitted) and (text is None or len(text) > _READ_CHARS or flushes(text))
 
     def send_pipeline(self) -> Any:
-        """Sends the writes that wait, or returns a coroutine that does. There are none without ``Dialect.pipelines``."""
+        """Sends the handler's writes that are queued in the pipeline, or returns a coroutine that does. There are none without
+        ``Dialect.pipelines``."""
 
     def drop_pipeline(self) -> None:
-        """Forgets the writes that wait. Their transaction must be rolled back."""
+        """Discards the writes that are queued in the pipeline. Their transaction must be rolled back."""
 
     # Refusals
 
     def check_caller(self) -> None:
-        """Raises RuntimeError in a process that a handler has forked, since the connection belongs to the parent. Raises
-        EffectNotAllowed in a task that has outlived its handler, and for code that uses the connection beyond its loan."""
+        """Checks that the calling code may use this connection. Raises RuntimeError in a process that a handler has forked,
+        since the connection belongs to the parent. Raises EffectNotAllowed in a task that has outlived its handler, and for
+        code that uses the connection after it was returned to the pool."""
+        # A task that a handler started inherits its run through the context variable. Once that run is over, the task's
+        # statements would land in another message's transaction, or in none.
         if (run := RUNNING.get()) is not None and run.over:
             raise too_late(
                 "a task uses the worker's connection after the handler has returned or failed: use asyncio.TaskGroup, which "
                 "ends its tasks, instead of gather or create_task"
             )
+        # The caller kept a reference to this connection, which has since gone back to the pool or to another runner.
         if (user := self.user) is not None and (user is NOBODY or (run is not None and run.runner is not user)):
             if run is not None and not run.begun:
                 raise outside_refusal()
@@ -268,21 +298,24 @@ class Guard:
             raise RuntimeError("a process that a handler has forked uses the worker's connection: open one of its own there")
 
     def allow_statements(self) -> AbstractContextManager[None]:
-        """Surrounds statements that are allowed in the phase ``OUTSIDE``: the worker's own, and the handler's within
-        ``ctx.reading()``."""
+        """Returns a context manager inside which statements are allowed although no transaction is open (phase ``OUTSIDE``):
+        the worker's own, and the handler's within ``ctx.reading()``."""
         return _AllowingBlock(self)
 
     def admit(self) -> None:
-        """Checks whether a statement is allowed. Must be called before each one. Raises EffectNotAllowed if no
-        transaction is open for it, and StoreUnavailable if the work has gone to another thread."""
+        """Checks whether a statement may be sent on this connection. Must be called before each one. Raises EffectNotAllowed if
+        no transaction is open for it, and StoreUnavailable if another thread has taken over the work item."""
         self.statement_count += 1
         self.check_caller()
+        # The worker has abandoned this thread and given its messages to another. If the old handler wakes up, it must not
+        # write.
         if self.revoked is not None and self.revoked():
             raise StoreUnavailable("the connection was given up")
         if self.phase is _HANDLER or self._allowing_blocks:
             return
         if self.phase is _OUTSIDE:
             raise outside_refusal()
+        # No handler is running now. A thread that a handler left behind would mix its statements into the worker's own.
         if self.thread is not None and self.thread != get_ident():
             raise too_late(
                 "a thread uses the worker's connection after the handler has returned or failed: wait in the handler for the "
@@ -297,8 +330,11 @@ class Guard:
         )
 
     def refuse(self, what: str) -> None:
+        """Raises HandlerEndedTransaction if only the worker may end the open transaction. ``what`` says what the handler
+        tried."""
         self.check_caller()
         if self.guarded:
+            # Record the attempt before raising, so that the worker learns of it even if the handler catches the error.
             self.tried_commit_or_close = True
             raise refusal(what)
 
@@ -311,13 +347,17 @@ class Guard:
         return super().close()  # type: ignore[misc]
 
     def defers_rollback(self) -> bool:
-        """Returns whether a rollback is left to the worker, and remembers that the handler asked for it."""
+        """Returns whether a requested rollback must be left to the worker, and if so records that the handler asked for it."""
         self.check_caller()
+        # A real rollback would also undo the inbox rows, and the handler's later statements would run outside the transaction.
+        # So only record the request; the worker rolls back after the handler has ended.
         self.rolled_back = self.rolled_back or self.guarded
         return self.guarded
 
 
 class _AllowingBlock:
+    """The context manager that ``ConnectionGuard.allow_statements`` returns. It counts, so that blocks can be nested."""
+
     def __init__(self, guard: Guard) -> None:
         self._guard = guard
 
@@ -329,7 +369,7 @@ class _AllowingBlock:
 
 
 def guard_of(driver: object) -> Guard:
-    """Returns the guard of a handler's connection. aiosqlite's connection wraps it."""
-    found = driver if isinstance(driver, Guard) else getattr(driver, "_conn", None)
-    assert isinstance(found, Guard)
-    return found
+    """Returns the guard of a handler's connection: the connection itself, or the one that aiosqlite's connection wraps."""
+    guard = driver if isinstance(driver, Guard) else getattr(driver, "_conn", None)
+    assert isinstance(guard, Guard)
+    return guard

@@ -27,37 +27,40 @@ __all__ = [
 ]
 
 WAITING_MAX = 16
-"""Most keys that ``Admitted.waiting`` lists."""
+"""The most blocked keys that ``InboxAdmission.waiting`` lists."""
 HEADS_BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies that are read at once from parked messages; the last message may go beyond."""
 LAPSES_MAX = 2
-"""Crashes that are charged to no message before a suspect is exclusive for its whole run."""
+"""How many crashes may be charged to no message before a crash suspect runs with no other message beside it for its whole
+run."""
 
 
 class RegisteredConsumer(NamedTuple):
     id: int
     start_at: str
-    """Where the consumer begins, as declared at its first start."""
+    """The position at which the consumer begins to read, as declared at its first start."""
     paused: bool
     first: bool
     processed: int = 0
     """Number of messages processed, as last stored."""
     group: str = ""
-    """Its consumer group: the full name of its first start."""
+    """The consumer group, which is the consumer's full name at its first start."""
     topic_ids: Mapping[str, str] = MappingProxyType({})
-    """The id of each topic that it has read."""
+    """The broker's id of each topic that the consumer has read."""
     broker: str = ""
     """Identity of the broker that has these topics."""
 
 
 class Consumed(NamedTuple):
+    """The database's answer to a consumer's progress report: whether an operator has paused the consumer, and the time."""
+
     paused: bool
     now_s: float
     """The database's clock, Unix seconds."""
 
 
 class Entry(Struct, frozen=True):
-    """One message to admit."""
+    """The source, id and payload hash of a message whose inbox row is to be inserted."""
 
     source: str
     id: str
@@ -65,22 +68,26 @@ class Entry(Struct, frozen=True):
 
 
 class Admitted(NamedTuple):
+    """The result of inserting a batch's inbox rows: which messages are new, and which keys are blocked."""
+
     fresh: set[tuple[str, str]]
     """(source, id) of the messages that were not in the inbox."""
     transaction: str
     """The transaction's own id; empty where the database has none."""
     waiting: frozenset[OrderingKey] | None
-    """All keys that wait. None if there are more than ``WAITING_MAX``: then ask for the keys of the batch. Usually no key
-    waits, and no second question is needed."""
+    """All blocked keys of the consumer. None if there are more than ``WAITING_MAX``: the caller then queries the keys of its
+    batch. Usually no key is blocked, and no second query is needed."""
 
 
 class Known(NamedTuple):
+    """The state and payload hash of a message that is in the inbox already."""
+
     state: str
     hash: bytes
 
 
 class OpenRun(NamedTuple):
-    """A start marker that another worker has left open."""
+    """Another worker's start marker that has not been deleted: its messages are still running, or that worker crashed."""
 
     id: int
     worker: str
@@ -89,21 +96,22 @@ class OpenRun(NamedTuple):
     alone: bool
     crashes: int
     alive: bool
-    """True if the worker has not died, or the database has not noticed yet: behind a pooler that takes a lease."""
+    """True if the worker has not died, or the database has not noticed yet: behind a pooler that takes a lease period."""
     lapses: int = 0
-    """Crashes that were charged to no message, because this suspect no longer ran alone."""
+    """The number of crashes that were charged to no message, because other messages had started beside this crash suspect."""
     age_s: float = 0.0
     is_frozen: bool = False
     """Whether the worker's process exists, but its heartbeats have ended."""
 
     @property
     def is_working(self) -> bool:
-        """Whether its run may still be going on."""
+        """Whether the marker's run may still be in progress: its worker is alive and not frozen."""
         return self.alive and not self.is_frozen
 
 
 class Lease(NamedTuple):
-    """A key whose parked messages this worker may run. ``epoch`` must be checked before a transaction for the key commits."""
+    """A worker's lease on a blocked key, which lets it run the key's parked messages. ``epoch`` must be checked before a
+    transaction for the key commits."""
 
     key: OrderingKey
     state: str
@@ -111,7 +119,7 @@ class Lease(NamedTuple):
 
 
 class Parked(NamedTuple):
-    """Tells how much is parked for a consumer, and whether its workers have paused it because of that."""
+    """The number and size of a consumer's parked messages, and whether its workers have paused it because of them."""
 
     messages: int
     bytes: int

@@ -18,7 +18,8 @@ _Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 
 
 class KeepFields(msgspec.Struct, array_like=True):
-    """The beginning of a row ``keep:SOURCE``."""
+    """The leading fields of the JSON array in the ``meta`` row ``keep:SOURCE``, which says how long published events are
+    kept."""
 
     seconds: _Seconds
     on: bool
@@ -27,7 +28,8 @@ class KeepFields(msgspec.Struct, array_like=True):
 
 
 class RetentionFields(msgspec.Struct, array_like=True):
-    """The beginning of a row ``retention:SERVICE``."""
+    """The leading fields of the JSON array in the ``meta`` row ``retention:SERVICE``, which holds a service's retention
+    periods."""
 
     service: str
     source: str
@@ -36,7 +38,7 @@ class RetentionFields(msgspec.Struct, array_like=True):
 
 
 def parsed(value: str, kind: Any) -> Any:
-    """Returns None unless ``value`` is the JSON of a ``kind``."""
+    """Decodes the JSON text ``value`` as the type ``kind``. Returns None if it is invalid or does not match."""
     try:
         return msgspec.convert(json.loads(value), kind)
     except (ValueError, msgspec.ValidationError, RecursionError):

@@ -1,4 +1,5 @@
-"""Keeps published events in pages, and numbers the manifests that list them. Alone, unless a function says otherwise."""
+"""Stores published events in pages so that they can be resent, and numbers the manifests that list them. The step functions run
+outside a transaction unless they say otherwise."""
 
 from __future__ import annotations
 
@@ -51,23 +52,26 @@ _SOURCES_MAX = _TOPICS_MAX = 10_000
 _HEADS_MAX, _READ_BYTES = 500, 8 * 1024 * 1024
 _NEVER, _FIRST_SEQ, _PUT_MAX = 1e12, -(10**12), 100
 _ID, _ATTRIBUTES = 3, 12
-"""Positions in a kept event."""
+"""The indexes of the id and the attributes in a kept event's row."""
 _HEAD = "select id, source, topic, at, count, size, coalesce(manifest, 0), length(ids) from {s}.kept"
 
 
 class Keep(NamedTuple):
-    """For how long a source's events are kept. After it was turned off, that still holds for those that are there."""
+    """How long a source's published events are kept for resending. After keeping is turned off, the period still applies to the
+    events that are stored."""
 
     seconds: float
-    """Infinite if the row cannot be read."""
+    """The retention period. Infinite if its row in ``meta`` cannot be read."""
     on: bool
     whole_since: float = 0.0
-    """All events are kept that were published after this time. 0: it was never off after it had been on."""
+    """All events published after this time are kept. 0 if keeping was never turned off after it had been on."""
     declared_at: float = 0.0
-    """When a relay with the option last said so, or when it was turned off."""
+    """When a relay with this option last confirmed it, or when it was turned off."""
 
 
 class NewPage(NamedTuple):
+    """A batch of published events of one source and topic, encoded and ready to be stored for resending."""
+
     source: str
     topic: str
     count: int  # type: ignore[assignment]  # tuple's method of that name is not needed here
@@ -76,7 +80,7 @@ class NewPage(NamedTuple):
 
 
 class Head(NamedTuple):
-    """A kept page without its events."""
+    """The metadata of a stored page of published events, without the events themselves."""
 
     id: int
     source: str
@@ -85,12 +89,12 @@ class Head(NamedTuple):
     count: int  # type: ignore[assignment]
     size: int
     manifest: int
-    """0 if none lists it."""
+    """The number of the manifest that lists this page; 0 if none does."""
     ids_size: int
 
 
 class KeptTopic(NamedTuple):
-    """A row of ``kept_topics``."""
+    """The manifest counters of one source and topic whose published events are kept: a row of ``kept_topics``."""
 
     source: str
     topic: str
@@ -111,13 +115,14 @@ def now_s(texts: SqlTexts) -> Steps[float]:
 
 
 def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
-    """A row that cannot be read stops no relay: all events of its source are kept, and none counts as kept whole."""
-    found = yield texts.sql(
+    """Returns, by source, how long its published events are kept. An unreadable row stops no relay: all events of that source
+    are kept, but no period counts as completely kept."""
+    result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most", **beginning(meta.KEEP), most=_SOURCES_MAX
     )
     return {
         name.removeprefix(meta.KEEP): Keep(math.inf, True, at, at) if fields is None else Keep(*astuple(fields))
-        for name, value, at in found.rows
+        for name, value, at in result.rows
         for fields in [json_rows.parsed(value, json_rows.KeepFields)]
     }
 
@@ -136,8 +141,8 @@ def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:
 
 
 def keep(admin: AdminSteps, held: HeldSteps, me: int, pages: Sequence[NewPage]) -> Steps[bool]:
-    """Stores up to 100 pages, in their order. Fenced. The commit need not reach the disk: the one that makes their events
-    done comes later, and cannot outlive it."""
+    """Stores up to 100 pages of published events, in order, if the relay's registration ``me`` still exists. The commit need
+    not reach the disk: the commit that marks these events as published comes later, and cannot survive a crash without it."""
     params: dict[str, Any] = {}
     rows = []
     for n, page in enumerate(pages):
@@ -162,26 +167,27 @@ def keep(admin: AdminSteps, held: HeldSteps, me: int, pages: Sequence[NewPage]) 
 
 
 def topics(texts: SqlTexts) -> Steps[list[KeptTopic]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select {', '.join(KeptTopic._fields)} from {{s}}.kept_topics order by ended, source, topic limit {_TOPICS_MAX}"
     )
-    return [KeptTopic(*row[:-1], bool(row[-1])) for row in found.rows]  # type: ignore[call-arg]
+    return [KeptTopic(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
 
 
 def unlisted(texts: SqlTexts, most: int) -> Steps[list[Head]]:
-    """Returns the oldest pages that no manifest lists yet."""
-    found = yield texts.sql(f"{_HEAD} where manifest is null order by id limit :most", most=most)
-    return [Head(*row) for row in found.rows]
+    """Returns the oldest pages of kept events that no manifest lists yet."""
+    result = yield texts.sql(f"{_HEAD} where manifest is null order by id limit :most", most=most)
+    return [Head(*row) for row in result.rows]
 
 
 def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages: Sequence[Sequence[Head]]) -> Steps[bool]:
-    """Gives each of ``pages`` the number of a manifest, up to ``now.listed``, and stores ``now``. Fenced."""
+    """Assigns each group of kept ``pages`` to a manifest, numbered up to ``now.listed``, and stores the topic's new state
+    ``now``. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""
     first = now.listed - len(pages) + 1
     listed = [
-        {"page": head.id, "number": number, "size": len(some)} for number, some in enumerate(pages, first) for head in some
+        {"page": head.id, "number": number, "size": len(group)} for number, group in enumerate(pages, first) for head in group
     ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
-    values = ", ".join(f"cast(:{name} as {{type:{kind}}})" for name, kind in zip(KeptTopic._fields, casts, strict=True))
+    values = ", ".join(f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(KeptTopic._fields, casts, strict=True))
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
     return held.fenced(
         me,
@@ -189,7 +195,7 @@ def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages:
             Change(
                 "update {s}.kept as k set manifest = numbers.number, pages = numbers.size "
                 "from {rows:numbers page bigint, number bigint, size int} where k.id = numbers.page and k.id {any:pages}",
-                {"numbers": json.dumps(listed), "pages": texts.values(one["page"] for one in listed)},
+                {"numbers": json.dumps(listed), "pages": texts.values(entry["page"] for entry in listed)},
             ),
             Change(
                 f"insert into {{s}}.kept_topics ({', '.join(KeptTopic._fields)}) select {values} where true",
@@ -201,7 +207,7 @@ def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages:
 
 
 def note_added(texts: SqlTexts, topic: KeptTopic, number: int) -> Steps[None]:
-    """Records that the manifests up to ``number`` are in the outbox. May be repeated."""
+    """Records that the topic's manifests up to ``number`` have been added to the outbox. Safe to repeat."""
     yield texts.change(
         "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number",
         source=topic.source,
@@ -214,17 +220,17 @@ def note_added(texts: SqlTexts, topic: KeptTopic, number: int) -> Steps[None]:
 
 
 def newest(texts: SqlTexts) -> Steps[int]:
-    """Returns the id of the newest page. No page with a lower id can appear afterwards: this waits for the statements that
-    relays are running."""
-    found = yield texts.sql("select coalesce(max(id), 0) from {s}.kept")
+    """Returns the id of the newest page of kept events. No page with a lower id can appear afterwards, because this waits for
+    the statements that relays are running."""
+    result = yield texts.sql("select coalesce(max(id), 0) from {s}.kept")
     yield texts.sql("select id from {s}.relays order by id {lock}")
-    return int(found.rows[0][0])
+    return int(result.rows[0][0])
 
 
 def oldest(texts: SqlTexts, source: str) -> Steps[float | None]:
-    """Returns the time of the source's oldest page."""
-    found = yield texts.sql("select min(at) from {s}.kept where source = :source", source=source)
-    return None if found.rows[0][0] is None else float(found.rows[0][0])
+    """Returns the time of the source's oldest page of kept events, or None."""
+    result = yield texts.sql("select min(at) from {s}.kept where source = :source", source=source)
+    return None if result.rows[0][0] is None else float(result.rows[0][0])
 
 
 def first_page(
@@ -235,20 +241,21 @@ def first_page(
     since: float | None,
     manifest: int | None,
 ) -> Steps[int | None]:
-    """Returns the lowest id of the source's pages from this time on, or from this manifest of the topic on."""
+    """Returns the id of the source's first page of kept events since the time ``since``, or, if ``manifest`` is given, since
+    that manifest of the topic. None if there is no such page."""
     if manifest is None:
-        found = yield texts.sql(
+        result = yield texts.sql(
             "select min(id + 0) from {s}.kept where source = :source and at >= :since", source=source, since=since or 0.0
         )
     else:
-        found = yield texts.sql(
+        result = yield texts.sql(
             "select min(id + 0) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
             "and manifest >= :first",
             source=source,
             topic=topic,
             first=manifest,
         )
-    return None if found.rows[0][0] is None else int(found.rows[0][0])
+    return None if result.rows[0][0] is None else int(result.rows[0][0])
 
 
 def manifests_of(
@@ -258,8 +265,9 @@ def manifests_of(
     since: float | None,
     until: float | None,
 ) -> Steps[tuple[int, int] | None]:
-    """Returns the first and the last of the manifests that have pages of this time."""
-    found = yield texts.sql(
+    """Returns the first and last numbers of the topic's manifests that list events published between ``since`` and ``until``,
+    or None."""
+    result = yield texts.sql(
         "select min(manifest), max(manifest) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
         "and at between :since and :until",
         source=topic.source,
@@ -267,47 +275,49 @@ def manifests_of(
         since=since or 0.0,
         until=_NEVER if until is None else until,
     )
-    return None if found.rows[0][0] is None else (found.rows[0][0], found.rows[0][1])
+    return None if result.rows[0][0] is None else (result.rows[0][0], result.rows[0][1])
 
 
 def heads(texts: SqlTexts, source: str, topic: str | None, after: int) -> Steps[tuple[list[Head], int]]:
-    """Looks at the next pages behind ``after``. Returns those with events of this source and topic (None: any), at most 8 MB,
-    and the id to go on after. That is ``after`` at the end."""
-    found: list[Head] = []
+    """Scans the next pages of kept events after the id ``after``. Returns the metadata of those with events of this source and
+    topic (None: any), at most 8 MB, and the id at which to continue. That id equals ``after`` when no pages are left."""
+    selected: list[Head] = []
     size = 0
     for row in (yield texts.sql(f"{_HEAD} where id > :after order by id limit {_HEADS_MAX}", after=after)).rows:
         head = Head(*row)
         if head.count and head.source == source and topic in (None, head.topic):
-            if found and size + head.size > _READ_BYTES:
+            if selected and size + head.size > _READ_BYTES:
                 break
-            found.append(head)
+            selected.append(head)
             size += head.size
         after = head.id
-    return found, after
+    return selected, after
 
 
 def events_of(texts: SqlTexts, pages: Sequence[int]) -> Steps[dict[int, list[list[Any]]]]:
-    """Returns the events of those pages that are still there. Each is a row as ``RowSteps.fetch`` returns it."""
+    """Returns the kept events of those ``pages`` that still exist, by page id. Each event is a row as
+    ``OutboxReaderSteps.fetch`` returns it."""
     if not pages:
         return {}
-    found = yield texts.sql("select id, events from {s}.kept where id {any:pages} order by id", pages=texts.values(pages))
-    return {id: msgspec.msgpack.decode(events) for id, events in found.rows}
+    result = yield texts.sql("select id, events from {s}.kept where id {any:pages} order by id", pages=texts.values(pages))
+    return {id: msgspec.msgpack.decode(events) for id, events in result.rows}
 
 
 def attributes_of(texts: SqlTexts, source: str, topic: str, manifest: int, ids: set[str]) -> Steps[dict[str, str | None]]:
-    """Returns the attributes of these events of one manifest, if they are kept here. Reads only the pages that have one."""
+    """Returns, by event id, the attributes of those ``ids`` in one manifest that are kept here. Reads only the pages that
+    contain one of them."""
     pages = yield texts.sql(
         "select id, ids from {s}.kept where source = :source and topic = :topic and manifest = :manifest and manifest > 0",
         source=source,
         topic=topic,
         manifest=manifest,
     )
-    found: dict[str, str | None] = {}
+    attributes: dict[str, str | None] = {}
     for page, listed in pages.rows:
         if not all(map(ids.isdisjoint, msgspec.json.decode(listed).values())):
             rows = (yield from events_of(texts, [page])).get(page, [])
-            found |= {id: row[_ATTRIBUTES] for row in rows if (id := row[_ID].decode(errors="replace")) in ids}
-    return found
+            attributes |= {id: row[_ATTRIBUTES] for row in rows if (id := row[_ID].decode(errors="replace")) in ids}
+    return attributes
 
 
 def manifest_rows(
@@ -319,8 +329,9 @@ def manifest_rows(
     epoch: str,
     again: bool = False,
 ) -> Steps[Mapping[int, OutboxRow]]:
-    """Returns the outbox rows of these manifests, by number. Leaves out those whose pages are not all kept any more."""
-    found = yield texts.sql(
+    """Builds the outbox rows that publish the topic's manifests ``first`` to ``last``, by number. Leaves out a manifest if some
+    of its pages are no longer kept."""
+    result = yield texts.sql(
         "select manifest, pages, at, ids, {unix} from {s}.kept where source = :source and topic = :topic "
         "and manifest > 0 and manifest between :first and :last order by manifest, id",
         source=topic.source,
@@ -329,9 +340,11 @@ def manifest_rows(
         last=last,
     )
     declared = (yield from keeps(texts)).get(topic.source)
-    kept_until = _NEVER if declared is None or declared.on else min(declared.declared_at, (yield from _last_sign(texts, topic)))
+    kept_until = (
+        _NEVER if declared is None or declared.on else min(declared.declared_at, (yield from _last_page_time(texts, topic)))
+    )
     by_number: dict[int, list[tuple[Any, ...]]] = {}
-    for row in found.rows:
+    for row in result.rows:
         by_number.setdefault(row[0], []).append(row)
     return {
         number: _row_of(
@@ -355,10 +368,10 @@ def manifest_rows(
     }
 
 
-def _last_sign(texts: SqlTexts, topic: KeptTopic) -> Steps[float]:
+def _last_page_time(texts: SqlTexts, topic: KeptTopic) -> Steps[float]:
     """Returns the time of the topic's last page, except for the empty one that ends it. After that time this database may
     have been a backup, whose original went on publishing."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select max(at) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
         "and manifest >= :listed - 1 and (count > 0 or manifest < :ending)",
         source=topic.source,
@@ -366,7 +379,7 @@ def _last_sign(texts: SqlTexts, topic: KeptTopic) -> Steps[float]:
         listed=topic.listed,
         ending=topic.listed + (not topic.ended),
     )
-    return topic.began if found.rows[0][0] is None else float(found.rows[0][0])
+    return topic.began if result.rows[0][0] is None else float(result.rows[0][0])
 
 
 def _row_of(manifest: manifests.Manifest) -> OutboxRow:
@@ -389,7 +402,7 @@ def _row_of(manifest: manifests.Manifest) -> OutboxRow:
     )
 
 
-# Copies that go ahead of the outbox
+# Resent copies that are published ahead of the outbox
 
 
 def held_names(texts: SqlTexts, most: int) -> Steps[list[tuple[Any, ...]]]:
@@ -401,17 +414,18 @@ def held_names(texts: SqlTexts, most: int) -> Steps[list[tuple[Any, ...]]]:
 
 
 def put_first(admin: AdminSteps, rows: Sequence[OutboxRow]) -> Steps[None]:
-    """Inside, by a registration that has every lane. Holds the rows as if their topics had been unavailable, with numbers below
-    those of all events. So relays publish them first, and later events of their keys wait."""
+    """Queues ``rows`` to be published ahead of all other events. Stores them as held rows of an unavailable topic, with numbers
+    below those of all events, so later events of their keys wait. Runs in the caller's transaction; the caller must be
+    registered as a relay that owns every lane."""
     last = (yield admin.sql("select coalesce(max(seq), :none) from {s}.held where seq < 0", none=_FIRST_SEQ)).rows[0][0]
     names = ("seq", "lane", *FIELDS.split(", "))
     for begin in range(0, len(rows), _PUT_MAX):
-        some = [
+        batch = [
             columns(row) | {"seq": seq, "lane": seq % LANES if row.key is None else lane(row.key)}
             for seq, row in enumerate(rows[begin : begin + _PUT_MAX], last + 1 + begin)
         ]
-        values = ", ".join(f"({', '.join(f':{name}_{n}' for name in names)}, 'unavailable')" for n in range(len(some)))
+        values = ", ".join(f"({', '.join(f':{name}_{n}' for name in names)}, 'unavailable')" for n in range(len(batch)))
         yield admin.change(
             f"insert into {{s}}.held ({', '.join(names)}, state) values {values}",
-            **{f"{name}_{n}": row[name] for n, row in enumerate(some) for name in names},
+            **{f"{name}_{n}": row[name] for n, row in enumerate(batch) for name in names},
         )

@@ -1,4 +1,4 @@
-"""Renews all that one worker has leased, by the worker's name. Its supervisor does this while the worker cannot."""
+"""Renews all leases of one worker, by the worker's name. Its supervisor process does this while the worker cannot."""
 
 from __future__ import annotations
 
@@ -11,12 +11,13 @@ _LEASED = (
     ("blocked_keys", "consumer, topic, key, keyed", "lease_until is not null"),
     ("effects", "consumer, source, message_id, name", "state = 'in_progress'"),
 )
-"""Table, key, and the condition of its index on ``worker``."""
+"""For each table with leases: its name, its key columns, and the condition of its partial index on ``worker``."""
 
 
 def renew_all(store: Store, worker: str, lease_s: float) -> Steps[None]:
-    """Alone. Renews the worker's sessions, its leases of keys, and its calls of ``ctx.once``. Waits for no row: nobody can take
-    one that is locked. A lease that ended more than ``lease_s`` ago stays so, since the worker has given it up."""
+    """Renews a worker's session heartbeats, its leases on blocked keys, and its ``ctx.once`` calls in progress. Skips locked
+    rows, which nobody can take meanwhile. A lease that expired more than ``lease_s`` ago is not renewed, since the worker has
+    given it up. Runs outside a transaction."""
     texts = store.admin
     yield from store.sessions.renew_all(worker)
     for table, key, leased in _LEASED:

@@ -1,5 +1,5 @@
-"""Lets the positions of consumers outlast the tables, as they do at a broker that keeps them itself. The broker's records
-outlast the tables too, and a new, empty inbox would let all of them run again."""
+"""Preserves consumers' positions when bothends's tables are dropped, as a broker that stores positions itself would. The
+broker's records outlast the tables too, and without the positions a new, empty inbox would let all of them run again."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ _COLUMNS = "group_name, log, number, topic, position"
 
 
 def leave(admin: AdminSteps) -> Steps[None]:
-    """Inside, before the tables are dropped. Copies the positions to the table ``left_positions``, if there are any."""
+    """Copies the consumer groups' positions, if any, to the table ``left_positions``. Runs in the caller's transaction, before
+    the tables are dropped."""
     if "group_positions" not in (yield from admin.columns()):
         return
     yield from take_back(admin)
@@ -21,7 +22,8 @@ def leave(admin: AdminSteps) -> Steps[None]:
 
 
 def take_back(admin: AdminSteps) -> Steps[None]:
-    """Inside, after the tables are made. Undoes ``leave``."""
+    """Restores the consumer groups' positions that ``leave`` has saved, and drops its table. Runs in the caller's transaction,
+    after the tables are created."""
     if {"group_positions", "left_positions"} <= (yield from admin.columns()).keys():
         yield from admin.insert_new(
             f"insert into {{s}}.group_positions ({_COLUMNS}) select {_COLUMNS} from {{s}}.left_positions"

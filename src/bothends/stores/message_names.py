@@ -22,13 +22,15 @@ _HEADER = "ce_subject"
 
 
 def of_task(column: Column, table: str = "") -> str:
-    """Returns the SQL of the value for ``name_in``. The column is read only for tasks."""
-    at = table and f"{table}."
+    """Returns an SQL expression for the ``stored`` argument of ``name_in``: ``column`` for rows of task calls, and null for
+    other rows."""
+    at = f"{table}." if table else ""
     return f"case when {at}type = '{TASK_TYPE}' then {at}{column} end"
 
 
 def name_in(type: str, stored: str | bytes | memoryview | None) -> str:
-    """Returns the name of a message with these attributes (text) or headers (bytes). A damaged row is named by its type."""
+    """Returns a message's display name: the task's name from its ``stored`` attributes (text) or headers (bytes), or else its
+    event type. A damaged row is also named by its type."""
     if not stored:
         return type
     try:
@@ -40,8 +42,8 @@ def name_in(type: str, stored: str | bytes | memoryview | None) -> str:
 
 
 def is_named(admin: AdminSteps, name: str, column: Column, table: str = "") -> tuple[str, dict[str, Any]]:
-    """Returns the condition for rows with this name or type, and its parameters."""
-    at = table and f"{table}."
+    """Returns an SQL condition for messages with this task name or event type, and its parameters."""
+    at = f"{table}." if table else ""
     if name_from(TASK_TYPE, name) != name:
         return f"{at}type = :name", {"name": name}
     # Both forms end with the name, or begin with its length, so no longer name matches.

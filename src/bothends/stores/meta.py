@@ -1,6 +1,7 @@
-"""Names every kind of row in the table ``meta``, and finds the rows whose names begin alike.
+"""Names every kind of row in the key-value table ``meta``, and finds rows by the prefix of their name.
 
-Releases share these rows during an upgrade, so a name never changes. A *dated* row has a time and a JSON list (``dated_rows``).
+Releases share these rows during an upgrade, so a name never changes. A *timestamped* row has a time and a JSON list
+(``dated_rows``).
 """
 
 from __future__ import annotations
@@ -62,41 +63,42 @@ BROKER: Final = "broker"
 DEBEZIUM: Final = "debezium"
 """The mark up to which Debezium has confirmed the log. The SQL of docs/how-to/debezium.md writes it."""
 RESENDING: Final = "resending"
-"""Dated. The resend that is being sent, and its process."""
+"""The timestamped row that names the resend in progress, and its process."""
 
 # Prefixes
 
 PUBLISH: Final = "publish "
-"""Before a source: its policy for publishing."""
+"""Followed by a source. The row holds that source's policy for publishing."""
 KEEP: Final = "keep:"
-"""Before a source: how long its published events are kept."""
+"""Followed by a source. The row says how long its published events are kept."""
 RETENTION: Final = "retention:"
-"""Before a service: how long its history and its given ids are kept."""
+"""Followed by a service. The row says how long its history and its application-chosen ids are kept."""
 TROUBLE: Final = "trouble:"
-"""Dated. Before a hash of place and reporter: what stops a worker or relay."""
+"""Followed by a hash of place and reporter. The timestamped row describes a problem that stops a worker or relay."""
 WARNING: Final = "warning:"
-"""Dated with its end. Before ``KIND:PLACE``: a fault that stops no message."""
+"""Followed by ``KIND:PLACE``. The row describes a fault that stops no message, and its timestamp is when the warning ends."""
 RECEIPT: Final = "receipt:"
-"""Dated. Before ``RELAY:HISTORY``: the last record that the broker has confirmed to that relay."""
+"""Followed by ``RELAY:HISTORY``. The timestamped row names the last record that the broker has confirmed to that relay."""
 NOTICE: Final = "notice:"
-"""Dated. Before a cause: which process tells people about it."""
+"""Followed by a cause of failure. The timestamped row says which process notifies people about it."""
 RESTORED: Final = "restored:"
-"""Dated. Before a time: the events that waited when the database was restored."""
+"""Followed by a time. The timestamped row describes the events that were unpublished when the database was restored."""
 LIMIT: Final = "limit:"
-"""Before a limit's name: the numbers that an operator has set, as a JSON object."""
+"""Followed by a limit's name. The row holds an operator's override, as a JSON object."""
 RETIRED: Final = "retired:"
-"""Dated. Before a type of event: a consumer with a handler for it was forgotten."""
+"""Followed by an event type. The timestamped row says that a consumer with a handler for it was removed."""
 
-# Prefixes before a consumer's number. These rows are removed with the consumer: see ``consumer_patterns``.
+# Prefixes that a consumer's number follows. These rows are removed with the consumer: see ``consumer_patterns``.
 
 CARRIED_OVER: Final = "carried_over:"
-"""The note about a consumer of the first release. The migration ``first_line/carry_over.sql`` writes it first."""
+"""The state of a consumer that was migrated from the first release. The migration ``first_line/carry_over.sql`` writes it
+first."""
 READS: Final = "reads:"
-"""Dated, for each topic: since when the consumer reads it."""
+"""A timestamped row for each topic: since when the consumer reads it."""
 ANSWERS: Final = "answers:"
-"""Dated, for each topic: when the consumer had a handler for which type."""
+"""A timestamped row for each topic with the consumer's coverage: when it had a handler for which type."""
 RECOVERED: Final = "recovered:"
-"""Dated, for each topic: the partitions whose position was lost."""
+"""A timestamped row for each topic: the partitions whose position was lost."""
 Seen = Literal["application", "worker", "handler", "received", "ignored", "stall", "start", "address", "bands"]
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
 handler, errors that stop them from going on, their starts, the address at which they reach the database, and their name again
@@ -104,17 +106,17 @@ if they read bands of priority. Each row has the time of the last report."""
 
 
 def carried_over_row(consumer: int) -> str:
-    """Returns the name of the row with the note about a consumer that was carried over."""
+    """Returns the name of the ``meta`` row that holds the state of a consumer migrated from the first release."""
     return f"{CARRIED_OVER}{consumer}"
 
 
 def topic_row(prefix: str, consumer: int, topic: str) -> str:
-    """Returns the name of a row of ``READS``, ``ANSWERS`` or ``RECOVERED``."""
+    """Returns the name of a consumer's ``meta`` row about one topic. ``prefix`` is ``READS``, ``ANSWERS`` or ``RECOVERED``."""
     return f"{prefix}{consumer}:{topic}"
 
 
 def seen_prefix(kind: Seen) -> str:
-    """Returns what all consumers' rows of this kind begin with. ``CONSUMER:NAME`` follows it."""
+    """Returns the prefix of the ``meta`` rows in which workers report names of this kind. ``CONSUMER:NAME`` follows it."""
     return f"{kind}:"
 
 
@@ -124,7 +126,7 @@ def seen_row(kind: Seen, consumer: int, name: str) -> str:
 
 
 def consumer_patterns(consumer: int) -> list[str]:
-    """Returns patterns of LIKE for all rows that belong to the consumer."""
+    """Returns SQL LIKE patterns for the names of all ``meta`` rows that belong to the consumer."""
     return [
         carried_over_row(consumer),
         *(topic_row(prefix, consumer, "%") for prefix in (READS, ANSWERS, RECOVERED)),
@@ -148,6 +150,7 @@ _LAST = re.compile(r"(.*)([0-8a-y])", re.DOTALL)
 
 
 def beginning(text: str) -> dict[str, str]:
-    """Returns the parameters of ``BEGINS``. The bound differs in a letter or digit, since collations may ignore other signs."""
-    found = _LAST.match(text)
-    return {"beginning": text, "beyond": found[1] + chr(ord(found[2]) + 1) if found else text}
+    """Returns the SQL parameters with which the condition ``BEGINS`` matches names that start with ``text``. The upper bound
+    differs in a letter or digit, since collations may ignore other characters."""
+    match = _LAST.match(text)
+    return {"beginning": text, "beyond": match[1] + chr(ord(match[2]) + 1) if match else text}

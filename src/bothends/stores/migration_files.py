@@ -36,41 +36,45 @@ class Migration(NamedTuple):
 
     @property
     def oldest_code(self) -> int:
-        """The earliest version whose code this migration leaves able to run."""
-        return int(found[1]) if (found := _OLDEST_CODE.match(self.up)) else 1
+        """The earliest schema version whose code can still run after this migration."""
+        return int(match[1]) if (match := _OLDEST_CODE.match(self.up)) else 1
 
 
 @lru_cache(maxsize=8)
 def migrations(dialect: str) -> tuple[Migration, ...]:
     """Returns all migrations of a kind of database, the oldest first. Their numbers are 1, 2, 3, ..."""
     folder = _FOLDER / dialect
-    found = []
+    loaded = []
     for entry in folder.iterdir():
         if match := _NAME.fullmatch(entry.name):
             name = f"{match[1]}_{match[2]}"
             up, down = ((folder / f"{name}.{way}.sql").read_text("utf-8") for way in ("up", "down"))
-            found.append(Migration(int(match[1]), name, up, down))
-    found.sort()
-    if [m.number for m in found] != list(range(1, len(found) + 1)):
+            loaded.append(Migration(int(match[1]), name, up, down))
+    loaded.sort()
+    if [m.number for m in loaded] != list(range(1, len(loaded) + 1)):
         raise ConfigError(f"the package's migrations in {folder} have gaps: reinstall it")
-    return tuple(found)
+    return tuple(loaded)
 
 
 def newest() -> int:
-    """Returns the version that this package needs. All kinds of database count the same versions."""
+    """Returns the schema version that this package needs. All kinds of database have the same version numbers."""
     return len(migrations("sqlite"))
 
 
 def carry_over(dialect: str) -> tuple[str, str]:
-    """Returns the SQL that makes version 1 from the tables of the first release, and the SQL to run after the last
+    """Returns the SQL that converts the first release's tables to schema version 1, and the SQL to run after the last
     migration."""
     folder = _FOLDER / dialect / "first_line"
     first = statements(migrations(dialect)[0].up, "{s}")
 
     def creating(name: re.Match[str]) -> str:
         made = re.compile(rf"create (table|function|index( \w+)? on) (\{{s\}}\.|bothends_){name[1]}\b")
-        chosen = (one.replace("create function", "create or replace function", 1) for one in first if made.match(one))
-        return "\n".join(f"{one};" for one in chosen)
+        chosen = (
+            statement.replace("create function", "create or replace function", 1)
+            for statement in first
+            if made.match(statement)
+        )
+        return "\n".join(f"{statement};" for statement in chosen)
 
     after = folder / "after.sql"
     text = _FROM_0001.sub(creating, (folder / "carry_over.sql").read_text("utf-8"))
@@ -86,7 +90,7 @@ def statements(text: str, schema: str) -> list[str]:
     """Returns the statements of one file, without comments. A ``;`` inside quotes, ``$$`` bodies and SQLite's triggers ends no
     statement."""
     text = with_schema(text, schema)
-    found = []
+    complete = []
     begin = 0
     kept = ""
     for token in _TOKEN.finditer(text):
@@ -96,8 +100,8 @@ def statements(text: str, schema: str) -> list[str]:
         if token["end"] and _WITHIN.match(kept):
             kept += ";"
         elif token["end"]:
-            found.append(kept.strip())
+            complete.append(kept.strip())
             kept = ""
     if (kept + text[begin:]).strip():
         raise ConfigError(f"a migration ends without ';': {kept[:60]!r}")
-    return found
+    return complete

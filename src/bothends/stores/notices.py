@@ -1,6 +1,7 @@
-"""Decides which of many processes may tell people about a cause, by rows of ``meta`` that last for a while.
+"""Decides which of many processes notifies people about a cause of failure, using rows in ``meta`` that expire.
 
-A row names its process until that has told them. So one that is killed before that does not silence the cause.
+A row names its process until that process has sent the notification. So if the process is killed before that, another one can
+take over.
 """
 
 from __future__ import annotations
@@ -15,16 +16,17 @@ from bothends.system.processes import lives, this_process
 __all__ = ["claim", "told"]
 
 _ROWS_MAX = 1_000
-_TELLING_S = 120.0
-"""Seconds after which a process counts as having failed to tell, even if it lives or is on another host."""
+_NOTIFY_TIMEOUT_S = 120.0
+"""Seconds after which a process counts as having failed to notify, even if it is alive or on another machine."""
 
 
 def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps[bool]:
-    """Alone. Returns whether this process is the first for ``cause`` within that time, and among the first ``most`` for all
-    causes. If so, ``told`` must follow. Callers at the same moment can exceed ``most``."""
-    standing, has_server = 0, admin.dialect.has_server
+    """Claims the right to notify people about ``cause``. Returns True if this process is the first for that cause within
+    ``within_s`` seconds, and among the first ``most`` for all causes; it must then call ``mark_notified``. Concurrent callers
+    can exceed ``most``. Runs outside a transaction."""
+    active_claims, has_server = 0, admin.dialect.has_server
     for row in (yield from dated_rows.read(admin, meta.NOTICE, _ROWS_MAX)):
-        # The conditions spare a row that another caller has written anew.
+        # Each delete checks the row's value, so that it spares a row that another caller has rewritten since it was read.
         if row.age_s >= within_s:
             yield admin.change(
                 "delete from {s}.meta where name = :name and value < :before",
@@ -34,7 +36,7 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
         elif (
             row.name == meta.NOTICE + cause
             and row.fields
-            and (row.age_s >= _TELLING_S or lives(str(row.fields[0]), has_server) is False)
+            and (row.age_s >= _NOTIFY_TIMEOUT_S or lives(str(row.fields[0]), has_server) is False)
         ):
             yield admin.change(
                 f"delete from {{s}}.meta where name = :name and {admin.contains('value', 'teller')}",
@@ -42,8 +44,8 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
                 teller=json.dumps(row.fields[0]),
             )
         else:
-            standing += 1
-    if standing >= most:
+            active_claims += 1
+    if active_claims >= most:
         return False
     added = yield from admin.insert_new(
         "insert into {s}.meta (name, value) values (:name, cast({unix} as {type:text}) || ' ' || cast(:fields as {type:text}))",
@@ -56,5 +58,6 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
 
 
 def told(admin: AdminSteps, cause: str) -> Steps[None]:
-    """Alone. Makes the claim last for all of its time."""
+    """Records that the notification about ``cause`` was sent, so that the claim lasts its full period even if this process
+    dies. Runs outside a transaction."""
     yield from dated_rows.write(admin, meta.NOTICE + cause, [])

@@ -1,7 +1,7 @@
-"""Stores how far the ``on_dead`` call of a message has come, in one row among its outside calls.
+"""Stores the progress of a message's ``on_dead`` callback, in a reserved row of the table of external calls (``effects``).
 
-The row shares their retention: it outlives the message's inbox row and its open dead letter. It uses only states that every
-release purges.
+The row shares that table's retention: it outlives the message's inbox row and its open dead letter. It uses only states that
+every release purges.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ON_DEAD = "(on_dead)"
 """The row's name in ``effects``."""
 _DEADLINE = "(deadline)"
 RESERVED_NAMES = (ON_DEAD, _DEADLINE)
-"""The rows in ``effects`` that are no outside calls."""
+"""The names of the rows in ``effects`` that are bookkeeping, not external calls."""
 _ENDED = HandlerEndedTransaction.__name__
 _OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 _ROW = f"{_OF_MESSAGE} and name = '{ON_DEAD}'"
@@ -33,7 +33,7 @@ Name = tuple[str, str]
 
 
 class CallState(enum.Enum):
-    """The states of the row."""
+    """Whether a message's ``on_dead`` callback is still due, is done, or must never be called."""
 
     DUE = "not_sent"
     """The dead letter is not stored yet. ``result`` has its cause."""
@@ -43,7 +43,8 @@ class CallState(enum.Enum):
 
 
 def write_due(texts: SqlTexts, consumer: int, name: Name, failure: bytes, key_digest: bytes) -> Steps[None]:
-    """Alone. Stores the cause of a dead letter before its call, unless the row is closed. May be repeated."""
+    """Stores the failure that will make a message a dead letter, before its ``on_dead`` callback is called. Does nothing if
+    that callback is done or barred. Runs outside a transaction. Safe to repeat."""
     yield from texts.upsert(
         _INSERT,
         unique=_UNIQUE,
@@ -57,20 +58,21 @@ def write_due(texts: SqlTexts, consumer: int, name: Name, failure: bytes, key_di
 
 
 def read_due(texts: SqlTexts, consumer: int, name: Name) -> Steps[bytes | None]:
-    """Alone. Returns what ``write_due`` has stored, if no dead letter has followed."""
-    found = yield texts.sql(
+    """Returns the failure that ``write_due`` stored for a message whose ``on_dead`` callback is still due, or None. Runs
+    outside a transaction."""
+    result = yield texts.sql(
         f"select result from {{s}}.effects where {_ROW} and state = 'not_sent' and result is not null",
         consumer=consumer,
         source=name[0],
         id=name[1],
     )
-    return bytes(found.rows[0][0]) if found.rows else None
+    return bytes(result.rows[0][0]) if result.rows else None
 
 
 def lock(texts: SqlTexts, consumer: int, name: Name) -> Steps[CallState]:
-    """Inside. Locks the row, which it makes if there is none, and returns its state. Without an inbox, nothing else
-    makes two copies of a message wait for each other."""
-    found = yield from texts.upsert(
+    """Locks a message's ``on_dead`` row, creating it if needed, and returns its state. For a consumer without an inbox, nothing
+    else makes two copies of a message wait for each other. Runs in the caller's transaction."""
+    result = yield from texts.upsert(
         _INSERT,
         unique=_UNIQUE,
         update="result = null",
@@ -81,12 +83,13 @@ def lock(texts: SqlTexts, consumer: int, name: Name) -> Steps[CallState]:
         failure=None,
         key_digest=None,
     )
-    return CallState(found.rows[0][0])
+    return CallState(result.rows[0][0])
 
 
 def read_precedents(texts: SqlTexts, consumer: int, name: Name) -> Steps[Precedents]:
-    """Inside, before the dead letter is stored. An operator's ``repeat`` allows another call, and leaves open whether the
-    earlier one has happened."""
+    """Returns what earlier runs of a message may have done: the state of each external call, and whether a dead letter says
+    that its transaction may have committed. A call that an operator allowed to ``repeat`` counts as unknown unless it has
+    completed. Runs in the caller's transaction, before the dead letter is stored."""
     message = {"consumer": consumer, "source": name[0], "id": name[1]}
     calls = yield texts.sql(
         "select name, case when decided_by = 'repeat' and state <> 'completed' then 'unknown' else state end "
@@ -102,7 +105,8 @@ def read_precedents(texts: SqlTexts, consumer: int, name: Name) -> Steps[Precede
 
 
 def close(texts: SqlTexts, consumer: int, name: Name, state: CallState) -> Steps[None]:
-    """Inside, after ``lock``. Rules out any later call."""
+    """Stores the final state of a message's ``on_dead`` callback, which rules out any later call. Runs in the caller's
+    transaction, after ``lock``."""
     yield texts.change(
         f"update {{s}}.effects set state = :state, changed_at = {{now}} where {_ROW}",
         consumer=consumer,
@@ -113,7 +117,8 @@ def close(texts: SqlTexts, consumer: int, name: Name, state: CallState) -> Steps
 
 
 def withdraw(texts: SqlTexts, consumer: int, name: Name) -> Steps[None]:
-    """Inside. Deletes the row unless it is closed, so that a later dead letter of the message may get the call."""
+    """Deletes a message's ``on_dead`` row if the callback is still due, so that a later dead letter of the message may get the
+    call. Runs in the caller's transaction."""
     yield texts.change(
         f"delete from {{s}}.effects where {_ROW} and state = 'not_sent'", consumer=consumer, source=name[0], id=name[1]
     )

@@ -1,5 +1,6 @@
-"""Keeps in the table ``meta`` what a broker has last confirmed to each relay, so that ``status`` can tell whether a failover of
-the broker has lost events. One record is enough, since a server loses only the end of what it has written."""
+"""Stores in the table ``meta`` the last record that a broker has confirmed to each relay, so that ``status`` can determine
+whether a failover of the broker has lost events. One record is enough, since a server loses only the end of what it has
+written."""
 
 from __future__ import annotations
 
@@ -19,51 +20,58 @@ Fate = Literal["no_failover", "kept", "lost"]
 
 
 class Receipt(NamedTuple):
+    """The position of the last record that a broker has confirmed to a relay."""
+
     history: str
-    """Changes with each failover or restore of the broker."""
+    """An identifier that changes with each failover or restore of the broker."""
     topic: str
     partition: int
     log: str
     """The topic's id."""
     end: int
-    """The offset behind the confirmed record."""
+    """The offset after the confirmed record."""
 
 
 class StoredReceipt(NamedTuple):
     row: str
     receipt: Receipt
     final: bool
-    """False while its relay publishes, and after it was killed then: the broker may have confirmed later records."""
+    """False while the relay is publishing, or if it was killed while publishing: the broker may then have confirmed later
+    records."""
     at_s: float
     age_s: float
 
 
 @runtime_checkable
 class GivesReceipts(Protocol):
-    """A broker that can tell after a failover whether it still has a record."""
+    """A broker that can check, after a failover, whether it still has a record that it confirmed earlier."""
 
     def add_outbox(self, database_url: str) -> bool:
-        """Notes that a relay publishes that database's outbox. Returns whether it needs receipts: not if the database goes back
-        together with the topics, and so publishes them again."""
+        """Registers that a relay publishes the outbox of this database. Returns whether that relay should store receipts. It
+        need not if the topics are in the same database, because a failover then rolls its cursor back too, and it publishes the
+        events again."""
 
     def receipt(self) -> Receipt | None:
-        """Returns the latest one of this object's publishers. Asks the broker nothing."""
+        """Returns the position of the last record that the broker has confirmed to this object's publishers, or None. Does no
+        I/O."""
 
     def fate(self, receipt: Receipt) -> Fate:
-        """Raises PublishError. A record of another broker or of a deleted topic has had no failover."""
+        """Returns whether the broker has had a failover since ``receipt``, and if so whether it has kept or lost that record. A
+        record of another broker or of a deleted topic counts as ``no_failover``. Raises PublishError."""
 
 
 def store(texts: SqlTexts, relay: str, receipt: Receipt, *, final: bool) -> Steps[None]:
-    """Stores a receipt with the database's time, in place of the relay's last one of the same history."""
+    """Stores the last record that the broker has confirmed to ``relay``, replacing the relay's earlier receipt from the same
+    broker history."""
     yield from dated_rows.write(texts, f"{meta.RECEIPT}{relay}:{receipt.history}", [receipt, final])
 
 
 def stored(texts: SqlTexts) -> Steps[list[StoredReceipt]]:
-    """Returns the receipts, the latest first."""
-    found = yield from dated_rows.read(texts, meta.RECEIPT, _ROWS_MAX)
-    return [StoredReceipt(row, Receipt(*receipt), final, at_s, age_s) for row, (receipt, final, *_), at_s, age_s in found]
+    """Returns the stored receipts of all relays, each the last record that the broker confirmed, the latest first."""
+    rows = yield from dated_rows.read(texts, meta.RECEIPT, _ROWS_MAX)
+    return [StoredReceipt(row, Receipt(*receipt), final, at_s, age_s) for row, (receipt, final, *_), at_s, age_s in rows]
 
 
 def remove(texts: SqlTexts, receipts: Sequence[StoredReceipt]) -> Steps[None]:
-    for one in receipts:
-        yield texts.change("delete from {s}.meta where name = :name", name=one.row)
+    for receipt in receipts:
+        yield texts.change("delete from {s}.meta where name = :name", name=receipt.row)

@@ -1,5 +1,6 @@
 """Stores the manifests that a consumer has received, and which of their events its inbox lacks. Times are Unix seconds, and
-those of manifests are by the producer's clock unless that is ahead. Alone, unless a function says otherwise."""
+those of manifests are by the producer's clock unless that is ahead. The step functions run outside a transaction unless they
+say otherwise."""
 
 from __future__ import annotations
 
@@ -42,19 +43,22 @@ __all__ = [
 ]
 
 FORGOTTEN = 0
-"""The number of a manifest whose own number its producer has given to another one, after a restore."""
+"""The number that a stored manifest gets when its producer, after a restore, has reused its number for another manifest."""
 _ROWS_MAX, _CHECKED_MAX = 10_000, 1_000
 _IN_ORDER = (
     "(consumer, missing, id) > (:consumer, :missing, :after) and (consumer, missing) <= (:consumer, :missing) "
     "order by consumer, missing, id"
 )
-"""Ends a condition on ``manifests``. With equalities PostgreSQL may sort all of a consumer's, or read those of others."""
+"""The end of an SQL condition that pages through ``manifests``. With equalities PostgreSQL may sort all of a consumer's rows,
+or read those of others."""
 AWAY_S = 60.0
-"""Seconds without a worker that compares, after which a source's silence counts anew."""
+"""Seconds without a worker that checks manifests, after which the time for which a source has been silent starts again from
+zero."""
 
 
 class Source(NamedTuple):
-    """A row of ``sources``. A time that cannot be believed is 0."""
+    """What a consumer knows about the manifests of one producer for one topic, such as the last number and the gaps: a row of
+    ``sources``. An implausible time is 0."""
 
     id: int
     topic: str
@@ -74,7 +78,7 @@ class Source(NamedTuple):
 
 
 class Open(NamedTuple):
-    """A manifest with the events that the inbox lacked at the last look."""
+    """A received manifest that is not fully accounted for, with the events that the inbox lacked at the last check."""
 
     id: int
     origin: int
@@ -87,8 +91,9 @@ class Open(NamedTuple):
 
 
 def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
-    """Inside. Returns how many probes of this key have come, and the place of the newest event that they found."""
-    found = yield texts.sql(
+    """Returns how many probe messages of a resend have arrived for this key, and the place of the newest event that they found
+    in the inbox. Runs in the caller's transaction."""
+    result = yield texts.sql(
         "select probes, newest from {s}.resent_keys where consumer = :consumer and resend = :resend and topic = :topic "
         "and key = :key",
         consumer=consumer,
@@ -96,11 +101,12 @@ def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) 
         topic=topic,
         key=key,
     )
-    return (found.rows[0][0], found.rows[0][1]) if found.rows else (0, 0)
+    return (result.rows[0][0], result.rows[0][1]) if result.rows else (0, 0)
 
 
 def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes, number: int, newest: int) -> Steps[None]:
-    """Inside. A probe that follows a lost one does not count. May be repeated."""
+    """Records that probe message ``number`` of a resend has arrived for this key, and the ``newest`` event that it found. A
+    probe that follows a lost one is not counted. Runs in the caller's transaction. Safe to repeat."""
     yield from texts.upsert(
         "insert into {s}.resent_keys as k (consumer, resend, topic, key, probes, newest, at) "
         "values (:consumer, :resend, :topic, :key, :first, :newest, {unix})",
@@ -121,16 +127,16 @@ def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: b
 
 
 def sources(texts: SqlTexts, consumer: int) -> Steps[list[Source]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select {', '.join(Source._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer order by id desc "
         f"limit {_ROWS_MAX}",
         consumer=consumer,
     )
-    return [source_of(Source(*row), now_s) for *row, now_s in reversed(found.rows)]
+    return [source_of(Source(*row), now_s) for *row, now_s in reversed(result.rows)]
 
 
 def source_of(stored: Source, now_s: float) -> Source:
-    """Converts the values of a row."""
+    """Converts the raw values of a ``sources`` row: parses its gaps, and replaces implausible times by 0."""
     return stored._replace(
         gaps=[Gap(first, last, believable(since, now_s)) for first, last, since in json.loads(str(stored.gaps))],
         ended=bool(stored.ended),
@@ -141,8 +147,8 @@ def source_of(stored: Source, now_s: float) -> Source:
 
 
 def _local(at: float, *, sent: float, now_s: float) -> float:
-    """Returns a manifest's time by this database's clock, from 1970 to now. One that is too early for a clock as far ahead as
-    ``sent`` is from before that clock leapt."""
+    """Converts a manifest's time ``at`` to this database's clock, between 1970 and now, by subtracting how far ``sent`` shows
+    the producer's clock to be ahead. A time too early for that is from before that clock jumped, and is not shifted."""
     ahead_s = max(0.0, sent - now_s)
     return min(now_s, at - ahead_s if at >= ahead_s else at)
 
@@ -153,19 +159,19 @@ def lock_of(consumer: int) -> str:
 
 
 def after_heartbeats(known: Sequence[Source], received: Sequence[Manifest], now_s: float) -> list[Source] | None:
-    """Returns the sources that manifests without events change, as ``receive`` would leave them. Returns None if more than
-    those rows must be written."""
-    rows = {one[1:5]: one for one in reversed(known)}
+    """Applies manifests without events (heartbeats) to the ``known`` sources in memory, and returns the changed sources as
+    ``receive`` would leave them. Returns None if more than those rows must be written."""
+    rows = {source[1:5]: source for source in reversed(known)}
     changed = {}
     for manifest in received:
         local = partial(_local, sent=manifest.sent, now_s=now_s)
-        was = rows.get((manifest.topic, manifest.source, manifest.outbox, manifest.epoch))
-        if was is None or not was.since or manifest.again:
+        previous = rows.get((manifest.topic, manifest.source, manifest.outbox, manifest.epoch))
+        if previous is None or not previous.since or manifest.again:
             return None
-        if (now := _advanced(was, manifest, local(manifest.until))) is not None:
-            if manifest.whole and min(local(manifest.whole), now.until) > now.since:
+        if (updated := _advanced(previous, manifest, local(manifest.until))) is not None:
+            if manifest.whole and min(local(manifest.whole), updated.until) > updated.since:
                 return None
-            rows[now[1:5]] = changed[now.id] = now
+            rows[updated[1:5]] = changed[updated.id] = updated
     return list(changed.values())
 
 
@@ -176,8 +182,9 @@ def receive(
     *,
     young_s: float,
 ) -> Steps[None]:
-    """Inside, and only one transaction of a consumer at a time. Stores manifests, and drops their copies. Earlier manifests of
-    a new source are expected only if it began at most ``young_s`` seconds ago."""
+    """Stores the manifests that a consumer has received, and ignores duplicates. Earlier manifests of a new source are expected
+    only if it began at most ``young_s`` seconds ago. Runs in the caller's transaction, and only one for a consumer at a
+    time."""
     known = yield from sources(texts, consumer)
     now_s = (yield texts.sql("select {unix}")).rows[0][0]
     yield from _note_forgotten(texts, consumer, known, received)
@@ -185,38 +192,40 @@ def receive(
         local = partial(_local, sent=manifest.sent, now_s=now_s)
         pages = [(local(at), ids) for at, ids in pages]
         since = min((at for at, _ in pages), default=local(manifest.until))
-        family = [one for one in known if one[1:4] == (manifest.topic, manifest.source, manifest.outbox)]
-        was = next((one for one in family if one.epoch == manifest.epoch), None)
-        if manifest.again and (lacking := [one for one in family if filled(one.gaps, manifest.number) != one.gaps]):
-            was = lacking[0]  # it was lost before a failover
-        elif was is None:
+        family = [source for source in known if source[1:4] == (manifest.topic, manifest.source, manifest.outbox)]
+        previous = next((source for source in family if source.epoch == manifest.epoch), None)
+        if manifest.again and (lacking := [source for source in family if filled(source.gaps, manifest.number) != source.gaps]):
+            previous = lacking[0]  # it was lost before a failover
+        elif previous is None:
             began = local(manifest.began)
-            was = yield from _new_source(texts, consumer, manifest, family, began, since, from_first=now_s - began <= young_s)
-            known.append(was)
-        now = _advanced(was, manifest, local(manifest.until))
-        if now is None:
+            previous = yield from _new_source(
+                texts, consumer, manifest, family, began, since, from_first=now_s - began <= young_s
+            )
+            known.append(previous)
+        updated = _advanced(previous, manifest, local(manifest.until))
+        if updated is None:
             continue
-        known[known.index(was)] = now = now._replace(since=was.since or since)
+        known[known.index(previous)] = updated = updated._replace(since=previous.since or since)
         yield texts.change(
             "update {s}.sources set number = :number, gaps = :gaps, until = :until, stated = :stated, ended = :ended, "
             "since = case when :unknown then :since else since end, quiet_since = {unix}, checked_at = {unix} where id = :id",
-            id=now.id,
-            unknown=not was.since,
-            since=now.since,
-            number=now.number,
-            gaps=json.dumps(now.gaps),
-            until=now.until,
-            stated=now.stated,
-            ended=now.ended,
+            id=updated.id,
+            unknown=not previous.since,
+            since=updated.since,
+            number=updated.number,
+            gaps=json.dumps(updated.gaps),
+            until=updated.until,
+            stated=updated.stated,
+            ended=updated.ended,
         )
-        if manifest.whole and (whole := min(local(manifest.whole), now.until)) > now.since:
-            yield from verify_from(texts, consumer, now, whole)
+        if manifest.whole and (whole := min(local(manifest.whole), updated.until)) > updated.since:
+            yield from verify_from(texts, consumer, updated, whole)
         if count := manifests.count_of(pages):
             yield texts.change(
                 "insert into {s}.manifests (consumer, origin, number, since, count, pages) "
                 "values (:consumer, :origin, :number, :since, :count, :pages)",
                 consumer=consumer,
-                origin=now.id,
+                origin=updated.id,
                 number=manifest.number,
                 since=since,
                 count=count,
@@ -227,22 +236,22 @@ def receive(
 def _note_forgotten(
     texts: SqlTexts, consumer: int, known: Sequence[Source], received: Sequence[tuple[Manifest, list[Page]]]
 ) -> Steps[None]:
-    """A resent manifest shows what its number stands for now. If that is none of the events that are missing under it, no
-    resend of this number will bring them."""
+    """Marks stored manifests as ``FORGOTTEN`` if a resent manifest with the same number lists none of their missing events. The
+    producer has then reused the number, and no resend of it will bring those events."""
     resent = {
-        (one.id, manifest.number): pages
+        (source.id, manifest.number): pages
         for manifest, pages in received
-        for one in (known if manifest.again else ())
-        if one[1:4] == (manifest.topic, manifest.source, manifest.outbox)
+        for source in (known if manifest.again else ())
+        if source[1:4] == (manifest.topic, manifest.source, manifest.outbox)
     }
     if not resent:
         return
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select id, origin, number from {s}.manifests where consumer = :consumer and missing = true and "
         f"number <> {FORGOTTEN} order by id limit {_CHECKED_MAX}",
         consumer=consumer,
     )
-    for id, origin, number in (row for row in found.rows if (row[1], row[2]) in resent):
+    for id, origin, number in (row for row in result.rows if (row[1], row[2]) in resent):
         stored = yield texts.sql("select pages from {s}.manifests where id = :id", id=id)
         if all(_ids(manifests.decode_pages(pages)).isdisjoint(_ids(resent[origin, number])) for (pages,) in stored.rows):
             yield texts.change(f"update {{s}}.manifests set number = {FORGOTTEN} where id = :id", id=id)
@@ -262,10 +271,11 @@ def _new_source(
     *,
     from_first: bool,
 ) -> Steps[Source]:
-    """Makes the row as it would be before this manifest. A new epoch goes on where the latest one has ended."""
+    """Inserts and returns the ``sources`` row for a new source, as it would be before this manifest. A new epoch continues
+    where the latest one has ended."""
     number, until = (0, began) if from_first else (manifest.number - 1, since)
     if family:
-        before = max(family, key=lambda one: one.until)
+        before = max(family, key=lambda source: source.until)
         number = min(before.number, manifest.number - 1)
         until = min(before.until, since)
     values = {
@@ -305,7 +315,7 @@ def _new_source(
 
 
 def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
-    """Returns the row after this manifest, or None for a copy."""
+    """Returns a source's state after receiving ``manifest``, or None if the manifest is a duplicate."""
     gaps = was.gaps
     is_old = manifest.again or manifest.until <= was.stated
     if is_old and (left := filled(gaps, manifest.number)) != gaps:
@@ -319,7 +329,8 @@ def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
 
 
 def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Steps[None]:
-    """Inside. Records that no manifests list all the events that this outbox has published to the topic before ``since``."""
+    """Records that the events which this source's outbox published to the topic before ``since`` cannot be verified, because
+    manifests do not list them all. Runs in the caller's transaction."""
     yield texts.change(
         "update {s}.sources set since = :since where consumer = :consumer and topic = :topic and source = :source and "
         "outbox = :outbox and since < :since",
@@ -332,7 +343,8 @@ def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Ste
 
 
 def verify_from_now(texts: SqlTexts, consumer: int, topic: str) -> Steps[None]:
-    """Inside. Records that the comparisons so far have left out events of this topic that the consumer may yet get."""
+    """Records that the consumer's events of this topic are only verified from now on, because earlier checks left out events
+    that it may yet get. Runs in the caller's transaction."""
     yield texts.change(
         "update {s}.sources set since = until where consumer = :consumer and topic = :topic and since < until",
         consumer=consumer,
@@ -341,7 +353,8 @@ def verify_from_now(texts: SqlTexts, consumer: int, topic: str) -> Steps[None]:
 
 
 def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: bool) -> Steps[None]:
-    """Records that a worker compares. Silence counts only while it ``listens`` for manifests."""
+    """Records that a worker is checking the manifests of these topics now. The time for which a source has been silent only
+    counts while the worker ``listens`` for manifests."""
     yield texts.change(
         "update {s}.sources set quiet_since = case when :listens and checked_at > {unix} - :away_s then quiet_since "
         "else {unix} end, checked_at = {unix} where id in "
@@ -357,39 +370,41 @@ def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: b
 
 
 def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
-    """Returns how many manifests wait for the consumer, up to 10,000, and the id of the newest of these."""
-    found = yield texts.sql(
+    """Returns how many of the consumer's manifests still await their check against the inbox, up to 10,000, and the id of the
+    newest of these."""
+    result = yield texts.sql(
         f"select count(*), coalesce(max(id), 0) from (select id from {{s}}.manifests where {_IN_ORDER} limit {_ROWS_MAX}) w",
         consumer=consumer,
         missing=False,
         after=0,
     )
-    return found.rows[0][0], found.rows[0][1]
+    return result.rows[0][0], result.rows[0][1]
 
 
 def has_open(texts: SqlTexts, consumer: int) -> Steps[bool]:
-    """Returns whether any manifest waits for the consumer, or has missing events."""
+    """Returns whether any of the consumer's manifests still awaits its check, or has missing events."""
     text = "select 1 from {s}.manifests where consumer = :consumer order by missing limit 1"
     return bool((yield texts.sql(text, consumer=consumer)).rows)
 
 
 def unsettled_s(texts: SqlTexts, consumer: int, most_s: float) -> Steps[float]:
-    """Returns the age of the oldest event that is missing or may still turn out to be, among those younger than ``most_s``."""
-    found = yield texts.sql(
+    """Returns the age of the consumer's oldest event that is missing or may still turn out to be, among those younger than
+    ``most_s``."""
+    result = yield texts.sql(
         "select {unix}, topics, (select min(since) from {s}.manifests where consumer = :consumer and since > {unix} - :most_s) "
         "from {s}.consumers where id = :consumer",
         consumer=consumer,
         most_s=most_s,
     )
-    if not found.rows:
+    if not result.rows:
         return 0.0
-    [(now_s, topics, open_since)] = found.rows
-    read = [one for one in (yield from sources(texts, consumer)) if one.topic in json.loads(topics)]
-    latest = {(one.topic, one.source, one.outbox): one for one in sorted(read, key=lambda one: one.until)}
+    [(now_s, topics, open_since)] = result.rows
+    read = [source for source in (yield from sources(texts, consumer)) if source.topic in json.loads(topics)]
+    latest = {(source.topic, source.source, source.outbox): source for source in sorted(read, key=lambda source: source.until)}
     times = [
         open_since or now_s,
-        *(gap.since for one in read for gap in one.gaps),
-        *(one.until for one in latest.values() if not one.ended),
+        *(gap.since for source in read for gap in source.gaps),
+        *(source.until for source in latest.values() if not source.ended),
     ]
     return float(max(0.0, *(now_s - time for time in times if now_s - time <= most_s)))
 
@@ -403,8 +418,9 @@ def open_manifests(
     most: int,
     but: Sequence[int] = (),
 ) -> Steps[list[Open]]:
-    """Leaves out those of the sources ``but``."""
-    found = yield texts.sql(
+    """Returns up to ``most`` of the consumer's manifests after the id ``after``: those with ``missing`` events, or else those
+    that await their check. Leaves out manifests of the sources in ``but``."""
+    result = yield texts.sql(
         "select id, origin, number, pages from {s}.manifests where coalesce(not (origin {any:but}), false) "
         f"and {_IN_ORDER} limit {most:d}",
         consumer=consumer,
@@ -412,24 +428,26 @@ def open_manifests(
         after=after,
         but=texts.values(but),
     )
-    return [Open(id, origin, number, missing, manifests.decode_pages(pages)) for id, origin, number, pages in found.rows]
+    return [Open(id, origin, number, missing, manifests.decode_pages(pages)) for id, origin, number, pages in result.rows]
 
 
 def absent(texts: SqlTexts, consumer: int, source: str, ids: Sequence[str]) -> Steps[set[str]]:
-    """Returns those of these events that have not arrived. The inbox also knows parked, dead and discarded ones."""
+    """Returns those event ``ids`` of a source that have not reached the consumer. Parked, dead, discarded and dropped events
+    count as arrived."""
     impossible = {id for id in ids if not is_name(id)}
     lacks = "(select 1 from {s}.%s t where t.consumer = :consumer and t.id = wanted.id and t.source = :source) is null"
-    found = yield texts.sql(  # not EXISTS: PostgreSQL might read the whole inbox
+    result = yield texts.sql(  # not EXISTS: PostgreSQL might read the whole inbox
         f"select id from {{rows:wanted id text}} where case when {lacks % 'inbox'} then {lacks % 'dropped'} else false end",
         consumer=consumer,
         source=source,
         wanted=msgspec.json.encode([{"id": id} for id in ids if id not in impossible]).decode(),
     )
-    return impossible.union(id for (id,) in found.rows)
+    return impossible.union(id for (id,) in result.rows)
 
 
 def settle(texts: SqlTexts, was: Open, left: Sequence[Page], *, missing: bool, unverified: int = 0) -> Steps[None]:
-    """Inside. Stores which events of a manifest are still absent, and whether they count as missing."""
+    """Stores which events of a manifest are still absent (``left``), and whether they count as missing. Deletes the manifest if
+    none are. Runs in the caller's transaction."""
     if left:
         done = yield texts.sql(
             "update {s}.manifests set pages = :pages, count = :count, since = :since, missing = :missing "

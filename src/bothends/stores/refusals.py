@@ -1,4 +1,4 @@
-"""Tells the log and ``health`` of the failures of a relay, a purge or a worker's start, which all try again."""
+"""Reports the failures of a relay, a purge or a worker's start, which all try again, to the log and to ``health``."""
 
 from __future__ import annotations
 
@@ -17,12 +17,16 @@ from bothends.telemetry import logs, outages
 __all__ = ["RENEW_S", "Refusals"]
 
 RENEW_S = 10.0
-"""Seconds between two notes of a refusal. ``status`` ignores a note that is not renewed."""
+"""Seconds between two writes of a permanent error's report. ``status`` ignores a report that is not renewed."""
 _log = logs.get("troubles")
 
 
 class Refusals:
-    """For one thread. ``place`` is that of a trouble, ``user`` the name in the log, and ``who`` the subject of a sentence."""
+    """Logs a component's failures to use a server, and stores the permanent ones (refusals) for ``health``. It is for one
+    thread.
+
+    ``place`` is as in ``troubles.note``, ``user`` is the component's name in the log, and ``who`` names it in a sentence.
+    """
 
     def __init__(self, store: Store, place: str, user: str, who: str, connect: Connect | None = None) -> None:
         self._connect = connect or store.connect
@@ -34,13 +38,15 @@ class Refusals:
         self._renew_at = 0.0
         self._url = ""
         self.count = 0
-        """Refusals since the last success."""
+        """The number of permanent errors since the last success."""
 
     def failed(self, url: str, error: Exception) -> None:
-        """Logs an outage or a refusal of the server at ``url``, and stores a refusal as a trouble."""
+        """Logs an error of the server at ``url``. If it is permanent and not an outage, also stores it as a problem for
+        ``health``."""
         outages.lost(url, self._user, error, refused=(refused := is_refusal(error)))
-        self.count += refused
-        self._url = url if refused else self._url
+        if refused:
+            self.count += 1
+            self._url = url
         if refused and time.monotonic() >= self._renew_at:
             self._renew_at = time.monotonic() + RENEW_S
             trouble = troubles.Trouble(
@@ -58,7 +64,8 @@ class Refusals:
             self._write(troubles.clear(self._store.admin, self._place, self._reporter))
 
     def _write(self, steps: Steps[None]) -> None:
-        """If the database refuses this too, ``health`` finds what waits."""
+        """Runs ``steps`` on a new connection, and only logs database errors. If the report cannot be stored, ``health`` still
+        notices the work that waits."""
         try:
             with closing(self._connect(name="bothends troubles")) as connection:
                 run(steps, connection)

@@ -17,7 +17,7 @@ _OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = 
 
 
 class RequestState(NamedTuple):
-    """A request's inbox row. ``state`` is a value of ``InboxState``, and ``result`` the encoded reply."""
+    """The inbox row of a received request. ``state`` is a value of ``InboxState``, and ``result`` the encoded reply."""
 
     state: str
     result: bytes | None
@@ -31,7 +31,7 @@ class RequestFailure(NamedTuple):
 
 
 def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: bytes, key_digest: bytes) -> Steps[None]:
-    """Inside. Writes the encoded reply into the request's inbox row."""
+    """Writes the encoded reply into the inbox row of the request ``name`` (source, id). Runs in the caller's transaction."""
     yield texts.change(
         f"update {{s}}.inbox set result = :result, key_digest = :key_digest {_ROW}",
         consumer=consumer,
@@ -43,27 +43,29 @@ def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: b
 
 
 def read_state(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestState | None]:
-    """Inside. Returns None if the inbox lacks the request."""
-    found = yield texts.sql(
+    """Returns the inbox state and stored reply of the request ``name`` (source, id), or None if it is not in the inbox. Runs in
+    the caller's transaction."""
+    result = yield texts.sql(
         f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
     )
-    return RequestState(*found.rows[0]) if found.rows else None
+    return RequestState(*result.rows[0]) if result.rows else None
 
 
 def read_failure(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:
-    """Inside. Reads the request's latest dead letter that is no conflict; None if it has none."""
-    found = yield texts.sql(
+    """Returns the reason and error of a request's latest dead letter, ignoring conflicts; None if it has none. Runs in the
+    caller's transaction."""
+    result = yield texts.sql(
         f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1",
         consumer=consumer,
         source=name[0],
         id=name[1],
     )
-    return RequestFailure(*found.rows[0]) if found.rows else None
+    return RequestFailure(*result.rows[0]) if result.rows else None
 
 
 def record_deadline(texts: SqlTexts, consumer: int, name: tuple[str, str], *, is_missed: bool) -> Steps[bool]:
-    """Alone. Stores among the request's outside calls whether it has missed its deadline, and returns that. The first record
-    counts, and a request that has begun an outside call has met its deadline."""
+    """Records in ``effects`` whether a received request has missed its deadline, and returns the stored verdict. The first
+    verdict stands, and a request that has begun an external call has met its deadline. Runs outside a transaction."""
     stored = yield from texts.upsert(
         "insert into {s}.effects as e (consumer, source, message_id, name, state, key) "
         "values (:consumer, :source, :id, '(deadline)', 'completed', "

@@ -1,6 +1,6 @@
 """Finds and reopens the dead letter of a message that was published again from a dead-letter topic.
 
-``name`` is the message's (source, id). Inside.
+``name`` is the message's (source, id). The step functions run in the caller's transaction.
 """
 
 from __future__ import annotations
@@ -24,22 +24,23 @@ class RedrivableLetter(NamedTuple):
 
 def was_edited_to(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
     """Returns whether a dead letter of the message was given a body with this hash."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select 1 from {{s}}.dead_letters {_OF_MESSAGE} and edited_hash = :hash limit 1",
         consumer=consumer,
         source=name[0],
         id=name[1],
         hash=hash,
     )
-    return bool(found.rows)
+    return bool(result.rows)
 
 
 def lock_dead_letter(
     texts: SqlTexts, consumer: int, name: tuple[str, str], *, hash: bytes, inbox_hash: bytes
 ) -> Steps[RedrivableLetter | None]:
-    """Locks the message's dead letter. An id can be dead with two contents, and an edit must not overwrite the other one. So it
-    prefers the one with ``hash``, then the one with ``inbox_hash``, then the latest."""
-    found = yield texts.sql(
+    """Locks and returns the open or discarded dead letter of the message ``name``, or None. One id can have dead letters with
+    two different bodies, and an edit must not overwrite the wrong one. So it prefers the one with ``hash``, then the one with
+    ``inbox_hash``, then the latest."""
+    result = yield texts.sql(
         f"select id, redrives from {{s}}.dead_letters {_OF_MESSAGE} and state in ('open', 'discarded') "
         "and reason <> 'conflict' "
         "order by case when hash = :hash then 0 when hash = :held then 1 else 2 end, id desc limit 1 {lock}",
@@ -49,7 +50,7 @@ def lock_dead_letter(
         hash=hash,
         held=inbox_hash,
     )
-    return RedrivableLetter(*found.rows[0]) if found.rows else None
+    return RedrivableLetter(*result.rows[0]) if result.rows else None
 
 
 def reopen_dead_letter(texts: SqlTexts, dead_letter: int) -> Steps[None]:

@@ -16,14 +16,15 @@ class Planned(NamedTuple):
     id: str
     page: int
     position: int
-    """Within the page."""
+    """The event's index within its page of kept events."""
     chosen: bool
     first: float
-    """When it was kept for the first time."""
+    """When the event was first published and kept."""
 
 
 class ResendPlan:
-    """Has the chosen events, and the later ones of their keys. Each has a *place*, a number that grows with their order."""
+    """The events chosen for a resend, and the later events of their keys, in a temporary SQLite file. Each has a *place*, a
+    number that grows with their order."""
 
     def __init__(self) -> None:
         self._file = sqlite3.connect("")
@@ -34,8 +35,8 @@ class ResendPlan:
         self._place = 0
 
     def add(self, events: Iterable[Planned]) -> None:
-        """Adds events in the order of their publication. One that comes again takes the later place: after a crash a relay
-        publishes from an earlier event on, so only the last copies are in order."""
+        """Adds events to the resend plan, in the order of their publication. An event that comes again takes the later place:
+        after a crash a relay publishes from an earlier event on, so only the last copies are in order."""
         rows = [(place, *event) for place, event in enumerate(events, self._place + 1)]
         self._place += len(rows)
         self._file.executemany(
@@ -47,26 +48,26 @@ class ResendPlan:
         )
 
     def counts(self) -> dict[str, int]:
-        """Returns the number of chosen events by topic."""
+        """Returns the number of events chosen for the resend, by topic."""
         return dict(self._file.execute("select topic, count(*) from events where chosen group by topic order by topic"))
 
     def has(self, id: str) -> bool:
         return self._file.execute("select 1 from events where id = ? and chosen", (id,)).fetchone() is not None
 
     def chosen(self) -> Iterator[tuple[int, Planned]]:
-        """Yields the chosen events in order, each with its place."""
+        """Yields the events chosen for the resend in order, each with its place in that order."""
         for place, *event in self._file.execute("select * from events where chosen order by place"):
             yield place, Planned(*event)
 
     def later(self, event: Planned, place: int) -> Iterator[tuple[int, str]]:
-        """Yields place and id of the events of this one's key behind ``place``."""
+        """Yields (place, id) of the events with the same topic and key as ``event`` that come after ``place``."""
         return self._file.execute(
             "select place, id from events where topic = ? and key = ? and place > ? order by place",
             (event.topic, event.key, place),
         )
 
     def others(self, event: Planned, most: int) -> int:
-        """Counts the events of this one's key that are not chosen, up to ``most``."""
+        """Counts the events with the same topic and key as ``event`` that are not chosen for the resend, up to ``most``."""
         counted = self._file.execute(
             "select count(*) from (select 1 from events where topic = ? and key = ? and not chosen limit ?)",
             (event.topic, event.key, most),

@@ -1,4 +1,4 @@
-"""Records which waiting events the original of a restored database may have published long ago. Times are Unix seconds."""
+"""Records which unpublished events in a restored database its original may have published long ago. Times are Unix seconds."""
 
 from __future__ import annotations
 
@@ -13,15 +13,19 @@ from bothends.stores.steps import Steps
 __all__ = ["RECENT_S", "Restore", "due_times", "note", "note_if_quiet", "quiet_since", "recorded"]
 
 RECENT_S = 300.0
-"""Seconds within which a copy counts as a repeat after a crash, which every inbox knows. A failover takes less."""
+"""Seconds within which a duplicate counts as a normal repeat after a crash, which every inbox still recognises. A failover
+takes less."""
 _RESTORES_MAX = 10
 
 
 class Restore(NamedTuple):
+    """A restore of the outbox's database from a backup, with the range of events that the original may have published
+    already."""
+
     last_seq: int
     """The highest number of an event that the original had."""
     last_message: int
-    """The same for events that have come through the log, and are held or delayed."""
+    """The highest number of the original's held or delayed events that came as messages of the write-ahead log."""
     since: float
     """When a relay last worked on the original, as far as the backup knows."""
     until: float
@@ -32,18 +36,20 @@ class Restore(NamedTuple):
 
 
 def quiet_since(texts: SqlTexts) -> Steps[float | None]:
-    """Returns when a relay last stored a cursor, which an idle one does too. None if that was lately, as before a failover."""
-    found = yield texts.sql("select {unix}, (select {age:at} from {s}.relay_progress order by id desc limit 1)")
-    now_s, age_s = found.rows[0]
+    """Returns the Unix time at which a relay last stored a cursor, which an idle one does too; 0 if none ever did. Returns None
+    if that was within ``RECENT_S``, as after a mere failover."""
+    result = yield texts.sql("select {unix}, (select {age:at} from {s}.relay_progress order by id desc limit 1)")
+    now_s, age_s = result.rows[0]
     if age_s is None:
         return 0.0
     return float(now_s - age_s) if age_s > RECENT_S else None
 
 
 def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[None]:
-    """Must be called before a relay stores a cursor. Without ``last_seq`` it is about all events that wait now. Does nothing if
-    another relay has noted this restore."""
-    if any(abs(one.since - since) < 1.0 for one in (yield from recorded(texts)) if since):
+    """Records that the database was restored from a backup in which relays last worked at ``since``, so the events up to
+    ``last_seq`` may have been published already. Without ``last_seq`` that applies to all events that wait now. Must be called
+    before a relay stores a cursor. Does nothing if another relay has recorded this restore."""
+    if any(abs(restore.since - since) < 1.0 for restore in (yield from recorded(texts)) if since):
         return
     highest = " union all ".join(
         f"select max(seq) as seq from {{s}}.{table} where seq {{side}} {MESSAGE_SEQ}" for table in ("outbox", "held", "delayed")
@@ -58,20 +64,20 @@ def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[No
 
 
 def note_if_quiet(texts: SqlTexts) -> Steps[None]:
-    """Does the same if no relay has worked lately."""
+    """Records a possible restore from a backup, like ``note``, if no relay has worked recently."""
     if (since := (yield from quiet_since(texts))) is not None:
         yield from note(texts, since)
 
 
 def recorded(texts: SqlTexts) -> Steps[list[Restore]]:
-    """Returns the latest ones."""
+    """Returns the most recently recorded restores of this database."""
     rows = yield from dated_rows.read(texts, meta.RESTORED, _RESTORES_MAX)
     return [Restore(row.fields[0], row.fields[1], row.fields[2], row.at_s) for row in rows]
 
 
 def due_times(texts: SqlTexts, seqs: Sequence[int]) -> Steps[dict[int, float]]:
-    """Returns when those of these events are due that are delayed."""
-    found = yield texts.sql(
+    """Returns the due time of each delayed event among the outbox numbers ``seqs``."""
+    result = yield texts.sql(
         "select seq, {unix} - {age:deliver_at} from {s}.delayed where seq {any:seqs}", seqs=texts.values(seqs)
     )
-    return dict(found.rows)
+    return dict(result.rows)

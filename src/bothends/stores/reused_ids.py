@@ -1,4 +1,5 @@
-"""Reads and mends the rows of an id under which several contents have come. ``name`` is (source, id). Inside."""
+"""Reads and fixes the rows of a message id that has arrived with several different bodies. ``name`` is (source, id). The step
+functions run in the caller's transaction."""
 
 from __future__ import annotations
 
@@ -14,17 +15,18 @@ _REOPEN = f"""update {{s}}.inbox set state = 'k' where consumer = :consumer and 
 
 
 def is_parked(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
-    """Returns whether a message with this name and content is parked."""
-    found = yield texts.sql(
+    """Returns whether a message with this (source, id) and body hash is parked."""
+    result = yield texts.sql(
         "select 1 from {s}.parked where consumer = :consumer and id = :id and source = :source and hash = :hash limit 1",
         consumer=consumer,
         source=name[0],
         id=name[1],
         hash=hash,
     )
-    return bool(found.rows)
+    return bool(result.rows)
 
 
 def reopen_inbox_row(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[None]:
-    """Marks a dead or discarded inbox row as parked again, if the dead letter is that of another content than ``hash``."""
+    """Marks a dead or discarded inbox row as parked again, if its dead letter has another body than the one with this
+    ``hash``."""
     yield texts.change(_REOPEN, consumer=consumer, source=name[0], id=name[1], hash=hash)

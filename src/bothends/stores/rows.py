@@ -28,8 +28,8 @@ _BEGINNING = 60
 
 
 class OrderingKey(NamedTuple):
-    """Names the messages that wait for each other: those of one key of one topic. A message without a key waits alone;
-    ``keyed`` is False then, and ``key`` is the message's id."""
+    """Identifies a sequence of messages that must run in order: those of one key of one topic. A message without a key is a
+    sequence of its own; ``keyed`` is False then, and ``key`` is the message's id."""
 
     topic: str
     keyed: bool
@@ -45,7 +45,7 @@ def queue_key(key: bytes) -> bytes:
 
 
 class BlockedKey(NamedTuple):
-    """A key that must wait: its state, and the seconds until its first message is tried again."""
+    """An ordering key to block: its state, and the seconds until its first message is tried again."""
 
     key: OrderingKey
     state: str
@@ -53,9 +53,9 @@ class BlockedKey(NamedTuple):
 
 
 class StoredMessage(NamedTuple):
-    """The columns that ``parked`` and ``dead_letters`` share. ``position`` is None until the database assigns one; it stays
-    the same through redrives, and the messages of a key are retried in its order. ``source`` and ``id`` are empty if the
-    message could not be decoded."""
+    """A parked message or dead letter, with the columns that the tables ``parked`` and ``dead_letters`` share. ``position`` is
+    None until the database assigns one; it stays the same through redrives, and the messages of a key are retried in its order.
+    ``source`` and ``id`` are empty if the message could not be decoded."""
 
     queue: OrderingKey
     source: str
@@ -63,7 +63,7 @@ class StoredMessage(NamedTuple):
     type: str
     hash: bytes | None
     log: str
-    """The id of the topic that it was read from."""
+    """The broker's id of the topic that the message was read from."""
     partition: int
     offset: int
     timestamp_ms: int
@@ -89,7 +89,7 @@ class StoredMessage(NamedTuple):
 
 
 class EffectKey(NamedTuple):
-    """Names one call to another system: ``name`` in the handler of this message."""
+    """Identifies one call to another system (``ctx.once``): the call ``name`` in the handler of one message."""
 
     consumer: int
     source: str
@@ -98,13 +98,15 @@ class EffectKey(NamedTuple):
 
 
 class EffectRow(NamedTuple):
+    """The stored state of one call to another system (``ctx.once``)."""
+
     state: str
     key: str
     """The idempotency key of the first run."""
     result: bytes | None
     error: str
     runs: int
-    """Grows with every claim. A claim succeeds only if it has not changed since it was read."""
+    """The number of attempts, which grows with every claim. A claim succeeds only if it has not changed since it was read."""
     leased: bool
     """True if the call is in progress and its worker's lease has not ended."""
     left_s: float = 0.0

@@ -76,36 +76,37 @@ class SchemaStatus(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """What takes the tables from one shape to another version."""
+    """The migrations that take the tables from their current version to another one."""
 
     steps: list[tuple[str, str]]
     """The name of each migration with its direction, such as ``0001_tables up``, and its SQL."""
     finish: str
     """SQL that records the new version."""
     rolling: bool
-    """False if the workers and relays that run on the tables now must be stopped before."""
+    """False if the workers and relays that run on the tables now must be stopped first."""
 
 
 class _RelaysRun(ConfigError):
-    """Relays hold leases on tables that they could not use after the migration."""
+    """Raised when running relays hold leases on tables that they could not use after the migration."""
 
 
-# Looking
+# Inspecting
 
 
 def shape(store: Store, *, connection: Connection | None = None) -> Shape:
-    """Returns which tables the database has. Writes nothing."""
+    """Returns the version of bothends's tables in the database, and how they differ from what that version should have. Writes
+    nothing."""
     if connection is not None:
         return run(shape_of(store.admin, len(migrations(store.dialect.name))), connection)
-    with closing(store.connect(name="bothends schema")) as own:
-        return shape(store, connection=own)
+    with closing(store.connect(name="bothends schema")) as new_connection:
+        return shape(store, connection=new_connection)
 
 
 def status(store: Store, *, connection: Connection | None = None) -> SchemaStatus:
     """Returns the version of the database's tables and the missing migrations. Writes nothing."""
-    found = shape(store, connection=connection)
-    pending = [m.name for m in migrations(store.dialect.name)[found.start :]]
-    return SchemaStatus(found.version, found.latest, [_FIRST_LINE, *pending] if found.first_line else pending)
+    tables = shape(store, connection=connection)
+    pending = [m.name for m in migrations(store.dialect.name)[tables.start :]]
+    return SchemaStatus(tables.version, tables.latest, [_FIRST_LINE, *pending] if tables.first_line else pending)
 
 
 def need(store: Store, *, connection: Connection | None = None) -> None:
@@ -116,14 +117,14 @@ def need(store: Store, *, connection: Connection | None = None) -> None:
 
 
 def misfit(store: Store, error: BaseException, connect: Connect | None = None) -> ConfigError | None:
-    """Returns the error of ``need`` if a statement has failed with ``error`` and the tables do not fit. Waiting would not help
-    then, so it must not be taken for an outage."""
+    """Checks whether a statement's ``error`` is explained by tables of the wrong version, and if so returns the ConfigError
+    that ``need`` raises. Waiting would not help then, so it must not be taken for an outage."""
     if fault_within(error) is StoreFault.OTHER:
         try:
             with closing((connect or store.connect)(name="bothends schema")) as connection:
                 need(store, connection=connection)
-        except ConfigError as found:
-            return found
+        except ConfigError as mismatch:
+            return mismatch
         except Exception as other:
             if not isinstance(other, BothendsError) and fault_of(other) is None:
                 raise
@@ -135,34 +136,34 @@ def misfit(store: Store, error: BaseException, connect: Connect | None = None) -
 
 
 def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
-    """Returns the way from ``found`` up, or down, to version ``target`` (default: the newest). Tables of a later release stay
-    as they are. Raises ConfigError if there is no way."""
-    every = migrations(store.dialect.name)
-    if target is not None and not 0 <= target <= len(every):
-        raise ConfigError(f"there is no schema version {target}; this package has 0 to {len(every)}")
+    """Returns the migrations that take the tables from their current state ``found`` up or down to version ``target`` (default:
+    the newest). Tables of a later release stay as they are. Raises ConfigError if that is not possible."""
+    available = migrations(store.dialect.name)
+    if target is not None and not 0 <= target <= len(available):
+        raise ConfigError(f"there is no schema version {target}; this package has 0 to {len(available)}")
     if refusal := found.refusal():
         raise ConfigError(f"{mask(store.url)} {refusal}")
-    if found.version > len(every) and target is not None:
+    if found.version > len(available) and target is not None:
         raise ConfigError(
-            f"{mask(store.url)} has schema version {found.version}, and this package knows {len(every)}; go down "
+            f"{mask(store.url)} has schema version {found.version}, and this package knows {len(available)}; go down "
             "with the release that went up"
         )
-    now = min(found.start, len(every))
-    target = len(every) if target is None else target
-    steps = [(f"{m.name} up", m.up) for m in every[now:target]]
-    steps += [(f"{m.name} down", m.down) for m in reversed(every[target:now])]
+    current = min(found.start, len(available))
+    target = len(available) if target is None else target
+    steps = [(f"{m.name} up", m.up) for m in available[current:target]]
+    steps += [(f"{m.name} down", m.down) for m in reversed(available[target:current])]
     finish = ""
     if found.first_line:
         first, finish = carry_over(store.dialect.name)
-        undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(every) if m.number in found.stray]
+        undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(available) if m.number in found.stray]
         steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
-    rolling = not found.first_line and not 0 < now < _oldest_code(every[now:target])
-    return Plan(steps, finish + _recorded(store, every[:target]) if target else "", rolling)
+    rolling = not found.first_line and not 0 < current < _oldest_code(available[current:target])
+    return Plan(steps, finish + _recorded(store, available[:target]) if target else "", rolling)
 
 
 def _undo_stray(store: Store, migration: Migration) -> str:
-    """Returns the way down of a migration that has run on the tables of the first release. It has failed to alter the tables
-    that are not among those, so there is nothing to undo in them."""
+    """Returns the SQL that undoes a migration which was wrongly run on the tables of the first release. It leaves out changes
+    to tables that the first release lacks, since those changes had failed."""
     absent = never_on_first_line(store.dialect.name)
     return "".join(
         f"{statement};\n"
@@ -185,31 +186,35 @@ def _recorded(store: Store, applied: Sequence[Migration]) -> str:
 
 
 def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
-    """Follows ``plan``, and returns the migrations that were run: ``["0001_tables up"]``. These must be the first statements of
-    a transaction that the caller has begun and will commit.
+    """Migrates the tables to version ``target``, and returns the migrations that were run: ``["0001_tables up"]``. These must
+    be the first statements of a transaction that the caller has begun and will commit.
 
-    Raises ConfigError, and changes nothing, if there is no plan, if the database cannot keep our tables, or if relays run that
-    must be stopped first.
+    Raises ConfigError, and changes nothing, if there is no ``plan``, if the database cannot hold our tables, or if relays run
+    that must be stopped first.
     """
     yield from store.admin.prepare()
     yield from store.admin.give_way(LOCK_S, _FROZEN_S)
-    found = yield from shape_of(store.admin, len(migrations(store.dialect.name)))
-    way = plan(store, found, target)
-    if not way.rolling:
+    tables = yield from shape_of(store.admin, len(migrations(store.dialect.name)))
+    planned = plan(store, tables, target)
+    if not planned.rolling:
         yield from _no_relay_runs(store)
-    if way.steps and target == 0:
+    if planned.steps and target == 0:
         yield from left_positions.leave(store.admin)
-    elif way.rolling and found.version:
-        yield from store.admin.lock_ahead("\n".join(text for _, text in way.steps))
-    for text in [text for _, text in way.steps] + [way.finish] * bool(way.steps):
+    elif planned.rolling and tables.version:
+        yield from store.admin.lock_ahead("\n".join(text for _, text in planned.steps))
+    scripts = [text for _, text in planned.steps]
+    if planned.steps:
+        scripts.append(planned.finish)
+    for text in scripts:
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
     yield from left_positions.take_back(store.admin)  # also after the SQL was run by hand
-    return [name for name, _ in way.steps]
+    return [name for name, _ in planned.steps]
 
 
 def _no_relay_runs(store: Store) -> Steps[None]:
-    """Only relays have a row that shows within seconds whether they run. A lease that ends later than possible has ended."""
+    """Raises ``_RelaysStillRunning`` if a relay holds a lease. Only relays have a row that shows within seconds whether they
+    run. A lease that ends later than possible counts as expired."""
     leased = yield store.admin.sql(
         "select host, pid, process from {s}.relays where -{age:lease_until} between 0 and lease_s + 1 order by id limit 100"
     )
@@ -225,12 +230,12 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
     """Migrates ``store`` in one transaction, on ``connection`` or a new one, and returns the migrations that were run. Raises
     ConfigError as ``migrate`` does, after about 20 s if old processes run; and StoreUnavailable, also if other transactions
     keep a table locked for about 40 s, or several in turn for minutes."""
-    own = connection or store.connect(name="bothends schema")
+    active_connection = connection or store.connect(name="bothends schema")
     try:
         for tries_left in reversed(range(TRIES)):
-            own.begin()
+            active_connection.begin()
             try:
-                done = run(migrate(store, target), own)
+                done = run(migrate(store, target), active_connection)
             except Exception as error:
                 runs = isinstance(error, _RelaysRun) or sqlstate_of(error) == _WORKERS_RUN
                 if runs and tries_left:
@@ -242,9 +247,9 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
                 else:
                     raise
             else:
-                own.commit()
+                active_connection.commit()
                 return done
-            own.rollback()
+            active_connection.rollback()
             _log.warning("migration_waits", reason=reason, tries_left=tries_left)
             sleep(LOCK_S)
         raise StoreUnavailable(
@@ -252,13 +257,14 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             "transaction, such as a backup or a handler, and try again when it has ended, or with busy consumers paused"
         )
     finally:
-        own.rollback()
+        active_connection.rollback()
         if connection is None:
-            own.close()
+            active_connection.close()
 
 
 def _refusal(error: Exception) -> str | None:
-    """Returns the cause and the next act, if ``error`` is one that the operator can remove."""
+    """Returns a message with the cause and the remedy if ``error`` is a migration failure that the operator can fix, else
+    None."""
     if isinstance(error, _RelaysRun) or sqlstate_of(error) in (_WORKERS_RUN, _SLOT_TOO_SMALL):
         return str(error).partition("\n")[0]
     if sqlstate_of(error) in _IN_USE:
@@ -274,8 +280,8 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
     migration tool or a person."""
     name = store.admin.quoted
     latest = len(migrations(store.dialect.name))
-    way = plan(store, Shape(min(since, latest), latest, first_line=first_line))
-    parts = [] if way.rolling else [f"-- Not for a rolling upgrade: {NOT_ROLLING}.\n"]
+    planned = plan(store, Shape(min(since, latest), latest, first_line=first_line))
+    parts = [] if planned.rolling else [f"-- Not for a rolling upgrade: {NOT_ROLLING}.\n"]
     if since and not first_line:
         parts.append(
             "-- Fails on the tables of the first release, whatever their version: they need --first-line.\n"
@@ -283,8 +289,8 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
         )
     elif name and not first_line:
         parts.append(f"create schema if not exists {name};\n")
-    parts += [f"-- {step.removesuffix(' up')}\n{with_schema(text, name)}" for step, text in way.steps]
-    return "\n".join([*parts, with_schema(way.finish, name)])
+    parts += [f"-- {step.removesuffix(' up')}\n{with_schema(text, name)}" for step, text in planned.steps]
+    return "\n".join([*parts, with_schema(planned.finish, name)])
 
 
 def grants(schema: str, role: str, what: Literal["add", "run"]) -> str:

@@ -1,6 +1,6 @@
 """Recognises which tables of bothends a database has, by their columns and by what ``meta`` says.
 
-The version alone does not tell: the first release numbered its migrations 1 to 5, and today's begin again at 1.
+The version number alone is not enough: the first release numbered its migrations 1 to 5, and today's begin again at 1.
 
 ``migrations/<dialect>/columns.json`` lists for each version the tables whose columns differ from the version before. After
 adding a migration, run ``python -m tests.stores.objects`` to write it again. Anything that users have added is ignored.
@@ -24,31 +24,34 @@ Columns = Mapping[str, frozenset[str]]
 """The names of the columns, by table."""
 
 _FIRST_LINE_VERSION, _STAMPED = 5, 6
-"""The second release took the first line's 5 for its own, and wrote 6 over it. So does a script whose errors are ignored, and
-it goes on with the later migrations."""
+"""The second release mistook the first release's version 5 for its own, and wrote 6 over it. So does a script whose errors are
+ignored, which then goes on with the later migrations."""
 _FAULTS_SHOWN = 3
 
 
 class Shape(NamedTuple):
+    """The state of bothends's tables in a database: their version, and how they differ from what that version should have."""
+
     version: int
-    """As ``meta`` records it; 0: there is no record."""
+    """The schema version that ``meta`` records; 0 if there is no record."""
     latest: int
     """The version that this package needs."""
     oldest_code: int = 1
     """A package may run on these tables if the version that it needs is at least this."""
     first_line: bool = False
-    """True if they are the tables of the first release."""
+    """True if the tables are those of the first release."""
     faults: tuple[str, ...] = ()
-    """How they differ from what the migrations up to ``version`` make."""
+    """How the tables differ from what the migrations up to ``version`` create."""
 
     @property
     def start(self) -> int:
-        """The version after which migrations go on. The first line is carried over to version 1."""
+        """The version from which migrations continue. The tables of the first release are first converted to version 1."""
         return 1 if self.first_line else self.version
 
     @property
     def stray(self) -> range:
-        """The migrations that have run on the tables of the first release, and must be undone before the carry-over."""
+        """The numbers of the migrations that were wrongly run on the tables of the first release, and must be undone before
+        these are converted."""
         return range(_STAMPED + 1, self.version + 1) if self.first_line else range(0)
 
     def refusal(self) -> str | None:
@@ -73,7 +76,8 @@ class Shape(NamedTuple):
         )
 
     def problem(self) -> str | None:
-        """Returns why this package cannot run on the tables as they are, in the same form."""
+        """Returns why this package cannot run on the tables as they are, as the end of a sentence about the database; None if
+        it can."""
         if (refusal := self.refusal()) or self.start >= self.latest:
             return refusal
         has = (
@@ -92,7 +96,8 @@ def columns_file(dialect: str, *, first_line: bool = False) -> Path:
 
 @lru_cache(maxsize=8)
 def _known(dialect: str, *, first_line: bool = False) -> Mapping[int, Columns]:
-    """Returns all columns of each version. A table without columns was dropped."""
+    """Returns the expected columns of each table, by schema version, from ``columns.json``. A table listed without columns was
+    dropped."""
     file = columns_file(dialect, first_line=first_line)
     known: dict[int, Columns] = {}
     tables: dict[str, frozenset[str]] = {}
@@ -110,20 +115,22 @@ def is_own_table(name: str) -> bool:
 
 
 def never_on_first_line(dialect: str) -> frozenset[str]:
-    """Returns the tables that the stray migrations count on, and that neither they nor the first release have made."""
+    """Returns the tables that later migrations expect but that the first release lacks, so that changes to them failed if those
+    migrations were run on its tables."""
     return frozenset(_known(dialect)[_STAMPED].keys() - _known(dialect, first_line=True)[_FIRST_LINE_VERSION].keys())
 
 
 def shape_of(admin: AdminSteps, latest: int) -> Steps[Shape]:
-    """Reads the shape for a package that needs version ``latest``. Writes nothing."""
+    """Reads the version and state of bothends's tables, for a package that needs schema version ``latest``. Writes nothing."""
     shape = yield from _read(admin, latest)
-    return (yield from _read(admin, latest)) if shape.faults else shape  # a migration may commit between two statements
+    # Read again before reporting faults: a migration may have committed between two statements.
+    return (yield from _read(admin, latest)) if shape.faults else shape
 
 
 def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
-    found = yield from admin.columns()
+    columns = yield from admin.columns()
     stamps: dict[str, str] = {}
-    if (yield admin.exists()).rows[0][0] and {"name", "value"} <= found.get(_short(admin, "meta"), frozenset()):
+    if (yield admin.exists()).rows[0][0] and {"name", "value"} <= columns.get(_short(admin, "meta"), frozenset()):
         read = yield admin.sql(
             f"select name, value from {{s}}.meta where name in ('{meta.SCHEMA_VERSION}', '{meta.OLDEST_CODE}')"
         )
@@ -133,17 +140,17 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
     version = int(stamps.get(meta.SCHEMA_VERSION, 0))
     oldest_code = int(stamps.get(meta.OLDEST_CODE, 1))
     known = _known(admin.dialect.name)
-    first_line = _FIRST_LINE_VERSION <= version <= latest and "drainer" in found.get(_short(admin, "blocked_keys"), ())
+    first_line = _FIRST_LINE_VERSION <= version <= latest and "drainer" in columns.get(_short(admin, "blocked_keys"), ())
     expected = _known(admin.dialect.name, first_line=True)[5] if first_line else known.get(min(version, latest), {})
-    faults = [f"{table} is missing" for table in expected if table not in found]
+    faults = [f"{table} is missing" for table in expected if table not in columns]
     faults += [
         f"{table} has no column {name}"
         for table, names in expected.items()
-        if table in found
-        for name in sorted(names - found[table])
+        if table in columns
+        for name in sorted(names - columns[table])
     ]
     stray = known[version].keys() - known[_STAMPED] if first_line and version in known else set()
-    others = found.keys() - expected - stray
+    others = columns.keys() - expected - stray
     faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in others]
     return Shape(version, latest, oldest_code, first_line and not faults, tuple(faults))
 

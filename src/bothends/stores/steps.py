@@ -1,8 +1,8 @@
-"""Separates SQL statements from the waiting for them, so that synchronous and asynchronous drivers share one source.
+"""Separates SQL statements from their execution, so that synchronous and asynchronous drivers share one source.
 
-A *step function* is a generator. It yields ``Sql`` and is sent back a ``Result``; its return value is the answer. The same
-generator runs over psycopg (sync and async), asyncpg, sqlite3, aiosqlite and SQLAlchemy connections: ``run`` and ``run_async``
-drive it with an *executor*, which knows how one driver executes a statement.
+A *step function* is a generator. It yields a statement (``Sql``) and is sent back its result; its return value is the answer.
+The same generator runs over psycopg (sync and async), asyncpg, sqlite3, aiosqlite and SQLAlchemy connections: ``run`` and
+``run_async`` drive it with an *executor*, which knows how one driver executes a statement.
 
 Parameters are written ``:name`` in the text; an executor translates them to its driver's style.
 """
@@ -38,7 +38,8 @@ T = TypeVar("T")
 
 
 class Sql(NamedTuple):
-    """One statement. ``rows=False`` says that its result is not needed, so a pipelining driver need not wait for it."""
+    """An SQL statement with its named parameters. ``rows=False`` says that its result is not needed, so a pipelining driver
+    need not wait for it."""
 
     text: str
     params: Mapping[str, Any] = {}
@@ -48,14 +49,14 @@ class Sql(NamedTuple):
 class Result(NamedTuple):
     rows: list[tuple[Any, ...]]
     count: int  # type: ignore[assignment]  # tuple's method of that name is not needed here
-    """Rows affected (or returned); -1 if the driver does not tell."""
+    """The number of rows affected (or returned); -1 if the driver does not report it."""
     tag: str = ""
     """The command tag (PostgreSQL), for instance ``COMMIT``."""
 
 
 Steps = Generator[Sql, Result, T]
 Calls = Generator[Callable[[], Any], Any, T]
-"""Yields functions to call, and is sent their results. An asynchronous caller awaits these first."""
+"""A generator that yields functions to call, and is sent their results. An asynchronous caller awaits each result first."""
 
 
 class Executor(Protocol):
@@ -64,7 +65,7 @@ class Executor(Protocol):
 
 @runtime_checkable
 class Asking(Executor, Protocol):
-    """An executor that can send a statement before its result is needed."""
+    """An executor that can send a statement ahead and fetch its result later, so that the database works meanwhile."""
 
     def ask(self, statement: Sql, /) -> Callable[[], Result]:
         """Sends the statement without waiting for its result. Returns a function that waits for the result and returns it.
@@ -77,25 +78,28 @@ class AsyncExecutor(Protocol):
 
 
 class Run(Protocol):
-    """Runs steps on an executor that was chosen before."""
+    """A function that runs a step function on a connection that was chosen earlier, and returns its value."""
 
     def __call__(self, steps: Steps[T], /) -> T: ...
 
 
 def run(steps: Steps[T], executor: Executor) -> T:
-    """Drives ``steps`` to its end. An error of the driver is thrown into the generator, which may handle it."""
+    """Runs a step function: executes each SQL statement that it yields on ``executor``, and returns its value. A driver's error
+    is thrown into the generator, which may handle it."""
     return drive(steps, executor.execute)
 
 
 def begin(steps: Steps[T], executor: Executor) -> Callable[[], T]:
-    """Splits ``run`` into two halves. The first statement is sent now, if the executor is an ``Asking``. The rest runs when
-    the returned function is called, which must happen once. ``steps`` must have at least one statement."""
+    """Starts a step function, and returns a function that finishes it and returns its value. The first statement is sent now if
+    the executor is a ``PrefetchingExecutor``; everything else runs when the returned function is called, which must happen
+    once. ``steps`` must have at least one statement."""
     if not isinstance(executor, Asking):
         return partial(run, steps, executor)
     return partial(_go_on, steps, executor.ask(next(steps)), executor)
 
 
 def _go_on(steps: Steps[T], answer: Callable[[], Result], executor: Executor) -> T:
+    """Finishes a step function whose first statement was sent ahead. ``answer`` waits for that statement's result."""
     try:
         while True:
             try:
@@ -104,13 +108,15 @@ def _go_on(steps: Steps[T], answer: Callable[[], Result], executor: Executor) ->
                 statement = steps.throw(error)
             else:
                 statement = steps.send(result)
+            # Only the first statement was sent ahead. The later ones are executed in the usual way.
             answer = partial(executor.execute, statement)
     except StopIteration as done:
         return done.value  # type: ignore[no-any-return]
 
 
 def run_async(steps: Steps[T], executor: AsyncExecutor) -> Coroutine[Any, Any, T]:
-    """Does the same as ``run`` for an asynchronous driver."""
+    """Runs a step function on an asynchronous executor, and returns its value. A driver's error is thrown into the generator,
+    as in ``run``."""
     return drive_async(steps, executor.execute)
 
 
@@ -118,33 +124,37 @@ def drive(asking: Generator[C, Any, T], perform: Callable[[C], Any]) -> T:
     """Runs a generator to its end: calls ``perform`` with everything that it yields, and sends back the result. An exception
     of ``perform`` is thrown into the generator, which may handle it and go on."""
     try:
-        wanted = next(asking)
+        request = next(asking)
         while True:
             try:
-                answer = perform(wanted)
+                answer = perform(request)
+            # Throw every exception into the generator, even KeyboardInterrupt, so that its own ``except`` and ``finally``
+            # blocks can still yield statements, such as a ROLLBACK. Closing the generator would not allow that.
             except BaseException as error:
-                wanted = asking.throw(error)
+                request = asking.throw(error)
             else:
-                wanted = asking.send(answer)
+                request = asking.send(answer)
     except StopIteration as done:
         return done.value  # type: ignore[no-any-return]
 
 
 async def drive_async(asking: Generator[C, Any, T], perform: Callable[[C], Awaitable[Any]]) -> T:
-    """Does the same as ``drive`` on an event loop."""
+    """Runs a generator to its end: awaits ``perform`` with everything that it yields, and sends back the result. An exception
+    of ``perform``, even a cancellation, is thrown into the generator."""
     try:
-        wanted = next(asking)
+        request = next(asking)
         while True:
             try:
-                answer = await perform(wanted)
+                answer = await perform(request)
             except BaseException as error:
-                wanted = asking.throw(error)
+                request = asking.throw(error)
             else:
-                wanted = asking.send(answer)
+                request = asking.send(answer)
     except StopIteration as done:
         return done.value  # type: ignore[no-any-return]
 
 
+# Matches ``:name``. The look-behind skips PostgreSQL's casts, such as ``value::text``.
 _NAME = re.compile(r"(?<![:\w]):([a-z_][a-z0-9_]*)")
 
 
@@ -159,6 +169,7 @@ def _numbered(text: str) -> tuple[str, tuple[str, ...]]:
     names: list[str] = []
 
     def number(match: re.Match[str]) -> str:
+        # A name that occurs twice keeps its number, so that its value is sent once.
         if match[1] not in names:
             names.append(match[1])
         return f"${names.index(match[1]) + 1}"
@@ -167,7 +178,8 @@ def _numbered(text: str) -> tuple[str, tuple[str, ...]]:
 
 
 def prefixed(statement: Sql, prefix: str) -> Sql:
-    """Returns a statement with other names for its parameters, so that it can be part of another."""
+    """Returns ``statement`` with ``prefix`` added to the names of its parameters, so that it can be embedded in another without
+    a clash."""
     params = {prefix + name: value for name, value in statement.params.items()}
     return Sql(_prefixed(statement.text, prefix), params, statement.rows)
 
@@ -180,4 +192,5 @@ def _prefixed(text: str, prefix: str) -> str:
 @lru_cache(maxsize=1024)
 def pyformat(text: str) -> str:
     """Returns ``text`` with ``%(name)s`` in place of ``:name``."""
+    # Double any literal ``%`` first, or the driver would take it for a placeholder.
     return _NAME.sub(r"%(\1)s", text.replace("%", "%%"))

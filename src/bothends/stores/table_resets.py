@@ -25,7 +25,8 @@ _SPARED = frozenset(
         "sources",
     }
 )
-"""Tables without messages. They say how far relays and consumers have read: without that, old events would come again."""
+"""The tables that are not emptied. They hold no messages, but say how far relays and consumers have read: without that, old
+events would come again."""
 
 
 def delete_messages(admin: AdminSteps) -> Steps[None]:

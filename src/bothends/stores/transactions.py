@@ -18,7 +18,8 @@ _TRIES = 8
 
 
 def in_transaction(connection: Connection, make: Callable[[], Steps[T]]) -> T:
-    """Runs ``make()`` in a transaction of its own. On a conflict with another one it tries again, at most 8 times."""
+    """Runs the step function that ``make()`` returns in a transaction of its own, and commits. After a deadlock or another
+    conflict it tries again, at most 8 times in all."""
     for n in range(_TRIES):
         try:
             connection.begin()

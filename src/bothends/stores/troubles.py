@@ -1,4 +1,4 @@
-"""Keeps the present troubles of workers and relays in the table ``meta``, where ``status`` reads them."""
+"""Stores the current problems of workers and relays in the table ``meta``, where ``status`` reads them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ __all__ = [
 ]
 
 OUTBOX = ""
-"""The place of a relay's trouble. That of a worker's is the full name of its consumer."""
+"""The ``place`` under which a relay's problem is stored. For a worker's problem, it is the full name of the consumer."""
 _ROWS_MAX = 2_000
 _KEPT_S = 3_600.0
 """Seconds after which a row that a killed worker has left is removed."""
@@ -42,7 +42,7 @@ _log = logs.get("troubles")
 
 
 class Trouble(NamedTuple):
-    """Says what keeps a worker or relay from its work. The texts never quote a message."""
+    """A problem that keeps a worker or relay from its work, with a description and a fix. The texts never quote a message."""
 
     kind: str
     what: str
@@ -50,6 +50,8 @@ class Trouble(NamedTuple):
 
 
 class Noted(NamedTuple):
+    """A problem that a worker or relay has stored, with where it occurred, who reported it, and its age."""
+
     row: str
     place: str
     reporter: str
@@ -59,34 +61,36 @@ class Noted(NamedTuple):
 
 
 def told(error: object) -> str:
-    """Returns what may be stored of an error. The text of any but these may quote a message."""
+    """Returns a description of ``error`` that is safe to store: its text for configuration, lost-position and publish errors,
+    and otherwise only its class name, since the text may quote a message."""
     return describe_error(error) if isinstance(error, ConfigError | PositionLost | PublishError) else type(error).__name__
 
 
 def note(texts: SqlTexts, place: str, reporter: str, trouble: Trouble) -> Steps[None]:
-    """Stores a trouble with the database's time, in place of the reporter's last one."""
+    """Stores a worker's or relay's problem with the database's time, replacing the reporter's last one for this ``place``."""
     yield from dated_rows.write(texts, _row(place, reporter), [place, reporter, *trouble])
 
 
 def noted(texts: SqlTexts) -> Steps[list[Noted]]:
-    """Returns the stored troubles, the latest first."""
-    found = yield from dated_rows.read(texts, meta.TROUBLE, _ROWS_MAX)
+    """Returns the problems that workers and relays have stored, the latest first."""
+    rows = yield from dated_rows.read(texts, meta.TROUBLE, _ROWS_MAX)
     return [
         Noted(row, place, reporter, Trouble(kind, what, fix), age_s)
-        for row, (place, reporter, kind, what, fix, *_), _, age_s in found
+        for row, (place, reporter, kind, what, fix, *_), _, age_s in rows
     ]
 
 
 def unreadable(texts: SqlTexts) -> Steps[list[Trouble]]:
-    """Returns a trouble if rows of ``meta`` cannot be read. Each may tell of one, or keep a loss from being named."""
+    """Returns a problem report if any rows of ``meta`` cannot be read. Such a row may itself describe a problem, or keep a loss
+    of events from being reported."""
     marks = yield texts.sql(f"select name, value from {{s}}.meta where name = '{meta.DEBEZIUM}'")
     names = [name for name, value in marks.rows if unix_of(value.partition(" ")[0]) is None]
     plain = {meta.KEEP: json_rows.KeepFields, meta.RETENTION: json_rows.RetentionFields, meta.CARRIED_OVER: NOTE}
     for kind in (*dated_rows.KINDS, *plain):
-        found = yield texts.sql(
+        result = yield texts.sql(
             f"select name, value from {{s}}.meta where {BEGINS} order by name limit :most", **beginning(kind), most=_ROWS_MAX
         )
-        for name, value in found.rows:
+        for name, value in result.rows:
             if (json_rows.parsed(value, plain[kind]) if kind in plain else dated_rows.parsed(name, value, 0.0)) is None:
                 names.append(name)
     if not names:
@@ -100,14 +104,17 @@ def clear(texts: SqlTexts, place: str, reporter: str) -> Steps[None]:
 
 
 def clear_stops(texts: SqlTexts, place: str) -> Steps[None]:
-    """Removes what stopped or killed processes have left about ``place``. Writes only if there is something."""
-    found = yield from noted(texts)
-    yield from _delete(texts, [one.row for one in found if one.place == place and (not one.reporter or one.age_s > _KEPT_S)])
+    """Deletes the problems that stopped or killed processes have stored for ``place``. Writes only if there are any."""
+    stored = yield from noted(texts)
+    yield from _delete(
+        texts,
+        [problem.row for problem in stored if problem.place == place and (not problem.reporter or problem.age_s > _KEPT_S)],
+    )
 
 
 def note_stop(store: Store, place: str, error: Exception, connect: Connect | None = None) -> None:
-    """Stores the error with which a worker or relay stops. Never raises, so that ``error`` is
-    the one that is reported: ``status`` finds by itself that a database is away or has the wrong tables."""
+    """Stores the error with which a worker or relay stops. Never raises, so that ``error`` is the one that is reported:
+    ``status`` notices by itself if the database is unreachable or has the wrong tables."""
     kind, who, command = ("relay_stopped", "relay", "relay") if place == OUTBOX else ("worker_stopped", "worker", "work")
     if isinstance(error, PositionLost):
         kind = "position_lost"
@@ -133,7 +140,8 @@ def _row(place: str, reporter: str) -> str:
 
 
 def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Trouble | None:
-    """Returns the trouble of a queue or topic with a message that has used half of its retention."""
+    """Returns a problem report if the oldest message of a queue or topic has waited for half of its retention period, else
+    None."""
     if age_s is None or keep_s is None or age_s < keep_s / 2:
         return None
     return Trouble(

@@ -1,4 +1,4 @@
-"""Keeps lasting warnings in the table ``meta``. They tell of faults that keep no message waiting, and each ends by itself."""
+"""Stores warnings in the table ``meta``. They report faults that keep no message waiting, and each expires by itself."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from bothends.stores.troubles import Trouble
 __all__ = ["FOR_EARLIER_RELEASES", "clear", "lasting", "note"]
 
 FOR_EARLIER_RELEASES = "bands_not_read"
-"""The kind of a warning that only releases without bands of priority show: after a rollback, nothing else would tell."""
+"""The kind of a warning that only releases without priority bands show. After a rollback to such a release, nothing else would
+report that the bands are not read."""
 _ROWS_MAX = 2_000
 
 
@@ -35,17 +36,18 @@ def clear(texts: SqlTexts, place: str, kind: str) -> Steps[None]:
 
 
 def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
-    """Returns the warnings that have not ended, each with its place."""
-    found = yield texts.sql(
+    """Returns the stored warnings that have not expired, each with the ``place`` that it is about."""
+    result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by name limit :most",
         **beginning(meta.WARNING),
         most=_ROWS_MAX,
     )
     warnings = []
-    for name, value, now_s in found.rows:
+    for name, value, now_s in result.rows:
         if (row := dated_rows.parsed(name, value, now_s)) is not None and row.at_s > now_s:
             place, kind, what, fix, *_ = row.fields
-            warnings += [(place, Trouble(kind, what, fix))] if kind != FOR_EARLIER_RELEASES else []
+            if kind != FOR_EARLIER_RELEASES:
+                warnings.append((place, Trouble(kind, what, fix)))
     return warnings
 
 

@@ -1,1 +1,1 @@
-"""Shares code between databases: each module has the step functions that are the same for all of them."""
+"""Step functions (generators of SQL statements) that all kinds of database share."""

@@ -17,7 +17,8 @@ Name = tuple[str, str]
 
 
 class WaitingMessage(NamedTuple):
-    """A message that is not settled, with the columns of its row in ``parked``. The defaults describe one that has no row."""
+    """An unfinished message, with the columns of its row in ``parked`` that show whether it has run. The defaults describe a
+    message without such a row."""
 
     name: Name
     history: str = "[]"
@@ -26,17 +27,19 @@ class WaitingMessage(NamedTuple):
 
     @property
     def has_run(self) -> bool:
-        """Whether these columns alone show that it has begun."""
+        """Whether the message's crashes, redrives or failure history show that its handler has been called."""
         return bool(self.crashes or self.redrives or history_has_run(self.history))
 
 
 def select_not_begun(store: Store, consumer: int, messages: Iterable[WaitingMessage]) -> Steps[set[Name]]:
-    """Alone or inside. Returns the names of those messages that are not begun.
+    """Returns the (source, id) of those ``messages`` that have never started: no run is in progress, and none can have had an
+    effect. Runs in or outside a transaction.
 
-    A run commits its start marker before it begins, and deletes it when it stores its outcome. So a caller that does not
-    own the messages must lock their keys before it reads their rows, or it could miss a run that ends in between.
-    Voided markers count too, since their runs are in no history."""
-    names = {one.name for one in messages if not one.has_run}
+    A run commits its start marker before it begins, and deletes it when it stores its outcome. So a caller that does not own
+    the messages must lock their keys before it reads their rows, or it could miss a run that ends in between. Voided markers
+    count too, since their runs are in no history.
+    """
+    names = {message.name for message in messages if not message.has_run}
     if names:
         marked = yield store.admin.sql("select messages from {s}.runs where consumer = :consumer", consumer=consumer)
         names -= {(source, id) for (messages,) in marked.rows for source, id in json.loads(messages)}
@@ -54,23 +57,26 @@ def select_not_begun(store: Store, consumer: int, messages: Iterable[WaitingMess
 
 
 def count_runs(store: Store, consumer: int, names: Collection[Name]) -> Steps[set[Name]]:
-    """Alone. Counts a run of each of these saga steps that is not withdrawn, and returns those. A run whose message goes back
-    to the broker leaves no other trace."""
+    """Increments the run count of each of these saga steps that is not withdrawn, and returns the steps that it counted. A run
+    whose message goes back to the broker leaves no other trace. Runs outside a transaction."""
     return _write_steps(store, consumer, names, "'step', 1", "runs = e.runs + 1 where e.key <> 'missed'")
 
 
 def uncount_runs(store: Store, consumer: int, names: Collection[Name]) -> Steps[set[Name]]:
-    """Alone. Takes back one ``count_runs`` for steps that were not called after all, or have raised ``NotSent``."""
+    """Undoes one ``count_runs`` for saga steps that were not called after all, or have raised ``NotSent``. Runs outside a
+    transaction."""
     return _write_steps(store, consumer, names, "'step', 0", "runs = e.runs - 1")
 
 
 def record_withdrawals(store: Store, consumer: int, names: Collection[Name]) -> Steps[set[Name]]:
-    """Alone. Marks each of these saga steps as withdrawn unless it has a counted run, and returns those."""
+    """Marks each of these saga steps as withdrawn unless a run of it was counted, and returns the withdrawn steps. Runs outside
+    a transaction."""
     return _write_steps(store, consumer, names, "'missed', 0", "key = 'missed' where e.runs = 0")
 
 
 def _write_steps(store: Store, consumer: int, names: Collection[Name], key_and_runs: str, update: str) -> Steps[set[Name]]:
-    """Inserts each step's row among its outside calls, or applies ``update`` to it. Returns the steps that were written."""
+    """Inserts a bookkeeping row into ``effects`` for each saga step, or applies ``update`` to the existing row. Returns the
+    steps whose row was written."""
     if not names:
         return set()
     written = yield from store.admin.upsert(

@@ -1,4 +1,5 @@
-"""Keeps effects: one row for each call of each message. Every step is one statement, and so one durable commit."""
+"""Records a handler's calls to other systems (``ctx.once``) in the table ``effects``, one row for each call of each message.
+Every step function is one statement, and so one durable commit."""
 
 from __future__ import annotations
 
@@ -14,11 +15,12 @@ _ROW = "consumer = :consumer and message_id = :message_id and source = :source a
 
 
 class EffectSteps:
-    """Keeps the state of calls to other systems (``ctx.once``). Alone: what is written before a call must be on disk before
-    it.
+    """Step functions that store the state of a handler's calls to other systems (``ctx.once``). They run outside a transaction,
+    because the row must be on disk before the call is made.
 
     ``state`` is ``in_progress``, ``completed``, ``refused``, ``not_sent`` or ``unknown``. ``worker`` names a process;
-    ``in_progress`` is believed for ``lease_s`` seconds after the worker has last renewed it."""
+    ``in_progress`` is trusted for ``lease_s`` seconds after the worker last renewed it.
+    """
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
@@ -32,8 +34,9 @@ class EffectSteps:
     def start(
         self, effect: EffectKey, *, key: str, worker: str, lease_s: float, key_digest: bytes | None = None
     ) -> Steps[int | None]:
-        """Writes ``in_progress`` with the idempotency ``key``. Returns 1, the number of this run, or None if there is a row
-        already, of which nothing is changed. ``key_digest`` is that of the message's key."""
+        """Inserts the row for an external call, as ``in_progress`` with the idempotency ``key``. Returns 1, the number of this
+        attempt, or None if the row exists already; it is then left unchanged. ``key_digest`` is the digest of the message's
+        key."""
         result = yield from self._texts.insert_new(
             "insert into {s}.effects (consumer, source, message_id, name, state, key, worker, lease_until, key_digest) "
             "values (:consumer, :source, :message_id, :name, 'in_progress', :key, :worker, {lease:lease_s}, :key_digest)",
@@ -47,9 +50,10 @@ class EffectSteps:
         return int(result.rows[0][0]) if result.rows else None
 
     def read(self, effect: EffectKey, *, worker: str, lease_s: float) -> Steps[EffectRow | None]:
-        """Returns the effect's row. ``leased`` is True only if *another* worker has a lease on it."""
-        # A lease that ends much later than possible was written before the clock was set back: it has ended too. A little
-        # later is no such sign, since on SQLite it may be renewed after this statement has read the clock.
+        """Returns the stored state of an external call, or None. ``leased`` is True only if *another* worker has a lease on the
+        call."""
+        # A lease that ends much later than possible was written before the clock was set back, so it counts as expired. The
+        # limit is twice the lease, because on SQLite a lease may be renewed after this statement has read the clock.
         result = yield self._sql(
             "select state, key, result, error, runs, state = 'in_progress' and worker <> :worker and "
             f"lease_until > {{leaseclock}} and lease_until <= {{lease:lease_s}}, {{left:lease_until}} "
@@ -64,8 +68,8 @@ class EffectSteps:
         return EffectRow(state, key, value, error, runs, bool(leased), float(left_s) if leased else 0.0)
 
     def claim(self, effect: EffectKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
-        """Begins another run, if the effect is not completed and still has as many ``runs`` as were read. Returns the number
-        of the new run, or None: another worker was faster."""
+        """Claims an external call for another attempt, if it is not completed and its count of ``runs`` is unchanged since it
+        was read. Returns the number of the new attempt, or None if another worker was faster."""
         result = yield from self._texts.change_returning(
             "update {s}.effects set state = 'in_progress', worker = :worker, runs = runs + 1, lease_until = {lease:lease_s}, "
             f"changed_at = {{now}} where {_ROW} and runs = :runs and state <> 'completed'",
@@ -78,7 +82,7 @@ class EffectSteps:
         return int(result.rows[0][0]) if result.rows else None
 
     def renew(self, effect: EffectKey, *, worker: str, lease_s: float) -> Steps[None]:
-        """Extends the lease of this worker's call. Called each third of the lease. May be repeated."""
+        """Extends this worker's lease on an external call in progress. Called three times per lease period. Safe to repeat."""
         yield self._sql(
             f"update {{s}}.effects set lease_until = {{lease:lease_s}} where {_ROW} and worker = :worker "
             "and state = 'in_progress'",
@@ -88,8 +92,8 @@ class EffectSteps:
         )
 
     def complete(self, effect: EffectKey, *, result: bytes) -> Steps[bool]:
-        """Writes ``completed`` with the result, whichever run made the call. The first result stays: returns False if there
-        is one."""
+        """Marks an external call as ``completed`` and stores its result, whichever attempt made the call. Returns False, and
+        keeps the first result, if it was completed already."""
         done = yield self._sql(
             "update {s}.effects set state = 'completed', result = :result, error = '', lease_until = null, "
             f"changed_at = {{now}} where {_ROW} and state <> 'completed'",
@@ -99,8 +103,8 @@ class EffectSteps:
         return done.count == 1
 
     def fail(self, effect: EffectKey, *, worker: str, runs: int, state: str, error: str) -> Steps[None]:
-        """Writes how the call of run ``runs`` ended (``refused``, ``not_sent``, ``unknown``). Changes nothing if a later run
-        has begun."""
+        """Stores how attempt number ``runs`` of an external call failed (``refused``, ``not_sent``, ``unknown``). Changes
+        nothing if a later attempt has begun."""
         yield self._sql(
             "update {s}.effects set state = :state, error = :error, lease_until = null, changed_at = {now} "
             f"where {_ROW} and worker = :worker and runs = :runs and state = 'in_progress'",

@@ -1,4 +1,4 @@
-"""Has the steps of ``bothends erase`` in which databases differ."""
+"""The step functions of ``bothends erase`` that differ between databases."""
 
 from __future__ import annotations
 
@@ -10,24 +10,27 @@ __all__ = ["ErasureSteps"]
 
 
 class ErasureSteps:
-    """The defaults are those of a database whose relays delete the rows that are done."""
+    """The database-specific step functions for erasing a key's data. The defaults suit a database whose relays delete outbox
+    rows once they are published."""
 
     def passed_by_relays(self, seqs: Sequence[int]) -> Steps[set[int]]:
-        """Alone or inside. Returns those of these rows of the outbox that are published, or copied to ``held`` or
-        ``delayed``. Needed with ``Dialect.keeps_published``."""
+        """Returns those outbox row numbers among ``seqs`` that relays have published, or copied to ``held`` or ``delayed``.
+        Only needed with ``Dialect.keeps_published``. Runs in or outside a transaction."""
         yield from ()
         return set()
 
     def needed_for_deletes(self) -> Steps[list[str]]:
-        """Alone or inside. Returns what the tables' owner must run before the outbox's rows can be deleted or updated."""
+        """Returns the SQL that the tables' owner must run before outbox rows can be deleted or updated. Runs in or outside a
+        transaction."""
         yield from ()
         return []
 
     def overwrite_deleted(self) -> Steps[None]:
-        """Alone. Lets this connection overwrite what it deletes, if the database can."""
+        """Makes this connection overwrite deleted data on disk, if the database can. Runs outside a transaction."""
         yield from ()
 
     def empty_log(self) -> Steps[bool]:
-        """Alone. Empties the write-ahead log, and returns whether it did."""
+        """Empties the write-ahead log, which may still contain erased data, and returns whether it did. Runs outside a
+        transaction."""
         yield from ()
         return False

@@ -1,4 +1,4 @@
-"""Serves all consumers of one process with one statement, where a statement for each would grow with their number."""
+"""Step functions that serve all consumers of one worker process with one statement, instead of one for each consumer."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ __all__ = ["Connect", "HostSteps", "HourlyCounts", "Look", "News", "Report"]
 
 
 class Connect(Protocol):
-    """``Store.connect``, or a function that lends a connection in its stead."""
+    """A function that returns a database connection: ``Store.connect``, or one that lends an existing connection instead."""
 
     def __call__(self, *, name: str = ...) -> Connection: ...
 
@@ -33,34 +33,37 @@ class _Store(Protocol):
 
 
 class News(NamedTuple):
-    """What the database says about one consumer."""
+    """The state of one consumer in the database, which its worker process polls every second."""
 
     paused: bool
     full: bool
-    """Whether workers have paused it, because too much is parked."""
+    """Whether workers have paused the consumer because too many messages are parked."""
     has_parked: bool
     due_s: float | None
-    """Seconds until its next retry, below zero if that is due or running. None if no key waits for one."""
+    """Seconds until the consumer's next retry, below zero if that is due or running. None if no key waits for a retry."""
     planned_s: int
-    """The time up to which a job is planned, in Unix seconds; 0: never."""
+    """For a periodic job, the Unix time up to which its runs are planned; 0 if none ever was."""
     unseen_s: float
-    """Seconds since a worker has last said that it is alive. Below zero if the clock was set back."""
+    """Seconds since a worker's last heartbeat for this consumer. Below zero if the clock was set back."""
     has_lines: bool = False
-    """Whether keys wait in a line."""
+    """Whether any of the consumer's keys is in a wait queue."""
     has_outages: bool = False
-    """Whether a handler has a circuit, because it has lately found another system unavailable."""
+    """Whether a handler has a circuit breaker, because it has recently found another system unavailable."""
 
 
 class Look(NamedTuple):
+    """The result of one poll of the database for all consumers of a worker process."""
+
     news: dict[int, News]
-    """By consumer. One whose row is gone is left out."""
+    """The state of each consumer, by its number. A consumer whose row was deleted is left out."""
     redrive_due: bool
     now_s: float | None
     """The database's clock in Unix seconds; None without ``news``."""
 
 
 class Report(NamedTuple):
-    """The arguments of ``InboxSteps.consumed``."""
+    """A consumer's periodic progress report: how many messages it has processed since the last one, and whether to record a
+    worker's heartbeat. These are the arguments of ``InboxSteps.consumed``."""
 
     consumer: int
     processed: int
@@ -68,7 +71,7 @@ class Report(NamedTuple):
 
 
 class HourlyCounts(NamedTuple):
-    """What a worker has counted since it last stored its counts."""
+    """The message counts and event types that a worker has collected for one consumer since it last stored them."""
 
     consumer: int
     numbers: Mapping[str, int]
@@ -92,20 +95,24 @@ _LOOK = """
 
 
 class HostSteps:
-    """Alone, unless a function says otherwise; a step that runs alone must not wait for a locked row. The defaults are correct
-    for every database: they call the steps for one consumer, or leave that to the caller. A store overrides them to save
-    statements."""
+    """Step functions that read or update the rows of all consumers of a worker process at once.
+
+    They run outside a transaction unless a function says otherwise, and then must not wait for a locked row. The defaults are
+    correct for every database: they call the step function for a single consumer, or leave that to the caller. A store
+    overrides them to save statements.
+    """
 
     seen_every_s: ClassVar[float] = 10.0
-    """Seconds after which a worker says again that it is alive."""
+    """Seconds between a worker's heartbeats."""
 
     def __init__(self, store: _Store) -> None:
         self._store = store
         self._texts = store.admin
 
     def look(self, consumers: Collection[int]) -> Steps[Look]:
-        """Only reads. Called every second."""
-        found = yield self._texts.sql(_LOOK, consumers=self._texts.values(consumers), **JOB._asdict())
+        """Reads the state of these consumers (paused, parked messages, next retry and so on) with one query. Called every
+        second, and writes nothing."""
+        result = yield self._texts.sql(_LOOK, consumers=self._texts.values(consumers), **JOB._asdict())
         news = {
             id: News(
                 bool(paused),
@@ -117,56 +124,59 @@ class HostSteps:
                 bool(lines),
                 bool(outages),
             )
-            for id, paused, full, parked, late_s, planned_s, lines, outages, unseen_s, _, _ in found.rows
+            for id, paused, full, parked, late_s, planned_s, lines, outages, unseen_s, _, _ in result.rows
         }
-        return Look(news, bool(found.rows[0][-2]), found.rows[0][-1]) if found.rows else Look(news, False, None)
+        return Look(news, bool(result.rows[0][-2]), result.rows[0][-1]) if result.rows else Look(news, False, None)
 
     def report(self, reports: Sequence[Report]) -> Steps[set[int]]:
-        """Does what ``InboxSteps.consumed`` does, and returns the consumers for which it did. The caller reports the others
-        one by one."""
+        """Stores the progress reports of several consumers at once, like ``InboxSteps.consumed``. Returns the consumers whose
+        report was stored; the caller stores the others one by one."""
         yield from ()
         return set()
 
     def add_counts(self, counts: Sequence[HourlyCounts], hour: int) -> Steps[set[int]]:
-        """Does what ``InboxSteps.saw`` and ``InboxSteps.add_hourly_counts`` do, and returns the consumers for which it did. For
-        the others it has added no number, and the caller stores their counts one by one."""
+        """Stores the hourly counts and event types of several consumers at once, like ``InboxSteps.add_hourly_counts`` and
+        ``InboxSteps.saw``. Returns the consumers for which it succeeded. Nothing was added for the others, and the caller
+        stores their counts one by one."""
         yield from ()
         return set()
 
     def works_for(self, applications: Mapping[int, str], worker: str) -> Steps[dict[int, list[str]]]:
-        """Renews what ``InboxSteps.works_for`` has written for these consumers, and returns its answer for those for which it
-        did. The caller asks for the others one by one."""
+        """Renews this worker's heartbeat for several consumers at once, like ``InboxSteps.works_for``. Returns, for each
+        consumer whose heartbeat was renewed, the applications that have live workers. The caller handles the others one by
+        one."""
         yield from ()
         return {}
 
     def renew_keys(self, leases: Mapping[int, Sequence[Lease]], *, lease_s: float) -> Steps[None]:
-        """Does what ``ParkingSteps.renew`` does, for the leases of these consumers."""
-        for consumer, some in leases.items():
-            yield from self._store.inbox.renew(consumer, some, lease_s=lease_s)
+        """Extends the leases on blocked keys for several consumers, like ``ParkedMessageSteps.renew``."""
+        for consumer, consumer_leases in leases.items():
+            yield from self._store.inbox.renew(consumer, consumer_leases, lease_s=lease_s)
 
     def renew_calls(self, effects: Sequence[EffectKey], *, worker: str, lease_s: float) -> Steps[None]:
-        """Does what ``EffectSteps.renew`` does, for each of these calls."""
+        """Extends this worker's leases on several external calls in progress, like ``ExternalCallSteps.renew``."""
         for effect in effects:
             yield from self._store.effects.renew(effect, worker=worker, lease_s=lease_s)
 
     # Manifests
 
     def checked(self, topics: Mapping[int, Sequence[str]], *, listens: bool) -> Steps[None]:
-        """Does what ``verifying.checked`` does, for the topics of these consumers."""
-        for consumer, some in topics.items():
-            yield from received_manifests.checked(self._texts, consumer, some, listens=listens)
+        """Calls ``received_manifests.checked`` for each of these consumers, to record that its topics were checked for lost
+        events."""
+        for consumer, consumer_topics in topics.items():
+            yield from received_manifests.checked(self._texts, consumer, consumer_topics, listens=listens)
 
     def with_open_manifests(self, consumers: Sequence[int]) -> Steps[set[int]]:
-        """Returns those consumers for which ``verifying.has_open`` is true."""
-        found = yield self._texts.sql(
+        """Returns those consumers that have stored manifests which are not yet fully checked against the inbox."""
+        result = yield self._texts.sql(
             "select c.id from {s}.consumers c where c.id {any:consumers} and "
             "(select 1 from {s}.manifests m where m.consumer = c.id order by m.missing limit 1) is not null",
             consumers=self._texts.values(consumers),
         )
-        return {id for (id,) in found.rows}
+        return {id for (id,) in result.rows}
 
     def receive_heartbeats(self, received: Mapping[int, Sequence[Manifest]]) -> Steps[set[int]]:
-        """Inside. Does what ``verifying.receive`` does with manifests that leave no event to compare, and returns the consumers
-        for which it did. The caller stores those of the others one by one."""
+        """Stores, for several consumers at once, manifests that leave no event to compare with the inbox. Returns the consumers
+        for which it did; the caller stores the others' manifests one by one. Runs in the caller's transaction."""
         yield from ()
         return set()

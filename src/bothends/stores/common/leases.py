@@ -21,34 +21,38 @@ _OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> 
 
 
 def broker_stamp(url: str, cluster_id: str) -> str:
-    """Returns the value of ``meta.BROKER`` for a broker."""
+    """Returns the text that identifies a broker in the row ``meta.BROKER``: its URL scheme and cluster id."""
     return f"{url.partition('://')[0]}:{cluster_id}"
 
 
 class Survey(NamedTuple):
-    """What a relay learns when it renews its lease. The defaults make it ask with further statements."""
+    """What a relay learns from the statement that renews its lease: other relays, free lanes, and waiting work. The defaults
+    make the relay find out with further statements."""
 
     others: Sequence[tuple[int, str]]
-    """As ``LeaseSteps.others`` returns them."""
+    """The other relays' registration numbers and process names, as ``RelayLeaseSteps.others`` returns them."""
     shares: tuple[int, int] | None = None
-    """What ``LeaseSteps.expire`` would return, if it has no registration to end."""
+    """The numbers of live relays and free lanes, as ``RelayLeaseSteps.expire`` would return them. None if ``expire`` must be
+    called."""
     has_aside: bool = True
-    """False if no row of any lane blocks its key, has an operator's request, or is delayed and due within a lease."""
+    """False if no lane has a held row that blocks its key or has an operator's request, nor a delayed row that is due within a
+    lease period."""
     timer_in_s: float | None = None
-    """What ``TimerSteps.probe`` would return for the timers that are due within a lease."""
+    """Seconds until the first timer that is due within a lease period, as ``TimerSteps.probe`` would return them."""
 
 
 class LeaseSteps(ABC):
-    """Registers relays and shares the lanes among them. Alone, except for ``rewind_all``.
+    """Step functions that register relays and share the lanes among them. All but ``rewind_all`` run outside a transaction.
 
     A relay's registration has a number, ``me``, that is never used again. It ends when the relay leaves, or when another relay
-    finds that its lease has ended or its process has died. **Fencing:** once that is committed, no statement of ``me`` may
-    change anything. A relay that was frozen until then will wake up and try."""
+    finds that its lease has expired or its process has died. **Fencing:** once that is committed, no statement of ``me`` may
+    change anything. A relay that was frozen until then will wake up and try.
+    """
 
     _until: ClassVar[Mapping[str, str]] = {"lease_until": "{lease:lease_s}"}
-    """The columns that say when a lease ends, with their SQL."""
+    """The columns that hold a lease's expiry time, with the SQL for their new values."""
     _renewed: ClassVar[str] = ""
-    """Follows the statement that renews a lease."""
+    """SQL that is appended to the statement that renews a lease."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
@@ -74,8 +78,9 @@ class LeaseSteps(ABC):
         wants: str = "poll",
         source: str = "poll",
     ) -> Steps[int]:
-        """Makes a registration that lasts ``lease_s`` seconds, and returns its number. Ends ``former``, an earlier one of the
-        same relay. ``process`` names the process for ``others``; ``wants`` and ``source`` are as in ``renew``."""
+        """Registers a relay with a lease of ``lease_s`` seconds, and returns the registration's number. Ends ``former``, an
+        earlier registration of the same relay. ``process`` names the process for ``others``; ``wants`` and ``source`` are as in
+        ``renew``."""
         if former is not None:
             yield from self.leave(former)
         made = yield from self._texts.change_returning(
@@ -93,9 +98,9 @@ class LeaseSteps(ABC):
         return int(made.rows[0][0])
 
     def others(self, me: int) -> Steps[list[tuple[int, str]]]:
-        """Returns up to 256 other registrations: number, and name of the process."""
-        found = yield self._texts.sql(_OTHERS, me=me)
-        return [(id, process) for id, process in found.rows]
+        """Returns the registration number and process name of up to 256 relays other than ``me``."""
+        result = yield self._texts.sql(_OTHERS, me=me)
+        return [(id, process) for id, process in result.rows]
 
     def renew(
         self,
@@ -108,11 +113,13 @@ class LeaseSteps(ABC):
         source: str = "poll",
         reason: str = "",
     ) -> Steps[bool]:
-        """Extends the lease to ``lease_s`` seconds from now. Returns False if the registration has ended: its lanes belong to
-        others. May be repeated.
+        """Extends the lease of relay ``me`` to ``lease_s`` seconds from now. Returns False if the registration has ended: its
+        lanes then belong to other relays. Safe to repeat.
 
-        The rest is shown to operators: ``state`` (ok, paused) with its ``detail``, the source that the relay was told to read
-        (``wants``), the one that it reads (``source``: poll, wal, message or standby), and the ``reason`` if they differ."""
+        The other arguments are shown to operators: ``state`` (ok, paused) with its ``detail``, the source that the relay was
+        told to read (``wants``), the one that it reads (``source``: poll, wal, message or standby), and the ``reason`` if they
+        differ.
+        """
         done = yield Sql(
             self._renew,
             {
@@ -129,31 +136,33 @@ class LeaseSteps(ABC):
         return done.count == 1
 
     def renew_and_survey(self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any) -> Steps[Survey | None]:
-        """Does what ``renew`` does, and returns None if the registration has ended. A store may do it with one statement, which
-        is then nearly all that an idle relay sends."""
+        """Renews a relay's lease like ``renew``, and returns what it needs to know about other relays and waiting work; None if
+        the registration has ended. A store may do this with one statement, which is then nearly all that an idle relay
+        sends."""
         if not (yield from self.renew(me, **renewal)):
             return None
-        found = yield self._texts.sql(
+        result = yield self._texts.sql(
             f"select {PROBE}, o.id, o.process from (select 1) one left join ({_OTHERS}) o on true order by o.id",
             me=me,
             back_s=float(timers_back_s),
             ahead_s=float(renewal["lease_s"]),
         )
-        others = [(id, process) for _, id, process in found.rows if id is not None]
-        return Survey(others, timer_in_s=due_in_s(found.rows[0][0]))
+        others = [(id, process) for _, id, process in result.rows if id is not None]
+        return Survey(others, timer_in_s=due_in_s(result.rows[0][0]))
 
     @abstractmethod
     def expire(self) -> Steps[tuple[int, int]]:
-        """Ends the registrations whose lease has ended, and frees their lanes. A lease that ends later than possible was
-        written before the clock was set back, and has ended too. Returns the number of live relays that want lanes, and the
-        number of free lanes. Any relay may call it at any time."""
+        """Ends the registrations of relays whose lease has expired, and frees their lanes. A lease that ends later than
+        possible was written before the clock was set back, and counts as expired too. Returns the number of live relays that
+        want lanes, and the number of free lanes. Any relay may call this at any time."""
 
     @abstractmethod
     def take(self, me: int, lanes: int) -> Steps[list[int]]:
-        """Takes up to ``lanes`` free lanes and returns their numbers. A lane belongs to one registration at most."""
+        """Assigns up to ``lanes`` free lanes to relay ``me``, and returns their numbers. A lane belongs to one registration at
+        most."""
 
     def give_up(self, me: int, lanes: Sequence[int]) -> Steps[None]:
-        """Frees those of these lanes that belong to ``me``. May be repeated."""
+        """Releases those of ``lanes`` that belong to relay ``me``. Safe to repeat."""
         yield self._texts.change(
             "update {s}.relay_lanes set relay = null where relay = :me and lane {any:lanes}",
             me=me,
@@ -162,25 +171,28 @@ class LeaseSteps(ABC):
 
     @abstractmethod
     def leave(self, me: int) -> Steps[None]:
-        """Ends the registration and frees its lanes at once. May be repeated."""
+        """Ends the registration of relay ``me``, and frees its lanes at once. Safe to repeat."""
 
     @abstractmethod
     def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
-        """Returns the last stored cursor of each lane in the mask. A lane without one begins before the first row.
+        """Returns the last stored outbox cursor of each lane in the bit mask ``lanes``. A lane without a cursor begins before
+        the first row.
 
-        It is called after ``take`` has committed, so that it includes everything that the lane's former relay has settled."""
+        It is called after ``take`` has committed, so that it includes everything that the lane's former relay has settled.
+        """
 
     @abstractmethod
     def identity(self) -> Steps[str]:
-        """Returns a text that changes if the database was restored from a backup or a stand-by took over. Returns a constant if
-        that cannot be told."""
+        """Returns a text that changes if the database was restored from a backup or a standby took over. Returns a constant if
+        the database cannot detect that."""
 
     def is_current(self, identity: str) -> Steps[bool]:
-        """Returns whether the cursors were stored under this ``identity``. If not, ``rewind_all`` must run first."""
+        """Returns whether the relays' cursors were stored under this database ``identity``. If not, ``rewind_all`` must run
+        first."""
         return (yield from self.stamp(IDENTITY, identity)) == identity
 
     def stamp(self, name: str, value: str) -> Steps[str]:
-        """Records ``value`` under ``name`` if there is none yet. Returns the recorded value. May be repeated."""
+        """Stores ``value`` in the ``meta`` row ``name`` unless that row exists, and returns the row's value. Safe to repeat."""
         yield from self._texts.insert_new(
             "insert into {s}.meta (name, value) values (:name, :value)", unique="name", name=name, value=value
         )
@@ -191,16 +203,20 @@ class LeaseSteps(ABC):
         return recorded
 
     def recorded(self, name: str) -> Steps[str | None]:
-        """Returns the value under ``name``, or None."""
-        found = yield self._texts.sql("select value from {s}.meta where name = :name", name=name)
-        return str(found.rows[0][0]) if found.rows else None
+        """Returns the value of the ``meta`` row ``name``, or None."""
+        result = yield self._texts.sql("select value from {s}.meta where name = :name", name=name)
+        return str(result.rows[0][0]) if result.rows else None
 
     def restamp(self, name: str, value: str) -> Steps[None]:
-        """Replaces the value under ``name``, which must exist. May be repeated."""
+        """Replaces the value of the ``meta`` row ``name``, which must exist. Safe to repeat."""
         yield self._texts.change("update {s}.meta set value = :value where name = :name", name=name, value=value)
 
     @abstractmethod
     def rewind_all(self, name: str, identity: str) -> Steps[bool]:
-        """Inside. Goes on in a database whose ``identity`` has changed: ends all registrations, and makes the cursors fit, so
-        that only those events are published that were not before. Events that were added since the change follow the older
-        ones. Records the identity under ``name``. Returns False if another relay has done it, or if none was recorded."""
+        """Prepares relays to continue after a restore or failover has changed the database's ``identity``. Ends all
+        registrations, and adjusts the cursors so that only events that were not published before are published. Events added
+        since the change follow the older ones. Runs in the caller's transaction.
+
+        Stores the identity in the ``meta`` row ``name``. Returns False if another relay has done this, or if no identity was
+        stored.
+        """

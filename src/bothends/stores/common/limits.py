@@ -1,4 +1,4 @@
-"""Counts the runs of limits, and stores what operators have set in place of the declared numbers."""
+"""Counts handler runs for rate and concurrency limits, and stores operators' overrides of the declared limits."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ _SWEPT_MAX = 20_000
 
 
 class Slots(NamedTuple):
-    """Each counter's latest slot and turns, and the database's time, in Unix seconds. A counter without a row has 0."""
+    """The stored state of some rate limit counters: the Unix time of each one's latest granted slot, its ``turns``, and the
+    database's time. A counter without a row has the time 0."""
 
     latest: dict[str, float]
     turns: dict[str, Turns]
@@ -39,27 +40,29 @@ def _as_rows(names: Collection[str]) -> str:
 
 
 def read_slots(texts: SqlTexts, counters: Collection[str]) -> Steps[Slots]:
-    """Alone, and only reads. ``counters`` must not be empty."""
-    found = yield texts.sql(
+    """Reads the state of these rate limit counters without locking them. ``counters`` must not be empty. Runs outside a
+    transaction."""
+    result = yield texts.sql(
         "select name, coalesce((select c.slot_at from {s}.limit_counters c where c.name = asked.name), 0), "
         "coalesce((select c.turns from {s}.limit_counters c where c.name = asked.name), '[]'), {unix} "
         "from {rows:asked name text}",
         asked=_as_rows(counters),
     )
-    return _to_slots(found.rows)
+    return _to_slots(result.rows)
 
 
 def read_overrides(texts: SqlTexts) -> Steps[dict[str, Bounds]]:
-    """Alone or inside. Returns what operators have set, by the name of the limit."""
-    found = yield texts.sql(
+    """Returns the limits that operators have set in place of the declared ones, by the name of the limit. Runs in or outside a
+    transaction."""
+    result = yield texts.sql(
         f"select name, value from {{s}}.meta where {meta.BEGINS} limit {_OVERRIDES_MAX}", **meta.beginning(meta.LIMIT)
     )
-    stored = {name.removeprefix(meta.LIMIT): json.loads(value) for name, value in found.rows}
-    return {name: Bounds(one["rate"], one["running"]) for name, one in stored.items()}
+    stored = {name.removeprefix(meta.LIMIT): json.loads(value) for name, value in result.rows}
+    return {name: Bounds(fields["rate"], fields["running"]) for name, fields in stored.items()}
 
 
 def store_override(texts: SqlTexts, limit: str, bounds: Bounds) -> Steps[None]:
-    """Inside."""
+    """Stores an operator's ``bounds`` in place of the declared ones of a limit. Runs in the caller's transaction."""
     yield from texts.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",
         unique="name",
@@ -70,17 +73,22 @@ def store_override(texts: SqlTexts, limit: str, bounds: Bounds) -> Steps[None]:
 
 
 def remove_override(texts: SqlTexts, limit: str) -> Steps[None]:
-    """Inside."""
+    """Deletes an operator's override, so that the limit's declared bounds apply again. Runs in the caller's transaction."""
     yield texts.change("delete from {s}.meta where name = :name", name=meta.LIMIT + limit)
 
 
 class LimitSteps(LineSteps):
-    """Slots are taken in a short transaction of their own: in a handler's it would be a hot lock, and a rollback would give
-    back a call that was made. A slot of ``running`` is a note in the start marker, so it ends with the marker or its worker."""
+    """Step functions that grant slots of rate and concurrency limits to handler runs.
+
+    Slots are taken in a short transaction of their own. In the handler's transaction the counter would be a hot lock, and a
+    rollback would give back the slot of a call that was made. A concurrency (``running``) slot is stored in the start marker,
+    so it is freed when the marker is deleted or its worker dies.
+    """
 
     def lock_counters(self, counters: Collection[str]) -> Steps[Slots]:
-        """Inside, as the first step. Locks the counters in the order of their names, so that two never wait in a circle."""
-        found = yield from self._texts.upsert(
+        """Locks these limit counters, creating missing ones, and returns their state. Locks in the order of their names to
+        avoid deadlocks. Must be the first step of the caller's transaction."""
+        result = yield from self._texts.upsert(
             "insert into {s}.limit_counters as c (name, slot_at, expires) "
             "select name, 0, 0 from {rows:asked name text} where true order by name",
             unique="name",
@@ -88,11 +96,11 @@ class LimitSteps(LineSteps):
             returning="name, slot_at, turns, {unix}",
             asked=_as_rows(counters),
         )
-        return _to_slots(found.rows)
+        return _to_slots(result.rows)
 
     def store_slots(self, slots: Mapping[str, tuple[float, float, str]]) -> Steps[None]:
-        """Inside, after ``lock_counters``. Stores each counter's latest slot, the time from which it may be removed, and its
-        turns."""
+        """Stores each limit counter's latest slot, the time from which the counter may be deleted, and its turns. Runs in the
+        caller's transaction, after ``lock_counters``."""
         rows = [{"name": name, "slot_at": at, "expires": end, "turns": turns} for name, (at, end, turns) in slots.items()]
         yield from self._texts.upsert(
             "insert into {s}.limit_counters (name, slot_at, expires, turns) select name, slot_at, expires, turns "
@@ -103,7 +111,8 @@ class LimitSteps(LineSteps):
         )
 
     def replace_turns(self, turns: Mapping[str, tuple[str, str]]) -> Steps[None]:
-        """Alone or inside. Gives each counter the second text if it still has the first. Skips what others have locked."""
+        """Replaces the ``turns`` of each limit counter by compare-and-swap: the mapping's values are (expected, new). Skips
+        locked counters. Runs in or outside a transaction."""
         if turns:
             yield self._texts.change(
                 "update {s}.limit_counters as c set turns = given.fresh from {rows:given name text, seen text, fresh text} "
@@ -114,27 +123,30 @@ class LimitSteps(LineSteps):
             )
 
     def count_running(self, select_ended: Callable[[set[int]], set[int]] = set) -> Steps[Counter[str]]:
-        """Alone, or inside after ``lock_counters``. Returns by counter how many slots the live workers have.
+        """Returns, by counter, how many concurrency slots live workers hold. Runs outside a transaction, or in one after
+        ``lock_counters``.
 
-        ``select_ended`` gets the start markers whose worker has no connection now, and returns those that no longer count."""
-        found = yield self._texts.sql(
+        ``select_ended`` gets the start markers whose worker has no connection now, and returns those that no longer count.
+        """
+        result = yield self._texts.sql(
             f"select r.id, r.worker, r.slots, {self._connected} from {{s}}.runs r where r.slots is not null and not r.voided"
         )
-        here = {name: lives(name, self._texts.dialect.has_server) for name in {row[1] for row in found.rows}}
-        ended = select_ended({id for id, _, _, connected in found.rows if connected is not None and not connected})
+        local_liveness = {name: lives(name, self._texts.dialect.has_server) for name in {row[1] for row in result.rows}}
+        ended = select_ended({id for id, _, _, connected in result.rows if connected is not None and not connected})
         return Counter(
             counter
-            for id, worker, slots, _ in found.rows
-            if here[worker] is not False and id not in ended
+            for id, worker, slots, _ in result.rows
+            if local_liveness[worker] is not False and id not in ended
             for counter in json.loads(slots)
         )
 
     def note_running(self, run: int, counters: Collection[str]) -> Steps[None]:
-        """Inside, after ``count_running``. Gives the start marker ``run`` one slot of each of these counters."""
+        """Records in the start marker ``run`` that it holds one concurrency slot of each of these counters. Runs in the
+        caller's transaction, after ``count_running``."""
         yield self._texts.change("update {s}.runs set slots = :slots where id = :run", run=run, slots=json.dumps([*counters]))
 
     def sweep_counters(self) -> Steps[None]:
-        """Alone. Removes counters that limit nothing any more, and skips locked ones."""
+        """Deletes expired limit counters, and skips locked ones. Runs outside a transaction."""
         yield self._texts.change(
             "delete from {s}.limit_counters where name in "
             f"(select name from {{s}}.limit_counters where expires < {{unix}} limit {_SWEPT_MAX} {{skip}})"

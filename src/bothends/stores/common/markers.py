@@ -18,7 +18,7 @@ _log = logs.get("inbox")
 
 
 class MarkerKey(NamedTuple):
-    """Names one inbox row. ``consumer`` is ``<service>.<consumer>``, without a group prefix."""
+    """Identifies one inbox row. ``consumer`` is ``<service>.<consumer>``, without a group prefix."""
 
     consumer: str
     source: str
@@ -28,31 +28,35 @@ class MarkerKey(NamedTuple):
 
 
 class Marker(NamedTuple):
-    """An inbox row that exists already."""
+    """The inbox row of a message that was recorded earlier: its state, payload hash and stored result."""
 
     state: str
     hash: bytes
-    """Empty if no body was given."""
+    """The hash of the message's body; empty if no body was given."""
     result: bytes | None
 
 
 class MarkerSteps:
-    """Records in the caller's transaction that a message is handled. Shares rows with a worker of the same consumer."""
+    """Step functions that record in the application's own transaction that a message is handled, for use without a worker. They
+    share inbox rows with a worker of the same consumer."""
 
     def __init__(self, admin: AdminSteps) -> None:
         self._admin = admin
         self._groups: dict[str, str] = {}
-        """The ``group_name`` of consumers whose row has a prefix or an older name. Only a hint: it is looked up again if it
-        finds no row, so a rolled-back transaction cannot make it wrong."""
+        """A cache of the ``group_name`` of consumers whose row has a prefix or an older name. The name is looked up again if it
+        matches no row, so a rolled-back transaction cannot leave a wrong entry."""
 
     def add(self, key: MarkerKey, hash: bytes, result: bytes | None, *, keep_s: float, wait: bool) -> Steps[Marker | None]:
-        """Inside. Writes the row and returns None, or returns the row that exists. Makes the consumer's row at its first
-        use. If another open transaction has written the same row, this waits until that one ends. Without ``wait`` it
-        raises InProgress instead, provided that the other one was also called without ``wait``."""
+        """Inserts a message's inbox row and returns None, or returns the row that exists already. Creates the consumer's row at
+        its first use. Runs in the caller's transaction.
+
+        If another open transaction has written the same row, this waits until that one ends. Without ``wait`` it raises
+        InProgress instead, provided that the other transaction also called it without ``wait``.
+        """
         if not wait and not (yield from self._admin.try_lock(json.dumps(key[:3]))):
-            if (found := (yield from self.read(key))) is None:
+            if (existing := (yield from self.read(key))) is None:
                 raise InProgress(f"{key.consumer}: another transaction is handling {key.id!r} right now; try again later")
-            return found
+            return existing
         for _ in range(_TRIES):  # again if the consumer was unknown, or if the row was purged between two statements
             written = yield from self._admin.insert_new(
                 "insert into {s}.inbox (consumer, source, id, hash, result, expires) "
@@ -65,21 +69,22 @@ class MarkerSteps:
             )
             if written.rows:
                 return None
-            if (found := (yield from self._row(key))) is not None:
-                return found
+            if (existing := (yield from self._row(key))) is not None:
+                return existing
             if not (yield from self._find(key)):
                 yield from self._register(key)
         raise StoreUnavailable(f"{key.consumer}: the inbox row of {key.id!r} can be neither written nor read; try again")
 
     def read(self, key: MarkerKey) -> Steps[Marker | None]:
-        """Alone or inside. Returns the row, or None. Writes nothing."""
-        found = yield from self._row(key)
-        if found is None and (yield from self._find(key)):
-            found = yield from self._row(key)
-        return found
+        """Returns a message's inbox row, or None. Writes nothing. Runs in or outside a transaction."""
+        row = yield from self._row(key)
+        if row is None and (yield from self._find(key)):
+            row = yield from self._row(key)
+        return row
 
     def set_result(self, key: MarkerKey, result: bytes) -> Steps[bool]:
-        """Inside, after ``add``. Stores the result. Returns False if the row is missing or has a result already."""
+        """Stores a result in a message's inbox row. Returns False if the row is missing or has a result already. Runs in the
+        caller's transaction, after ``add``."""
         changed = yield from self._admin.change_returning(
             "update {s}.inbox set result = :result where consumer = (select id from {s}.consumers where group_name = :group) "
             "and id = :id and source = :source and result is null",
@@ -90,43 +95,47 @@ class MarkerSteps:
         return bool(changed.rows)
 
     def lock_consumer(self, name: str) -> Steps[None]:
-        """Inside. Keeps ``add`` from making the row of this consumer while a worker makes one with a group prefix."""
+        """Takes a lock that keeps ``add`` from creating this consumer's row while a worker creates one with a group prefix.
+        Runs in the caller's transaction."""
         return self._admin.lock(f"consumer {name}")
 
     def _where(self, key: MarkerKey) -> dict[str, str]:
         return {"group": self._groups.get(key.consumer, key.consumer), "source": key.source, "id": key.id}
 
     def _row(self, key: MarkerKey) -> Steps[Marker | None]:
-        found = yield self._admin.sql(
+        selected = yield self._admin.sql(
             "select cast(state as {type:text}), hash, result from {s}.inbox where id = :id and source = :source "
             "and consumer = (select id from {s}.consumers where group_name = :group)",
             **self._where(key),
         )
-        if not found.rows:
+        if not selected.rows:
             return None
-        state, hash, result = found.rows[0]
+        state, hash, result = selected.rows[0]
         return Marker(state, bytes(hash), None if result is None else bytes(result))
 
     def _find(self, key: MarkerKey) -> Steps[bool]:
-        """Looks up the consumer's row. Returns whether it has one."""
+        """Looks up the consumer's row, caches its group name, and returns whether the row exists."""
         rows = yield from recorded(self._admin.table)
         names = (key.consumer, *key.former)
-        row = by_name(rows, *names) or next((one for name in names for one in rows if _with_prefix(one, name)), None)
+        row = by_name(rows, *names) or next(
+            (candidate for name in names for candidate in rows if _with_prefix(candidate, name)), None
+        )
         self._groups[key.consumer] = key.consumer if row is None else row.group
         return row is not None
 
     def _register(self, key: MarkerKey) -> Steps[None]:
-        """Makes the consumer's row. A rename cannot be refused, since no list says which names the code still uses."""
+        """Creates the consumer's row, and warns if a similar name exists. It cannot refuse a likely rename, since nothing lists
+        the names that the application still uses."""
         yield from self.lock_consumer(key.consumer)
         if (yield from self._find(key)):
             return
         (service, _, short), rows = key.consumer.partition("."), (yield from recorded(self._admin.table))
-        alike = [one.name for one in rows if one.loop and (one.service == service or one.name.endswith(f".{short}"))]
-        if alike:
+        similar_names = [row.name for row in rows if row.loop and (row.service == service or row.name.endswith(f".{short}"))]
+        if similar_names:
             _log.warning(
                 "inbox_begins_empty",
                 consumer=key.consumer,
-                known=alike[-10:],
+                known=similar_names[-10:],
                 do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again",
             )
         yield from self._admin.insert_new(
@@ -137,9 +146,9 @@ class MarkerSteps:
 
 
 def _with_prefix(row: Recorded, name: str) -> bool:
-    """Returns whether ``row`` is the consumer ``name`` with a group prefix. The prefix of this process is not asked: a web
-    server that lacks the setting must not begin an empty inbox."""
+    """Returns whether ``row`` is the consumer ``name`` with any group prefix. This process's own prefix is not consulted,
+    because a web server that lacks the setting would otherwise start an empty inbox."""
     service = name.partition(".")[0]
     return row.service == service and any(
-        one.endswith(name) and f"{service}." not in one.removesuffix(name) for one in row.names
+        full_name.endswith(name) and f"{service}." not in full_name.removesuffix(name) for full_name in row.names
     )

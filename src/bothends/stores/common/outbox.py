@@ -14,7 +14,7 @@ __all__ = ["columns", "duplicate"]
 
 
 def columns(row: OutboxRow) -> dict[str, Any]:
-    """Returns the values of a row by the names of ``OutboxRow``, as the tables have them."""
+    """Returns an outbox row as SQL parameters, named like the fields of ``OutboxRow``, with attributes and headers packed."""
     return asdict(row) | {"attributes": pack_attributes(row.attributes), "headers": pack_headers(row.headers)}
 
 

@@ -1,4 +1,4 @@
-"""Keeps failed messages, the keys that wait for them, and dead letters."""
+"""Stores failed messages for a retry, the ordering keys that they block, and dead letters."""
 
 from __future__ import annotations
 
@@ -55,53 +55,58 @@ def message_values(message: StoredMessage) -> tuple[Any, ...]:
 
 
 def key_values(key: OrderingKey) -> dict[str, Any]:
-    """Returns the parameters of ``KEY``, except for the consumer."""
+    """Returns the SQL parameters that select an ordering key in the condition ``KEY``, except for the consumer."""
     return {"topic": key.topic, "keyed": key.keyed, "key": key.key}
 
 
 class ParkingSteps(ABC):
-    """Keeps failed messages, the keys that wait for them, and dead letters.
+    """Step functions that store failed messages for a retry, the ordering keys that they block, and dead letters.
 
-    A key waits while it has a row in ``blocked_keys``. Its state is ``retrying``, ``schema`` (its first message has a newer
-    version than the workers know) or ``held`` (an operator has to act). Messages of the key are then *parked* in ``parked``,
-    and run again in the order of their positions, which only grow. A worker that runs them has a lease on the key with an
-    *epoch*, a number that grows with each lease, and no lock while a handler runs: ``hold`` checks the epoch at the end."""
+    A key is blocked while it has a row in ``blocked_keys``. Its state is ``retrying``, ``schema`` (its first message has a
+    newer version than the workers know) or ``held`` (an operator has to act). Messages of the key are then *parked* in
+    ``parked``, and run again in the order of their positions, which only grow. A worker that runs them has a lease on the key
+    with an *epoch*, a number that grows with each lease. It holds no lock while a handler runs: ``hold`` checks the epoch at
+    the end.
+    """
 
     _due: ClassVar[str] = (
         "consumer = :consumer and state <> 'held' and next_at <= {now} and "
         "(lease_until is null or lease_until < {leaseclock} or lease_until > {lease:twice_s})"
     )
-    """The condition for a key that can be leased."""
+    """The SQL condition for a blocked key that is due and can be leased."""
     _connected = "null"
-    """Whether the worker of the start marker ``r`` lives. Without a server only its host knows, which all workers share."""
+    """SQL for whether the worker of the start marker ``r`` is alive. It is null without a database server: all workers then
+    share one machine, whose process table is asked instead."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
 
     def _of(self, text: str, consumer: int, key: OrderingKey, **params: Any) -> Sql:
-        """Returns a statement about one key, whose text has ``KEY``."""
+        """Returns a statement about one ordering key, filling in the parameters of the condition ``KEY`` that ``text``
+        contains."""
         return self._texts.sql(text, consumer=consumer, **key_values(key), **params)
 
     @abstractmethod
     def park(self, consumer: int, messages: Sequence[StoredMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
-        """Inside. Parks messages in this order, and sets their inbox rows to ``k``. A message without a position gets the next
-        one. Makes the keys of ``blocks`` wait; a key that waits already keeps its state."""
+        """Parks messages in the given order, and sets their inbox rows to ``k``. A message without a position gets the next
+        one. Blocks the keys in ``blocks``; a key that is blocked already keeps its state. Runs in the caller's transaction."""
 
     @abstractmethod
     def dead_letter(self, consumer: int, owner: str, messages: Sequence[StoredMessage]) -> Steps[None]:
-        """Inside. Writes dead letters, and sets their inbox rows to ``d``, except for reason ``conflict``, where the inbox row
-        belongs to another message. A message that was redriven from a dead letter (``dead_letter``) opens that one again.
-        Copies of one record that conflicts or cannot be decoded make one dead letter."""
+        """Stores messages as dead letters, and sets their inbox rows to ``d``, except for reason ``conflict``, where the inbox
+        row belongs to another message. A message that was redriven from a dead letter (``dead_letter``) reopens that one.
+        Copies of one record that conflicts or cannot be decoded make one dead letter. Runs in the caller's transaction."""
 
     def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0) -> Steps[list[Lease]]:
-        """Alone. Leases up to ``most`` keys that are due and that no other process has a lease on, the longest waiting first.
-        A lease that ends later than possible was written before the clock was set back, and has ended. Called several times a
-        second, so it must not wait for a lock while nothing is due.
+        """Leases up to ``most`` blocked keys that are due for a retry and not leased by another process, the longest waiting
+        first. A lease that ends later than possible was written before the clock was set back, and counts as expired. Called
+        several times a second outside a transaction, so it must not wait for a lock while nothing is due.
 
-        A lease that has run out, as when the database stalled, stays with a live worker that has begun the key's first message
-        less than ``claim_s`` seconds ago. That run may still commit.
+        An expired lease, as after a database stall, stays with a live worker that began the key's first message less than
+        ``claim_s`` seconds ago, because that run may still commit.
 
-        A key's first epoch is the time in microseconds, so that it differs from those of an earlier row of the same key."""
+        A key's first epoch is the time in microseconds, so that it differs from the epochs of an earlier row of the same key.
+        """
         is_claimed = (
             "exists (select 1 from {s}.runs r where r.consumer = q.consumer and r.worker = q.worker and not r.voided and "
             f"r.opened > {{ago:claim_s}} and {self._connected} and exists (select 1 from {{pairs:r.messages}} m "
@@ -114,7 +119,8 @@ class ParkingSteps(ABC):
             "from (with chosen as materialized ("  # or PostgreSQL may choose again for each row, and exceed the limit
             f"select topic as t, keyed as w, key as k from {{s}}.blocked_keys q where {self._due} "
             f"and (lease_until is null or not {is_claimed}) order by next_at "
-            f"limit {most:d} {{skip}}) select * from chosen) due "  # a generic plan takes a parameter for a tenth of the table
+            # The limit is a literal: for a parameter, a generic plan would assume a tenth of the table.
+            f"limit {most:d} {{skip}}) select * from chosen) due "
             "where b.consumer = :consumer and b.topic = due.t and b.keyed = due.w and b.key = due.k "
             "returning topic, keyed, key, state, epoch",
             consumer=consumer,
@@ -130,12 +136,13 @@ class ParkingSteps(ABC):
 
     @abstractmethod
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
-        """Alone. Extends those leases that are still the same to ``lease_s`` seconds from now. Skips a key that a transaction
-        has locked, which nobody can lease meanwhile. May be repeated."""
+        """Extends leases on blocked keys to ``lease_s`` seconds from now, if their epoch is unchanged. Skips a key that a
+        transaction has locked, which nobody can lease meanwhile. Runs outside a transaction. Safe to repeat."""
 
     def withhold(self, consumer: int, key: OrderingKey, worker: str, *, lease_s: float) -> Steps[None]:
-        """Alone. Leases a key that waits for a retry, even before that is due, so that nobody runs it for ``lease_s`` seconds.
-        Skips a key that another worker has leased, or that a transaction has locked. May be repeated."""
+        """Leases a key that waits for a retry, even before the retry is due, so that nobody runs it for ``lease_s`` seconds.
+        Skips a key that another worker has leased, or that a transaction has locked. Runs outside a transaction. Safe to
+        repeat."""
         yield self._of(
             f"update {{s}}.blocked_keys set worker = :worker, lease_until = {{lease:lease_s}} where {KEY} and exists ("
             f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'retrying' "
@@ -148,13 +155,13 @@ class ParkingSteps(ABC):
         )
 
     def give_up(self, consumer: int, lease: Lease) -> Steps[None]:
-        """Alone. Ends the lease if it is still the same, so that another process can take the key at once. May be
-        repeated."""
+        """Releases a lease on a blocked key if its epoch is unchanged, so that another process can take the key at once. Runs
+        outside a transaction. Safe to repeat."""
         yield self._of(f"update {{s}}.blocked_keys set lease_until = null {_LEASE}", consumer, lease.key, epoch=lease.epoch)
 
     def heads(self, consumer: int, key: OrderingKey, most: int) -> Steps[list[StoredMessage]]:
-        """Alone. Returns the first parked messages of a key, by position: up to ``most``, and up to HEADS_BYTES_MAX of
-        bodies; the message that goes beyond is the last."""
+        """Returns the first parked messages of a key, in order: up to ``most``, and ending with the message whose body takes
+        the total over HEADS_BYTES_MAX. Runs outside a transaction."""
         columns = ", ".join("''" if name == "fingerprint" else name for name in MESSAGE)
         result = yield self._of(
             f"select {columns}, {{age:parked_at}} from (select p.*, sum(coalesce(length(body), 0)) over (order by position) - "
@@ -167,8 +174,8 @@ class ParkingSteps(ABC):
         return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
 
     def take(self, consumer: int, names: Sequence[Name]) -> Steps[set[Name]]:
-        """Inside, with their handlers. Sets inbox rows from ``k`` (parked) to ``p`` (processed), and returns those that it
-        changed: the others were handled meanwhile, or have no row."""
+        """Changes the inbox rows of these messages from ``k`` (parked) to ``p`` (processed), and returns those that it changed:
+        the others were handled meanwhile, or have no row. Runs in the transaction in which their handlers run."""
         result = yield from self._texts.change_returning(
             "update {s}.inbox set state = 'p', changed_at = {now} where consumer = :consumer and state = 'k' and "
             "(id, source) in {names}",
@@ -179,7 +186,8 @@ class ParkingSteps(ABC):
         return {(source, id) for source, id in result.rows}
 
     def put_back(self, consumer: int, names: Sequence[Name]) -> Steps[None]:
-        """Inside, after ``take``. Sets the rows back to ``k``: their handlers did not run in this transaction."""
+        """Sets inbox rows back to ``k`` (parked), for messages whose handlers did not run in this transaction. Runs in the
+        caller's transaction, after ``take``."""
         yield self._texts.change(
             "update {s}.inbox set state = 'k' where consumer = :consumer and (id, source) in {names}",
             consumer=consumer,
@@ -187,14 +195,14 @@ class ParkingSteps(ABC):
         )
 
     def hold(self, consumer: int, lease: Lease) -> Steps[bool]:
-        """Inside, at the end. Locks the key's row until the end of the transaction. Returns False if another worker has the
-        lease by now; the caller must not commit then."""
+        """Locks a leased key's row until the transaction ends. Returns False if another worker has the lease by now; the caller
+        must not commit then. Runs at the end of the caller's transaction."""
         result = yield self._of(f"select 1 from {{s}}.blocked_keys {_LEASE} {{lock}}", consumer, lease.key, epoch=lease.epoch)
         return bool(result.rows)
 
     def remove(self, consumer: int, key: OrderingKey, positions: Sequence[int], *, redriven: Sequence[int]) -> Steps[None]:
-        """Inside, after ``hold``. Deletes parked messages. Sets the dead letters ``redriven`` to ``done``: their messages have
-        succeeded."""
+        """Deletes a key's parked messages at these positions. Sets the dead letters ``redriven`` to ``done``, because their
+        messages have succeeded. Runs in the caller's transaction, after ``hold``."""
         if redriven:
             yield self._texts.change(
                 "update {s}.dead_letters set state = 'done', changed_at = {now} where id {any:redriven}",
@@ -208,8 +216,8 @@ class ParkingSteps(ABC):
         )
 
     def free(self, consumer: int, key: OrderingKey) -> Steps[bool]:
-        """Inside, after ``hold``. Ends the key's waiting if none of its messages are parked, and returns whether it did. If
-        another transaction parks a message of the key at this moment, the key must go on waiting."""
+        """Unblocks a key if none of its messages are parked, and returns whether it did. If another transaction parks a message
+        of the key at this moment, the key must stay blocked. Runs in the caller's transaction, after ``hold``."""
         result = yield from self._texts.change_returning(
             f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})",
             returning="1",
@@ -219,7 +227,8 @@ class ParkingSteps(ABC):
         return bool(result.rows)
 
     def postpone(self, consumer: int, message: StoredMessage) -> Steps[None]:
-        """Inside, after ``hold``. Writes attempts, crashes, reason, error and history of a message that stays parked."""
+        """Updates the attempts, crashes, reason, error and history of a message that stays parked. Runs in the caller's
+        transaction, after ``hold``."""
         yield self._of(
             "update {s}.parked set attempts = :attempts, crashes = :crashes, reason = :reason, error = :error, "
             f"history = :history where {KEY} and position = :position",
@@ -234,7 +243,8 @@ class ParkingSteps(ABC):
         )
 
     def reset(self, consumer: int, lease: Lease, *, state: str, delay_s: float) -> Steps[None]:
-        """Inside, after ``hold``. Ends the lease, and sets the key's state and the time of its next run."""
+        """Ends the lease on a blocked key, and sets the key's state and the delay until its next run. Runs in the caller's
+        transaction, after ``hold``."""
         yield self._of(
             f"update {{s}}.blocked_keys set state = :state, lease_until = null, next_at = {{in:delay_s}} {_LEASE}",
             consumer,
@@ -245,14 +255,15 @@ class ParkingSteps(ABC):
         )
 
     def begin_schema_patience(self, consumer: int, key: OrderingKey) -> Steps[None]:
-        """Inside, after ``hold``. Lets the key's messages that were in a wait queue count as parked from now on."""
+        """Marks a key's messages that were in a wait queue as parked from now on, so that their time in the queue does not
+        count against the time allowed for an unknown schema version. Runs in the caller's transaction, after ``hold``."""
         yield self._of(
             f"update {{s}}.parked set reason = 'behind', parked_at = {{now}} where {KEY} and reason = 'waiting'", consumer, key
         )
 
     def wake_schema(self, consumer: int) -> Steps[None]:
-        """Alone. Makes keys in state ``schema`` due: a worker runs that may know the newer version. Skips keys that
-        a transaction has locked. May be repeated."""
+        """Makes keys that are blocked by an unknown schema version due, because a worker is running that may know that version.
+        Skips locked keys. Runs outside a transaction. Safe to repeat."""
         where = "where consumer = :consumer and state = 'schema'"
         # Reads first: on SQLite an update waits for the write lock even if it finds no row.
         if (yield self._texts.sql(f"select 1 from {{s}}.blocked_keys {where} limit 1", consumer=consumer)).rows:
@@ -263,7 +274,8 @@ class ParkingSteps(ABC):
             )
 
     def measure(self, consumer: int, most: int) -> Steps[Parked]:
-        """Alone. Returns number and bytes of parked messages, counting up to ``most``. Leaves out those that wait in lines."""
+        """Returns the number and total bytes of the consumer's parked messages, counting up to ``most``. Leaves out messages in
+        wait queues. Runs outside a transaction."""
         result = yield self._texts.sql(
             "select count(*), cast(coalesce(sum(size), 0) as {type:bigint}), "
             "(select parked_full from {s}.consumers where id = :consumer) from ("
@@ -276,7 +288,8 @@ class ParkingSteps(ABC):
         return Parked(messages, size, bool(full))
 
     def set_full(self, consumer: int, full: bool) -> Steps[None]:
-        """Alone. Records whether the consumer is paused because too much is parked. May be repeated."""
+        """Records whether the consumer is paused because too many messages are parked. Runs outside a transaction. Safe to
+        repeat."""
         yield self._texts.change(
             "update {s}.consumers set parked_full = :full where id = :consumer", consumer=consumer, full=full
         )

@@ -1,4 +1,5 @@
-"""Keeps requests and their replies in the caller's database. Only that database's clock says whether a reply is late."""
+"""Stores requests and their replies in the requesting service's database. Only that database's clock decides whether a reply is
+late."""
 
 from __future__ import annotations
 
@@ -15,16 +16,17 @@ from bothends.stores.steps import Steps
 __all__ = ["ASK", "add_request", "ask_again", "ended_requests", "record_call", "record_reply"]
 
 ASK = "(ask) "
-"""In ``effects``, the name of a handler's request is this and its id."""
+"""The prefix of the name under which a handler's request is stored in ``effects``; the request's id follows it."""
 _STATES = {"no_reply": "completed", "expired": "refused", "dropped": "refused", "discarded": "refused"}
-"""The failures that say whether a request was carried out."""
+"""The state to store in ``effects`` for each failure reason that shows whether the request was carried out."""
 _ONE = "where id = :id and source = :source"
 
 
 def add_request(
     texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float, key_digest: bytes | None = None
 ) -> Steps[str | None]:
-    """Inside. Records a request and returns its deadline (RFC 3339). Returns None if the id is known."""
+    """Records a request that awaits a reply, and returns its deadline (RFC 3339). Returns None if its id is recorded already.
+    Runs in the caller's transaction."""
     added = yield from texts.insert_new(
         "insert into {s}.requests (id, source, type, hash, asked_at, deadline, key_digest) "
         "values (:id, :source, :type, :hash, {now}, {in:timeout_s}, :key_digest)",
@@ -40,9 +42,9 @@ def add_request(
 
 
 def ask_again(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float) -> Steps[Reply | None]:
-    """Inside. Returns the reply to a known request, even a late one. Without one, records that a caller waits again.
-    Raises PayloadConflict if the id belongs to another request."""
-    found = yield from texts.change_returning(
+    """Returns the stored reply to a repeated request, even a late reply. If there is none, extends the request's deadline and
+    returns None. Raises PayloadConflict if the id belongs to another request. Runs in the caller's transaction."""
+    result = yield from texts.change_returning(
         "update {s}.requests set deadline = case when replied_at is null and deadline < {in:timeout_s} then {in:timeout_s} "
         f"else deadline end {_ONE} and type = :type and hash = :hash",
         returning="reply_type, reply_version, reply",
@@ -52,26 +54,30 @@ def ask_again(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, 
         hash=hash,
         timeout_s=timeout_s,
     )
-    if not found.rows:
+    if not result.rows:
         raise PayloadConflict(f"{source} has sent another request with the id {id!r}; give each request an id of its own")
-    kind, version, body = found.rows[0]
-    return None if kind is None else Reply(kind, version, bytes(body))
+    reply_type, version, body = result.rows[0]
+    return None if reply_type is None else Reply(reply_type, version, bytes(body))
 
 
 def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[dict[str, Reply | None]]:
-    """Alone. Returns those requests whose wait is over: with the reply that came in time, or None."""
-    found = yield texts.sql(
+    """Returns, by id, the requests that have a reply or have timed out: with the reply if it came in time, else with None. Runs
+    outside a transaction."""
+    result = yield texts.sql(
         "select id, replied_at <= deadline, reply_type, reply_version, reply from {s}.requests "
         "where id {text:ids} and source = :source and (replied_at is not null or deadline < {now})",
         source=source,
         ids=texts.values(ids),
     )
-    return {id: Reply(kind, version, bytes(body)) if in_time else None for id, in_time, kind, version, body in found.rows}
+    return {
+        id: Reply(reply_type, version, bytes(body)) if in_time else None
+        for id, in_time, reply_type, version, body in result.rows
+    }
 
 
 def record_call(texts: SqlTexts, call: EffectKey, key_digest: bytes, reply: Reply | None, *, is_new: bool) -> Steps[None]:
-    """Alone or inside. Records a handler's request among the outside calls of its message. Its outcome is unknown until a
-    reply or an operator says otherwise."""
+    """Records a request that a handler has sent as one of its message's external calls, in ``effects``. The outcome is unknown
+    until a reply or an operator settles it. Runs in or outside a transaction."""
     state = "unknown" if is_new else None
     if reply is not None and reply.type != FAILED:
         state = "completed"
@@ -90,12 +96,16 @@ def record_call(texts: SqlTexts, call: EffectKey, key_digest: bytes, reply: Repl
 
 
 def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[bool]:
-    """Inside. Counts a reply, and stores the first one. Only a failure is ever replaced, by the answer that comes after an
-    operator has redriven the request. An erased reply is not. Returns False if there is no such request."""
-    found = yield from texts.change_returning(
+    """Counts a reply to a request, and stores it if it is the first. Only a stored failure is ever replaced, by the answer that
+    comes after an operator has redriven the request; an erased reply is not. Returns False if there is no such request. Runs in
+    the caller's transaction."""
+    result = yield from texts.change_returning(
         f"update {{s}}.requests set replies = replies + 1 {_ONE}", returning="reply_type, reply", id=id, source=source
     )
-    if any(kind is None or (kind == FAILED != reply.type and body != erased.REPLY.body) for kind, body in found.rows):
+    if any(
+        reply_type is None or (reply_type == FAILED != reply.type and body != erased.REPLY.body)
+        for reply_type, body in result.rows
+    ):
         yield texts.change(
             f"update {{s}}.requests set replied_at = {{now}}, reply_type = :type, reply_version = :version, reply = :body "
             f"{_ONE}",
@@ -105,4 +115,4 @@ def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[b
             version=reply.version,
             body=reply.body,
         )
-    return bool(found.rows)
+    return bool(result.rows)

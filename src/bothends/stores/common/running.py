@@ -1,4 +1,4 @@
-"""Reads from the start markers which handlers run now, and notes which message of a batch has run for long."""
+"""Finds the handlers that are running now from their start markers, and records which message of a batch is slow."""
 
 from __future__ import annotations
 
@@ -24,74 +24,92 @@ _BEGUN = """
 
 
 class Begun(NamedTuple):
-    """An open start marker."""
+    """A handler run that has begun and not ended, as read from its start marker."""
 
     id: int
     consumer: int
     worker: str
     names: tuple[tuple[str, str], ...]
-    """(source, id) of its messages."""
+    """(source, id) of the messages that the start marker covers."""
     call: Call | None
-    """None if it has several messages of which none has run for long, or is of an earlier release."""
+    """The handler call in progress. None if the marker covers several messages of which none has run for long, or was written
+    by an earlier release."""
     age_s: float
     opened_at: str
     handled: Handled
     worker_lives: bool | None = None
-    """None if that cannot be told from here."""
+    """Whether the worker's process is alive; None if this process cannot determine that."""
 
 
 class Note(NamedTuple):
-    """Says which call runs under a start marker."""
+    """Identifies the handler call that is currently running within a batch, whose start marker is ``run``."""
 
     worker: str
     run: int
     session: Session | None
-    """That of its transaction."""
+    """The database session of the batch's transaction."""
     call: Call | None
-    """None: the call that was noted has ended."""
+    """The running call, or None if the call that was recorded before has ended."""
 
 
 class RunningSteps:
-    """No promise depends on these steps. The defaults are correct for every database. They note nothing, and know only of
-    this host's workers whether they live."""
+    """Step functions that show operators which handlers are running. No delivery guarantee depends on them.
+
+    The defaults are correct for every database. They store no notes, and can only check whether workers on this machine are
+    alive.
+    """
 
     def __init__(self, texts: AdminSteps) -> None:
         self._texts = texts
 
     def begun(self, consumers: Collection[int]) -> Steps[list[Begun]]:
-        """Alone, and only reads. Returns the newest MARKERS_MAX open start markers of these consumers, the newest first."""
-        found = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
-        here = {name: lives(name, self._texts.dialect.has_server) for name in {row[2] for row in found.rows}}
+        """Returns the open start markers of these consumers, the newest first and at most MARKERS_MAX. Only reads. Runs outside
+        a transaction."""
+        result = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
+        local_liveness = {name: lives(name, self._texts.dialect.has_server) for name in {row[2] for row in result.rows}}
         markers = [
-            Begun(id, consumer, worker, _names(names), Call.decoded(call), age_s, at, Handled(handled or 0), here[worker])
-            for id, consumer, worker, names, call, age_s, at, handled in found.rows
+            Begun(
+                id,
+                consumer,
+                worker,
+                _names(names),
+                Call.decoded(call),
+                age_s,
+                at,
+                Handled(handled or 0),
+                local_liveness[worker],
+            )
+            for id, consumer, worker, names, call, age_s, at, handled in result.rows
         ]
         return (yield from self._completed(markers)) if markers else []
 
     def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
-        """Adds what only this kind of database knows."""
+        """Returns the start markers with any details added that only this kind of database can supply."""
         yield from ()
         return list(markers)
 
     def note(self, notes: Sequence[Note]) -> Steps[bool]:
-        """Alone. Stores the notes for ``begun``, and returns False if that must be tried again. May be repeated.
+        """Stores which call of each batch is running, for ``begun``. Returns False if that must be tried again. Runs outside a
+        transaction. Safe to repeat.
 
-        Must wait for no row, and must not lock the start markers even for a moment: a batch's COMMIT deletes its marker, and
-        is rolled back rather than wait."""
+        Must wait for no row, and must not lock the start markers even for a moment: a batch's COMMIT deletes its marker, and is
+        rolled back rather than wait.
+        """
         yield from ()
         return True
 
 
 def has_slow_run(texts: AdminSteps, consumer: int, *, slow_s: float, limit_s: float) -> Steps[bool]:
-    """Alone. Returns whether the consumer has an open start marker that is between ``slow_s`` and ``limit_s`` seconds old."""
-    found = yield texts.sql(
+    """Returns whether the consumer has an open start marker that is between ``slow_s`` and ``limit_s`` seconds old. Runs
+    outside a transaction."""
+    result = yield texts.sql(
         "select 1 from {s}.runs where consumer = :consumer and not voided and opened < {ago:slow_s} and "
         "opened > {ago:limit_s} limit 1",
         consumer=consumer,
         slow_s=slow_s,
         limit_s=limit_s,
     )
-    return bool(found.rows)
+    return bool(result.rows)
 
 
 def _names(text: str) -> tuple[tuple[str, str], ...]:

@@ -55,6 +55,8 @@ class SagaRow(NamedTuple):
 
 
 class _Saved(NamedTuple):
+    """The columns of the table ``sagas`` that are written when an instance is saved."""
+
     id: str
     record: bytes
     status: str
@@ -70,7 +72,8 @@ _NEW = msgspec.msgpack.encode(SagaRecord())
 
 
 def row_of(values: Sequence[Any]) -> SagaRow:
-    """Reads ``COLUMNS``. Raises ConfigError for a newer format, and for a damaged record."""
+    """Builds a saga instance's row from the selected ``COLUMNS``. Raises ConfigError for a newer format, and for a damaged
+    record."""
     consumer, key, id, record, format, started_s, age_s = values
     if format > _FORMAT:
         raise ConfigError(f"a newer release of bothends has stored the instance {id}; use that release")
@@ -84,39 +87,41 @@ def row_of(values: Sequence[Any]) -> SagaRow:
 
 
 def lock_or_add(texts: SqlTexts, consumer: int, new_ids: Mapping[str, str]) -> Steps[list[SagaRow]]:
-    """Inside. ``new_ids`` has the keys, each with an id for a new row. A second transaction waits, also for a new row, and then
-    gets what the first has saved."""
+    """Locks and returns the saga instances with the keys of ``new_ids``, inserting missing ones with the given ids. A second
+    transaction waits, even for a new row, and then reads what the first has saved. Runs in the caller's transaction."""
     rows: list[SagaRow] = []
     for values, params in _as_values([(consumer, key.encode(), new_ids[key], _NEW) for key in sorted(new_ids)]):
-        found = yield from texts.upsert(
+        result = yield from texts.upsert(
             f"insert into {{s}}.sagas as g (started, consumer, key, id, record) values {values}",
             unique="consumer, key",
             update="started = g.started",
             returning=COLUMNS,
             **params,
         )
-        rows += map(row_of, found.rows)
+        rows += map(row_of, result.rows)
     return rows
 
 
 def lock_by_ids(texts: SqlTexts, consumer: int, ids: Collection[str]) -> Steps[list[SagaRow]]:
-    """Inside. The statement leaves out the consumer, whose indexes a plan without statistics might prefer."""
+    """Locks and returns the consumer's saga instances with these ids. Filters by consumer in Python, because without statistics
+    the planner might prefer an index on that column. Runs in the caller's transaction."""
     if not ids:
         return []
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select {COLUMNS} from {{s}}.sagas where id {{text:ids}} order by key {{lock}}", ids=texts.values(ids)
     )
-    return [row_of(row) for row in found.rows if row[0] == consumer]
+    return [row_of(row) for row in result.rows if row[0] == consumer]
 
 
 def save(texts: SqlTexts, rows: Iterable[SagaRow]) -> Steps[None]:
-    """Inside, with the rows locked. Writes their records and the columns that follow from these. The call itself raises
-    InvalidEvent if an instance that has not ended is too large."""
+    """Saves saga instances: their records, and the columns derived from these. Runs in the caller's transaction, which must
+    have locked the rows. Raises InvalidEvent, before yielding any statement, if an instance that has not ended is too large."""
     return _write(texts, [(row.consumer, row.key.encode(), *_saved_of(row)) for row in rows])
 
 
 def _write(texts: SqlTexts, rows: Sequence[tuple[Any, ...]]) -> Steps[None]:
-    """No row is ever inserted: an upsert finds each by its key, whereas the plan of a join would depend on statistics."""
+    """Updates existing saga rows. It uses an upsert, which never inserts here but always finds each row by its key, whereas the
+    plan of a join would depend on statistics."""
     for values, params in _as_values(rows):
         yield from texts.upsert(
             f"insert into {{s}}.sagas (started, consumer, key, {', '.join(_Saved._fields)}) values {values}",
@@ -147,8 +152,8 @@ def _saved_of(row: SagaRow) -> _Saved:
 
 
 def _as_values(rows: Sequence[tuple[Any, ...]]) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Yields VALUES lists with their parameters; each row begins with the time. Their lengths are powers of two, so that few
-    texts fill the caches of statements."""
+    """Yields SQL VALUES lists for ``rows``, with their parameters; each row begins with the current time. The lists' lengths
+    are powers of two, so that few distinct texts enter the statement caches."""
     while rows:
         count = min(_VALUES_MAX, 1 << (len(rows).bit_length() - 1))
         named = [{f"v{n}_{column}": value for column, value in enumerate(row)} for n, row in enumerate(rows[:count])]
@@ -158,26 +163,27 @@ def _as_values(rows: Sequence[tuple[Any, ...]]) -> Iterator[tuple[str, dict[str,
 
 
 def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float]]:
-    """Alone. Returns those of the consumers that have a due deadline and are not paused, each with the database's time."""
-    found = yield texts.sql(
+    """Returns the consumers that have a saga deadline due and are not paused, each with the database's time. Runs outside a
+    transaction."""
+    result = yield texts.sql(
         "select id, {unix} from {s}.consumers c where id {any:consumers} and not paused and (select fire_at from {s}.sagas g "
         "where g.consumer = c.id and fire_at is not null order by fire_at limit 1) <= {unix}",
         consumers=texts.values(consumers),
     )
-    return {consumer: float(now_s) for consumer, now_s in found.rows}
+    return {consumer: float(now_s) for consumer, now_s in result.rows}
 
 
 def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps[list[SagaRow]]:
-    """Inside. Returns the first instances that were due at ``until_s``. Skips those that a transaction has locked,
-    and postpones damaged ones, which ``health`` then reports as overdue."""
-    found = yield texts.sql(
+    """Locks and returns the first saga instances whose deadline was due at ``until_s``. Skips locked rows, and postpones
+    damaged ones, which ``health`` then reports as overdue. Runs in the caller's transaction."""
+    result = yield texts.sql(
         f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and fire_at <= :until_s and format <= {_FORMAT} "
         f"order by fire_at limit {most:d} {{skip}}",
         consumer=consumer,
         until_s=until_s,
     )
     rows = []
-    for values in found.rows:
+    for values in result.rows:
         try:
             rows.append(row_of(values))
         except ConfigError as error:
@@ -187,18 +193,20 @@ def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps
 
 
 def postpone(texts: SqlTexts, row: SagaRow, age_s: float) -> Steps[None]:
-    """Inside, after ``lock_due``. Lets the instance be due again at this age."""
+    """Makes a saga instance's deadline due again when the instance is ``age_s`` seconds old. Runs in the caller's transaction,
+    after ``lock_due``."""
     yield texts.change(_POSTPONE, consumer=row.consumer, key=row.key.encode(), at=row.started_s + age_s)
 
 
 def read_parked(texts: SqlTexts, consumer: int, after: StoredMessage | None, most: int) -> Steps[list[StoredMessage]]:
-    """Alone. Returns the next page of a consumer's parked messages."""
+    """Returns up to ``most`` of a consumer's parked messages, continuing after the message ``after``. Runs outside a
+    transaction."""
     columns = ", ".join("''" if name in ("fingerprint", "history") else name for name in MESSAGE)
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select {columns} from {{s}}.parked where consumer = :consumer and id >= :id and (id > :id or position > :position) "
         f"order by id, position limit {most:d}",
         consumer=consumer,
         id="" if after is None else after.id,
         position=-1 if after is None else after.position,
     )
-    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in found.rows]
+    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]

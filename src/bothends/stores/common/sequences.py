@@ -16,32 +16,32 @@ __all__ = ["JOB", "Entity", "JobState", "SequenceSteps", "after_absence", "may_b
 
 
 class Entity(NamedTuple):
-    """One key of one topic. A long key must be shortened by ``queue_key``."""
+    """An entity whose events carry version numbers: one key of one topic. A long key must be shortened by ``queue_key``."""
 
     topic: str
     key: str
 
     def gap_key(self, version: int, name: tuple[str, str]) -> OrderingKey:
-        """Returns the key under which the message ``name`` waits for earlier versions. It waits alone, so that it does not
-        block them. These keys sort by version."""
+        """Returns the ordering key under which the message ``name`` is parked until earlier versions arrive. Each such message
+        gets its own key, so that it does not block those versions. These keys sort by version."""
         message = sha256(ascii(name).encode()).hexdigest()[:12]
         return OrderingKey(self.topic, False, f"{_prefix(self, version)}#{message}".encode())
 
 
 JOB = Entity("(job)", "runs")
-"""Its number is the time up to which a job is planned."""
+"""The pseudo-entity of a periodic job. Its version number is the Unix time up to which the job's runs are planned."""
 _SCHEDULE = "(schedule)"
-"""The topic of a job's one other row. Its key names a schedule, which counts only while its number equals that of ``JOB``:
-releases up to 0.3.0 plan runs without saying by which schedule."""
+"""The topic of a periodic job's second row in ``sequences``. That row's key names a schedule, which is valid only while the
+row's number equals that of ``JOB``: releases up to 0.3.0 plan runs without recording the schedule."""
 
 
 class JobState(NamedTuple):
-    """Says how far a job has come. Times are Unix seconds."""
+    """How far a periodic job's runs have been planned, and whether one is unfinished. Times are Unix seconds."""
 
     planned_s: int
-    """The time up to which it is planned; 0: never."""
+    """The time up to which runs are planned; 0 if none ever was."""
     schedule: str | None
-    """The key of the schedule that holds from then on; None if that is not known."""
+    """The key of the schedule that applies after ``planned_s``; None if that is not known."""
     is_open: bool
     """Whether one of its runs is unfinished."""
     now_s: int
@@ -52,9 +52,10 @@ def _prefix(entity: Entity, version: int) -> str:
 
 
 def may_be_parked(texts: SqlTexts, consumer: int, entity: Entity, version: int) -> Steps[bool]:
-    """Returns whether this version has come early and waits for its run, or may be among the parked messages of its key."""
+    """Returns whether this version of the entity arrived early and is parked, or may be among the parked messages of the
+    entity's key."""
     parked = "exists (select 1 from {s}.parked where consumer = :consumer and topic = :topic"
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select {parked} and key > :low and key < :high and not keyed) or {parked} and key = :key and keyed)",
         consumer=consumer,
         topic=entity.topic,
@@ -62,11 +63,12 @@ def may_be_parked(texts: SqlTexts, consumer: int, entity: Entity, version: int) 
         low=_prefix(entity, version).encode(),
         high=f"{_prefix(entity, version)}$".encode(),
     )
-    return bool(found.rows[0][0])
+    return bool(result.rows[0][0])
 
 
 def wait_longer(texts: SqlTexts, consumer: int, seconds: float, most_s: float) -> Steps[None]:
-    """Inside. Lets messages that wait for a version wait ``seconds`` longer, up to ``most_s`` from now. Skips locked keys."""
+    """Extends the wait of messages that are parked for a missing earlier version by ``seconds``, up to ``most_s`` from now.
+    Skips locked keys. Runs in the caller's transaction."""
     where = "where consumer = :consumer and state = 'gap'"
     yield texts.change(
         "update {s}.blocked_keys set next_at = case when {earlier:next_at} < {in:most_s} then {earlier:next_at} "
@@ -79,22 +81,23 @@ def wait_longer(texts: SqlTexts, consumer: int, seconds: float, most_s: float) -
 
 
 def after_absence(texts: SqlTexts, consumer: int, patience_s: float) -> Steps[None]:
-    """Inside, when a worker starts. Gives the time in which no worker ran back to the messages that wait for a version."""
-    found = yield texts.sql("select {age:seen_at} from {s}.consumers where id = :id", id=consumer)
-    if (away_s := float(found.rows[0][0])) > min(WORKER_GONE_S, patience_s):
+    """Extends the wait of messages that are parked for a missing version by the time in which no worker ran. Runs in the
+    caller's transaction, when a worker starts."""
+    result = yield texts.sql("select {age:seen_at} from {s}.consumers where id = :id", id=consumer)
+    if (away_s := float(result.rows[0][0])) > min(WORKER_GONE_S, patience_s):
         yield from wait_longer(texts, consumer, away_s, patience_s)
 
 
 class SequenceSteps:
-    """Reads and raises one number per consumer and entity."""
+    """Step functions that read and advance the last version of each entity that a consumer has applied."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
 
     def lock(self, consumer: int, entities: Iterable[Entity]) -> Steps[dict[Entity, int]]:
-        """Alone or inside. Returns the number of each entity, 0 for a new one. Inside, other transactions that ask for one of
-        them wait until this one ends."""
-        found = yield from self._texts.upsert(
+        """Returns the last applied version of each entity, 0 for a new one. In a transaction, it locks these rows until that
+        ends; it may also run outside one."""
+        result = yield from self._texts.upsert(
             "insert into {s}.sequences as q (consumer, topic, key) select :consumer, t, k from {rows:given t text, k text} "
             "where true order by t, k",
             unique="consumer, topic, key",
@@ -103,20 +106,22 @@ class SequenceSteps:
             consumer=consumer,
             given=json.dumps([{"t": topic, "k": key} for topic, key in sorted(set(entities))]),
         )
-        return {Entity(topic, key): reached for topic, key, reached in found.rows}
+        return {Entity(topic, key): reached for topic, key, reached in result.rows}
 
     def read(self, consumer: int, entities: Iterable[Entity]) -> Steps[dict[Entity, int]]:
-        """Alone. Returns what ``lock`` does, and only reads."""
-        found = yield self._texts.sql(
+        """Returns the last applied version of each entity, 0 for a new one, without locking or writing. Runs outside a
+        transaction."""
+        result = yield self._texts.sql(
             "select t, k, (select reached from {s}.sequences where consumer = :consumer and topic = t and key = k) "
             "from {rows:given t text, k text}",
             consumer=consumer,
             given=json.dumps([{"t": topic, "k": key} for topic, key in set(entities)]),
         )
-        return {Entity(topic, key): reached or 0 for topic, key, reached in found.rows}
+        return {Entity(topic, key): reached or 0 for topic, key, reached in result.rows}
 
     def advance(self, consumer: int, entities: Mapping[Entity, int]) -> Steps[None]:
-        """Inside, after ``lock``. Stores the numbers, and makes those messages due whose gap is closed now."""
+        """Stores each entity's last applied version, and makes parked messages due that waited for that version. Runs in the
+        caller's transaction, after ``lock``."""
         for entity, reached in entities.items():
             yield self._texts.change(
                 "update {s}.sequences set reached = :reached where consumer = :consumer and topic = :topic and key = :key",
@@ -135,8 +140,8 @@ class SequenceSteps:
             )
 
     def job(self, consumer: int) -> Steps[JobState]:
-        """Alone, without a lock."""
-        found = yield self._texts.sql(
+        """Reads the planning state of a periodic job, without a lock. Runs outside a transaction."""
+        result = yield self._texts.sql(
             "select (select reached from {s}.sequences where consumer = :consumer and topic = :topic and key = :key), "
             "(select 1 from {s}.blocked_keys where consumer = :consumer order by topic limit 1), {unix}, "
             "(select max(q.key) from {s}.sequences q where q.consumer = :consumer and q.topic = :schedule and q.reached = "
@@ -145,11 +150,12 @@ class SequenceSteps:
             schedule=_SCHEDULE,
             **JOB._asdict(),
         )
-        reached, is_open, now_s, schedule = found.rows[0]
+        reached, is_open, now_s, schedule = result.rows[0]
         return JobState(reached or 0, schedule, bool(is_open), int(now_s))
 
     def advance_job(self, consumer: int, planned_s: int, schedule: str) -> Steps[None]:
-        """Inside, after ``lock`` of ``JOB``. Stores up to when a job is planned, and which schedule holds from then on."""
+        """Stores the time up to which a periodic job's runs are planned, and which schedule applies after it. Runs in the
+        caller's transaction, after ``lock`` of ``JOB``."""
         yield from self.advance(consumer, {JOB: planned_s})
         yield self._texts.change(
             "delete from {s}.sequences where consumer = :consumer and topic = :topic", consumer=consumer, topic=_SCHEDULE

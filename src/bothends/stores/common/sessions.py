@@ -1,4 +1,4 @@
-"""Lets a thread or a process end a connection that it does not own, through the database."""
+"""Lets a thread or process terminate a database connection that it does not own, through the database server."""
 
 from __future__ import annotations
 
@@ -17,56 +17,58 @@ HEARTBEATS_MAX = 10_000
 
 
 class SessionSteps:
-    """Keeps a heartbeat for each connection on which handlers run, and ends those of frozen processes. Alone.
+    """Step functions that keep a heartbeat for each connection on which handlers run, and terminate the connections of frozen
+    processes. They run outside a transaction.
 
-    Ending a session only frees its locks; no promise depends on it. So these defaults, which do nothing, are correct for every
-    database: a stuck transaction then stays until the limit of ``InboxSteps.admit`` ends it."""
+    Terminating a session only frees its locks; no delivery guarantee depends on it. So these defaults, which do nothing, are
+    correct for every database: a stuck transaction then stays until the time limit of ``InboxSteps.admit`` ends it.
+    """
 
     def of(self, worker: str) -> SessionSteps:
-        """Returns these steps for the worker of that name, as in its start markers. ``open`` and ``renew`` record it with each
-        heartbeat, so that others can tell whether it lives. Without this call the worker is this process."""
+        """Returns these step functions bound to a worker, named as in its start markers. ``open`` and ``renew`` store the name
+        with each heartbeat, so that others can determine whether the worker is alive. By default the worker is this process."""
         return self
 
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
-        """Runs on the new connection itself, whose driver's object is ``driver``. Starts its heartbeat and returns its name, or
-        None if nobody else can end it."""
+        """Starts the heartbeat of a new connection and returns its session name, or None if no other connection could terminate
+        it. Runs on the new connection itself, whose driver object is ``driver``."""
         yield from ()
         return None
 
     def server(self) -> Steps[str]:
-        """Returns a text that changes when another server answers, or the same after a restart. Either may lack the latest
-        commits. Needs no rights."""
+        """Returns a text that identifies the running database server. It changes after a failover or a restart, either of which
+        may lose the latest commits. Needs no privileges."""
         yield from ()
         return ""
 
     def end(self, session: Session) -> Steps[None]:
-        """Runs on another connection. Ends the session if it still exists, which rolls its transaction back, and deletes its
-        heartbeat. Does not wait until it has ended. May be repeated."""
+        """Terminates a database session if it still exists, which rolls its transaction back, and deletes its heartbeat. Runs
+        on another connection, and does not wait until the session has ended. Safe to repeat."""
         yield from ()
 
     def renew(self, sessions: Sequence[Session], lease_s: float) -> Steps[None]:
-        """Changes the heartbeats of these sessions with one statement, and starts again those that were deleted."""
+        """Renews the heartbeats of these database sessions with one statement, and recreates those that were deleted."""
         yield from ()
 
     def renew_all(self, worker: str) -> Steps[None]:
-        """Changes the heartbeats of all sessions of this worker, from another process. Waits for no row."""
+        """Renews the heartbeats of all database sessions of this worker, from another process. Waits for no row lock."""
         yield from ()
 
     def heartbeats(self) -> Steps[list[Heartbeat]]:
-        """Returns up to HEARTBEATS_MAX heartbeats, of all workers."""
+        """Returns up to HEARTBEATS_MAX heartbeats of database sessions, of all workers."""
         yield from ()
         return []
 
     def expire(self, heartbeats: Sequence[Heartbeat]) -> Steps[int]:
-        """Deletes those heartbeats that are still the same, and ends their sessions if they are in a transaction. Returns how
-        many it ended. A session that is committing, or that this role may not see or end, keeps its heartbeat for a later call
-        or another role. Waits for no lock."""
+        """Deletes those of ``heartbeats`` that have not been renewed since they were read, and terminates their sessions if
+        they are in a transaction. Returns how many it terminated. A session that is committing, or that this role may not see
+        or terminate, keeps its heartbeat for a later call or another role. Waits for no lock."""
         yield from ()
         return 0
 
     def end_frozen(self, watch: SessionWatch, clock: Callable[[], float]) -> Steps[int]:
-        """Ends the sessions whose heartbeats ``watch`` has seen stand still for their lease, and returns how many. ``clock`` is
-        monotonic."""
+        """Terminates the database sessions whose heartbeat ``watch`` has seen unchanged for a whole lease, and returns how
+        many. ``clock`` is monotonic."""
         heartbeats = yield from self.heartbeats()
         expired = watch.expired(heartbeats, clock())
         return (yield from self.expire(expired)) if expired else 0

@@ -1,8 +1,8 @@
-"""Keeps the calls of Django's tasks whose results are wanted.
+"""Stores the calls of Django tasks whose results are wanted.
 
-A row is written when its call is enqueued, and when it has succeeded. Everything between is read from the worker's own rows:
-start markers, the inbox, parked messages and dead letters. So a crash, an operator's command, or a worker that knows nothing
-of this table cannot leave a wrong status behind.
+A row is written when its call is enqueued, and when it has succeeded. Every state in between is read from the worker's own
+rows: start markers, the inbox, parked messages and dead letters. So a crash, an operator's command, or a worker that knows
+nothing of this table cannot leave a wrong status behind.
 """
 
 from __future__ import annotations
@@ -39,16 +39,17 @@ __all__ = [
 ]
 
 OVERDUE_S = 3_600.0
-"""Seconds after its time from which no equal call joins one that no worker has received, since it may be lost."""
+"""Seconds past its due time after which a call that no worker has received may be lost, so equal calls are no longer merged
+into it."""
 _CHECK_AGAIN_S = 6 * 3_600.0
-"""Seconds between a purge's looks at a call that has not ended. An inbox keeps its rows much longer."""
+"""Seconds between a purge's checks of a call that has not ended. An inbox keeps its rows much longer."""
 _ONE = "id = :id and source = :source"
 _COLUMNS = "id, source, consumer, topic, call, state, outcome"
 _DUE = "case when :after > {unix} then :after else {unix} end"
 _CONSUMER = """select max(c.id + 0) from {s}.consumers c
     where substr(NAME, 1, length(c.service) + 1) = c.service || '.'
     and substr(c.name, length(c.name) - length(NAME) + 1) = NAME"""
-"""The number of the consumer ``NAME``. Its row may have a group prefix, which a web process need not know."""
+"""SQL for the number of the consumer ``NAME``. Its row may have a group prefix, which a web process need not know."""
 _NAMED_CONSUMER = _CONSUMER.replace("NAME", "cast(:name as {type:text})")
 _DUE_FOR_A_CHECK = f"""
     select id, source, due < {{unix}} - keep_s - :lost_s, (
@@ -68,7 +69,7 @@ _PROGRESS = f"""
 
 
 class Call(NamedTuple):
-    """A row of ``tasks``."""
+    """One enqueued call of a Django task, as stored in the table ``tasks``."""
 
     id: str
     source: str
@@ -80,7 +81,7 @@ class Call(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """How far a call has come. Times are RFC 3339."""
+    """The status, failures and result of a Django task call. Times are RFC 3339."""
 
     status: Literal["waiting", "succeeded", "failed", "cancelled"] = "waiting"
     failures: int = 0
@@ -96,16 +97,19 @@ class Progress(NamedTuple):
 
 
 def _stored(call: Call) -> Progress:
-    found = json.loads(call.outcome or "{}")
-    return Progress(**{name: found[name] for name in found.keys() & Progress._fields})
+    fields = json.loads(call.outcome or "{}")
+    return Progress(**{name: fields[name] for name in fields.keys() & Progress._fields})
 
 
 def add(
     admin: AdminSteps, call: Call, *, unique_key: bytes | None, after_s: float, keep_s: float, event: Sql | None = None
 ) -> Steps[None]:
-    """Inside. Records a call that is due at ``after_s`` (Unix seconds). A handler that runs again gives the same id again.
+    """Records a Django task call that is due at ``after_s`` (Unix seconds). An existing row is kept, since a handler that runs
+    again gives the same id again. Runs in the caller's transaction.
 
-    On PostgreSQL, ``event`` may be the INSERT of its event. Both are one statement then, which may also run alone."""
+    On PostgreSQL, ``event`` may be the INSERT of the call's outbox event. Both are one statement then, which may also run
+    outside a transaction.
+    """
     statement = admin.change(
         "insert into {s}.tasks (id, source, consumer, topic, call, unique_key, due, keep_s, check_at) values (:id, :source, "
         f":consumer, :topic, :call, :unique_key, {_DUE}, :keep_s, {_DUE} + :check_s){admin.on_conflict()}",
@@ -126,23 +130,26 @@ def add(
 
 
 def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: bool) -> Steps[Call | None]:
-    """Inside. Returns a call with this key that is not begun, and is due no later than ``after_s`` or now.
+    """Returns a task call with this ``unique_key`` that has not begun and is due no later than ``after_s`` or now, so that a
+    new call can be merged into it; or None. Runs in the caller's transaction.
 
-    That call cannot begin until this transaction ends, so it sees what the transaction writes. Transactions that ask
-    ``in_turn`` wait for each other, and so see each other's calls. Only those that end at once may: others could deadlock."""
+    The returned call cannot begin until this transaction ends, so it sees what the transaction writes. Transactions that pass
+    ``in_turn`` wait for each other, and so see each other's calls. Only transactions that end at once may pass it: others could
+    deadlock.
+    """
     admin = store.admin
     if in_turn:
         yield from admin.lock(f"task {unique_key.hex()}")
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select due <= {{unix}} - :overdue_s, {_COLUMNS} from {{s}}.tasks where unique_key = :unique_key and due <= {_DUE} "
         "order by due desc limit 1 {share}",
         unique_key=unique_key,
         after=after_s,
         overdue_s=OVERDUE_S,
     )
-    if not found.rows:
+    if not result.rows:
         return None
-    is_overdue, call = found.rows[0][0], Call(*found.rows[0][1:])
+    is_overdue, call = result.rows[0][0], Call(*result.rows[0][1:])
     markers, progress = yield from _look(store, call)
     if markers or progress is None:
         return None if markers or (is_overdue and call.outcome is None) else call  # see ``copy_progress``
@@ -150,8 +157,9 @@ def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: b
 
 
 def is_parked_and_not_begun(store: Store, call: Call) -> Steps[bool]:
-    """Alone or inside. The answer holds only while no run can begin or end."""
-    found = yield store.admin.sql(
+    """Returns whether a task call is parked and has never started. The answer holds only while no run can begin or end. Runs in
+    or outside a transaction."""
+    result = yield store.admin.sql(
         f"select consumer, history, crashes, redrives from {{s}}.parked where consumer = ({_NAMED_CONSUMER}) "
         "and topic = :topic and keyed = false and key = :key and source = :source",
         name=call.consumer,
@@ -159,20 +167,22 @@ def is_parked_and_not_begun(store: Store, call: Call) -> Steps[bool]:
         key=call.id.encode(),
         source=call.source,
     )
-    for consumer, *columns in found.rows:
+    for consumer, *columns in result.rows:
         return bool((yield from select_not_begun(store, consumer, [WaitingMessage((call.source, call.id), *columns)])))
     return False
 
 
 def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
-    """Inside. Cancels a call that waits for a run, and returns whether it did. It waits for no lock."""
+    """Cancels a task call that waits to run, and returns whether it did. Waits for no lock. Runs in the caller's
+    transaction."""
     admin = store.admin
-    found = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE} {{skip}}", id=id, source=source)
-    if not found.rows:
+    result = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE} {{skip}}", id=id, source=source)
+    if not result.rows:
         return False
-    call = Call(*found.rows[0])
-    markers, seen = yield from _look(store, call)  # a run that has passed ``begin`` has written its marker before
-    progress = _truth(call, seen)
+    call = Call(*result.rows[0])
+    # A run writes its start marker before it calls ``begin``, so any run that got past ``begin`` is seen here.
+    markers, seen = yield from _look(store, call)
+    progress = _effective_progress(call, seen)
     if progress.status != "waiting" or any(marker.worker_lives is not False for marker in markers):
         return False
     yield admin.change(
@@ -185,30 +195,34 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
 
 
 def cancelled(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
-    """Returns (source, id) of those of these calls that are cancelled."""
-    found = yield admin.sql(
+    """Returns (source, id) of the cancelled task calls among ``ids``."""
+    result = yield admin.sql(
         "select source, id from {s}.tasks where id {text:ids} and state = 'cancelled'", ids=admin.values(ids)
     )
-    return [(source, id) for source, id in found.rows]
+    return [(source, id) for source, id in result.rows]
 
 
 def make_due(admin: AdminSteps, source: str, id: str) -> Steps[None]:
-    """Inside. Records that a call's event is published now, ahead of its time."""
+    """Records that a delayed task call is due now, because its event is published ahead of its time. Runs in the caller's
+    transaction."""
     yield admin.change(
         f"update {{s}}.tasks set due = {{unix}}, check_at = {{unix}} where {_ONE} and state = 'open'", id=id, source=source
     )
 
 
 def begin(admin: AdminSteps, source: str, id: str, *, is_marked: bool = True) -> Steps[bool]:
-    """Alone or inside, before a run. Waits for transactions that cancel or join the call. Returns False if it must not run.
+    """Checks, before a task call runs, that it has not been cancelled or ended; returns False if it must not run. Waits for
+    transactions that cancel the call or merge another call into it. Runs in or outside a transaction.
 
-    ``is_marked`` says that this database has the run's start marker, which keeps equal calls from joining it meanwhile."""
+    ``is_marked`` says that this database has the run's start marker, which keeps equal calls from being merged into the call
+    meanwhile.
+    """
     key = "unique_key" if is_marked else "null"
-    found = yield from admin.change_returning(
+    result = yield from admin.change_returning(
         f"update {{s}}.tasks set unique_key = {key} where {_ONE}", returning="state, outcome", id=id, source=source
     )
     state: str
-    state, outcome = found.rows[0] if found.rows else ("open", None)
+    state, outcome = result.rows[0] if result.rows else ("open", None)
     if _was_discarded(state, outcome):
         yield admin.change(f"update {{s}}.tasks set state = 'open', outcome = null where {_ONE}", id=id, source=source)
         return True
@@ -216,12 +230,14 @@ def begin(admin: AdminSteps, source: str, id: str, *, is_marked: bool = True) ->
 
 
 def _was_discarded(state: str, outcome: str | None) -> bool:
-    """Only a purge ends a call as failed. That is not final, since an operator can redrive a discarded dead letter."""
+    """Returns whether a task call was ended as failed, which only a purge does. That is not final, since an operator can
+    redrive a discarded dead letter."""
     return state == "ended" and json.loads(outcome or "{}").get("status") == "failed"
 
 
 def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> Steps[None]:
-    """Inside, with the call's inbox row. Stores the result. None keeps that of a call that has not run."""
+    """Marks a task call as ended, and stores its result. ``progress=None`` keeps the stored outcome of a call that has not run.
+    Runs in the transaction that writes the call's inbox row."""
     yield admin.change(
         "update {s}.tasks set state = 'ended', outcome = coalesce(:outcome, outcome), unique_key = null, "
         f"check_at = {{unix}} + keep_s where {_ONE} and state <> 'ended'",
@@ -232,7 +248,8 @@ def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> S
 
 
 def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list[Begun]] | None]:
-    """Alone or inside. Returns a call, its progress, and its start markers if it waits, the newest first."""
+    """Returns a task call, its progress, and, if it is unfinished, its start markers, the newest first. Returns None for an
+    unknown call. Runs in or outside a transaction."""
     if (call := (yield from row(store.admin, source, id))) is None:
         return None
     if call.state == "ended" and not _was_discarded(call.state, call.outcome):
@@ -240,39 +257,41 @@ def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list
     markers, seen = yield from _look(store, call)
     if seen is not None and seen.status == "succeeded":  # its result may have been committed since the first statement
         call = (yield from row(store.admin, source, id)) or call
-    progress = _truth(call, seen)
+    progress = _effective_progress(call, seen)
     return call, progress, markers if progress.status == "waiting" else []
 
 
-def _truth(call: Call, seen: Progress | None) -> Progress:
-    """A worker of an earlier release runs a call although it is cancelled."""
+def _effective_progress(call: Call, seen: Progress | None) -> Progress:
+    """Chooses between a task call's stored outcome and the progress ``seen`` in the inbox. A success in the inbox overrides a
+    cancellation, because a worker of an earlier release runs cancelled calls."""
     if seen is not None and _was_discarded(call.state, call.outcome) and (seen.status != "failed" or seen.failures):
-        return seen  # else its dead letter is purged
+        # A failure without attempts only means that the dead letter was purged; the stored outcome is used then.
+        return seen
     if seen is None or call.state == "ended" or (call.state == "cancelled" and seen.status != "succeeded"):
         return _stored(call)
     return seen
 
 
 def row(admin: AdminSteps, source: str, id: str) -> Steps[Call | None]:
-    found = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE}", id=id, source=source)
-    return Call(*found.rows[0]) if found.rows else None
+    result = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE}", id=id, source=source)
+    return Call(*result.rows[0]) if result.rows else None
 
 
 def _look(store: Store, call: Call) -> Steps[tuple[list[Begun], Progress | None]]:
-    """Returns the call's start markers, and ``progress_of`` it. A marker goes only when the inbox has the outcome, so reading
-    in this order misses no run."""
+    """Returns a task call's start markers, and its progress according to the inbox. A marker is deleted only when the inbox has
+    the outcome, so reading in this order misses no run."""
     [(number,)] = (yield store.admin.sql(_NAMED_CONSUMER, name=call.consumer)).rows
-    every = [] if number is None else (yield from store.running.begun([number]))
-    markers = [one for one in every if (call.source, call.id) in one.names]
+    all_markers = [] if number is None else (yield from store.running.begun([number]))
+    markers = [marker for marker in all_markers if (call.source, call.id) in marker.names]
     return markers, (yield from progress_of(store.admin, call))
 
 
 def progress_of(admin: AdminSteps, call: Call) -> Steps[Progress | None]:
-    """Returns what the inbox says about a call, or None if it does not know it."""
-    found = yield admin.sql(
+    """Returns a task call's progress according to the inbox, or None if the inbox has no row for it."""
+    result = yield admin.sql(
         _PROGRESS, name=call.consumer, id=call.id, source=call.source, topic=call.topic, key=call.id.encode()
     )
-    return _progress(*found.rows[0]) if found.rows else None
+    return _progress(*result.rows[0]) if result.rows else None
 
 
 def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> Progress:
@@ -286,17 +305,17 @@ def _progress(state: str, changed_at: str, failures: int, history: str, error: s
 
 
 def check_due(admin: AdminSteps, limit: int, *, lost_s: float) -> Steps[int]:
-    """Alone or inside. Looks at up to ``limit`` calls that have not ended, and returns how many. It ends those that an operator
-    has discarded or an earlier release has run, before the inbox forgets them. It deletes those of which no inbox has heard
-    for ``lost_s`` longer than their results are kept."""
-    found = yield admin.sql(_DUE_FOR_A_CHECK.replace(":limit", f"{limit:d}"), lost_s=lost_s)
+    """Checks up to ``limit`` task calls that have not ended, and returns how many it updated or deleted. Ends those that an
+    operator has discarded or an earlier release has run, before their inbox rows are purged. Deletes those that have had no
+    inbox row for ``lost_s`` longer than their results are kept. Runs in or outside a transaction."""
+    result = yield admin.sql(_DUE_FOR_A_CHECK.replace(":limit", f"{limit:d}"), lost_s=lost_s)
     count = 0
     waiting: dict[tuple[str, bool], list[str]] = {}
-    for id, source, is_old, state in found.rows:
+    for id, source, is_old, state in result.rows:
         if state not in ("p", "x"):
             waiting.setdefault((source, state is None and bool(is_old)), []).append(id)
         elif (call := (yield from row(admin, source, id))) is not None:
-            progress = _truth(call, (yield from progress_of(admin, call)))
+            progress = _effective_progress(call, (yield from progress_of(admin, call)))
             if progress.status != "waiting":  # else it was redriven since the first statement, and would never run
                 yield from end(admin, source, id, progress)
                 count += 1
@@ -314,13 +333,15 @@ def check_due(admin: AdminSteps, limit: int, *, lost_s: float) -> Steps[int]:
 
 
 def unsettled(admin: AdminSteps) -> Steps[list[tuple[str, str]]]:
-    """Returns (source, id) of the messages that have failed, in a harness's small database."""
-    found = yield admin.sql("select source, id from {s}.inbox where state <> 'p'")
-    return [(source, id) for source, id in found.rows]
+    """Returns (source, id) of all inbox rows that are not processed. Scans the table, so it is only for a test harness's small
+    database."""
+    result = yield admin.sql("select source, id from {s}.inbox where state <> 'p'")
+    return [(source, id) for source, id in result.rows]
 
 
 def copy_progress(admin: AdminSteps, source: str, id: str, progress: Progress, *, may_join: bool) -> Steps[None]:
-    """Stores what another database's inbox says about a call that has not ended."""
+    """Stores the progress of an unfinished task call, as read from another database's inbox. Without ``may_join``, equal calls
+    are no longer merged into it."""
     key = "unique_key" if may_join else "null"
     yield admin.change(
         f"update {{s}}.tasks set outcome = :outcome, unique_key = {key} where {_ONE} and state = 'open'",

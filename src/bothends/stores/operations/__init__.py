@@ -1,1 +1,2 @@
-"""Has the statements of operators and repairs, a file for each table or subject. Decisions and texts for people lie above."""
+"""The SQL behind operators' commands and repairs, with a file for each table or subject. Decisions and user-facing texts belong
+to the layers above."""

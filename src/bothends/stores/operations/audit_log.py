@@ -19,7 +19,7 @@ class Pause(TypedDict):
 
 
 def add(admin: AdminSteps, *, by: str, reason: str, verb: str, target: str, detail: str) -> Steps[None]:
-    """Inside. Writes an audit row."""
+    """Writes a row to the audit log of operators' changes. Runs in the caller's transaction."""
     yield admin.change(
         "insert into {s}.audit (by, reason, verb, target, detail) values (:by, :reason, :verb, :target, :detail)",
         by=by,
@@ -32,28 +32,28 @@ def add(admin: AdminSteps, *, by: str, reason: str, verb: str, target: str, deta
 
 def audit_rows(admin: AdminSteps, limit: int = 100, *, before: int | None = None) -> Steps[list[dict[str, Any]]]:
     """Returns the newest audit rows, or those before the one with this id."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select id, {at:at}, by, reason, verb, target, detail from {s}.audit where id < :before order by id desc limit :limit",
         limit=limit,
         before=2**63 - 1 if before is None else before,
     )
-    return named(found, "id at by reason verb target detail")
+    return named(result, "id at by reason verb target detail")
 
 
 def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     """Returns the 20 newest audit rows about ``target``."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20", target=target
     )
-    return named(found, "at by verb reason")
+    return named(result, "at by verb reason")
 
 
 def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[Pause | None]:
     """Returns who has last paused the consumer with these names, why, and how long ago."""
     params: dict[str, Any] = {}
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select by, reason, {age:at} from {s}.audit where verb = 'consumers pause' "
         f"and target in ({listed(params, 'name', sorted(names))}) order by at desc limit 1",
         **params,
     )
-    return next((Pause(by=by, reason=reason, age_s=age_s) for by, reason, age_s in found.rows), None)
+    return next((Pause(by=by, reason=reason, age_s=age_s) for by, reason, age_s in result.rows), None)

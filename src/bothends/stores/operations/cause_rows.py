@@ -1,4 +1,4 @@
-"""Reads dead letters by cause, which is a consumer and a fingerprint, and stores the holds of causes.
+"""Reads dead letters grouped by cause, which is a consumer and an error fingerprint, and stores operators' holds on causes.
 
 Triggers count the dead letters of each cause in ``dead_counts``: the open ones under the hour 0, and under each other hour
 those that died in it.
@@ -41,7 +41,7 @@ class Cause(NamedTuple):
 
 
 class CountedCause(NamedTuple):
-    """A cause, with the full name and the owner of its consumer."""
+    """A cause of dead letters with their number, and the full name and owner of its consumer."""
 
     cause: Cause
     name: str
@@ -52,7 +52,8 @@ class CountedCause(NamedTuple):
 
 
 class Example(NamedTuple):
-    """The oldest dead letter of a cause, the time of its newest, and its hold. Without a hold those three fields are None."""
+    """The oldest dead letter of a cause, shown as an example, with the time of the cause's newest one and an operator's hold on
+    it. Without a hold, the ``hold_`` fields are None."""
 
     id: int
     reason: str
@@ -72,7 +73,7 @@ class Example(NamedTuple):
 
 
 class OpenCause(NamedTuple):
-    """A cause of one consumer, described by its oldest open dead letter."""
+    """A group of one consumer's open dead letters with the same fingerprint, described by the oldest of them."""
 
     name: str
     type: str
@@ -85,25 +86,25 @@ class OpenCause(NamedTuple):
 
 
 class Totals(NamedTuple):
-    """Sums up all causes of one consumer."""
+    """The totals of one consumer's open dead letters and their causes."""
 
     letters: int = 0
     letters_on_hold: int = 0
     causes: int = 0
     causes_on_hold: int = 0
     oldest_age_s: float | None = None
-    """Of the dead letters that are not on hold."""
+    """The age of the oldest dead letter that is not on hold."""
 
 
 def largest(admin: AdminSteps, wanted: Selection, limit: int) -> Steps[list[CountedCause]]:
-    """Returns the causes of these dead letters, the largest first. If ``wanted`` selects by more than consumer and fingerprint,
-    the dead letters themselves are counted, which takes longer."""
+    """Returns the causes of the ``wanted`` dead letters, those with the most dead letters first. If ``wanted`` selects by more
+    than consumer and fingerprint, the dead letters themselves are counted, which takes longer."""
     is_counted = wanted.of_any_cause() == Selection()
     where, params = conditions(admin, wanted._replace(states=()) if is_counted else wanted)
     table, count, where = (
         ("dead_counts", "sum(d.letters)", f"d.hour = 0 and {where}") if is_counted else ("dead_letters", "count(*)", where)
     )
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"""select c.id, c.name, c.owner, d.fingerprint, {count}, {{unix}}
             from {{s}}.{table} d join {{s}}.consumers c on c.id = d.consumer where {where}
             group by c.id, c.name, c.owner, d.fingerprint having {count} > 0 order by 5 desc, 4, 2 limit :limit""",
@@ -112,7 +113,7 @@ def largest(admin: AdminSteps, wanted: Selection, limit: int) -> Steps[list[Coun
     )
     return [
         CountedCause(Cause(consumer, fingerprint), name, owner, int(letters), now_s)
-        for consumer, name, owner, fingerprint, letters, now_s in found.rows
+        for consumer, name, owner, fingerprint, letters, now_s in result.rows
     ]
 
 
@@ -122,9 +123,9 @@ def _letters_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> tuple[str
 
 
 def example_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[Example | None]:
-    """Returns the example among those dead letters of a cause that are ``wanted``. None if there are none."""
+    """Returns the oldest ``wanted`` dead letter of a cause, as an example of it. None if there are none."""
     rows, params = _letters_of(admin, cause, wanted)
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"""select a.id, a.reason, a.type, a.error, a.history, {{at:a.at}}, {{age:a.at}}, {{at:z.at}}, {{age:z.at}},
                 h.note, h.by, h.until, a.attempts, {of_task("headers", "a")}
             from (select id, reason, type, error, history, at, attempts, headers {rows} order by at limit 1) a,
@@ -132,38 +133,38 @@ def example_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[Exam
             left join {{s}}.dead_holds h on {_CAUSE} and h.until > {{unix}}""",
         **params,
     )
-    if not found.rows:
+    if not result.rows:
         return None
-    example = Example(*found.rows[0])
-    return example._replace(name=name_in(example.type, found.rows[0][-1]))
+    example = Example(*result.rows[0])
+    return example._replace(name=name_in(example.type, result.rows[0][-1]))
 
 
 def names_in(admin: AdminSteps, cause: Cause, wanted: Selection, limit: int) -> Steps[list[str]]:
-    """Returns the name of each of at most ``limit`` dead letters of a cause that are ``wanted``."""
+    """Returns the task name or event type of each of at most ``limit`` ``wanted`` dead letters of a cause."""
     rows, params = _letters_of(admin, cause, wanted)
-    some = yield admin.sql(f"select type, {of_task('headers')} {rows} limit {limit:d}", **params)
-    return [name_in(*row) for row in some.rows]
+    result = yield admin.sql(f"select type, {of_task('headers')} {rows} limit {limit:d}", **params)
+    return [name_in(*row) for row in result.rows]
 
 
 def trends(admin: AdminSteps, causes: Sequence[Cause], hours: range) -> Steps[dict[Cause, list[int]]]:
-    """Returns for each cause how many died in each of these hours since 1970. One query for each would slow the dashboard
-    down."""
+    """Returns, for each cause, how many messages became dead letters in each of these hours since 1970. Uses a single query,
+    because one for each cause would slow the dashboard down."""
     params = {"hours": admin.values(hours), "consumers": admin.values([cause.consumer for cause in causes])}
     fingerprints = listed(params, "fingerprint", [cause.fingerprint for cause in causes])
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select consumer, fingerprint, hour, letters from {s}.dead_counts where hour {any:hours} and consumer {any:consumers} "
         f"and fingerprint in ({fingerprints})",
         **params,
     )
     by_cause: dict[Cause, list[int]] = defaultdict(lambda: [0] * len(hours))
-    for consumer, fingerprint, hour, letters in found.rows:
+    for consumer, fingerprint, hour, letters in result.rows:
         by_cause[Cause(consumer, fingerprint)][hour - hours[0]] += letters
     return by_cause
 
 
 def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Totals, list[OpenCause]]]:
     """Returns the totals of a consumer's open dead letters, and its ``limit`` newest causes."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select {of_task('headers', 'd')}, d.type, "
         """n.fingerprint, letters, {age:d.at}, quiet, d.reason, d.error, sum(letters) over (),
                sum(letters * quiet) over (), count(*) over (), sum(quiet) over (),
@@ -179,12 +180,12 @@ def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Tot
         consumer=consumer,
         limit=limit,
     )
-    if not found.rows:
+    if not result.rows:
         return Totals(), []
-    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = found.rows[0][8:]
+    dead, on_hold, kinds, kinds_on_hold, oldest_age_s = result.rows[0][8:]
     return Totals(int(dead), int(on_hold), kinds, int(kinds_on_hold), oldest_age_s), [
         OpenCause(name_in(type_, headers), type_, fingerprint, int(letters), age_s, bool(quiet), reason, error)
-        for headers, type_, fingerprint, letters, age_s, quiet, reason, error, *_ in found.rows
+        for headers, type_, fingerprint, letters, age_s, quiet, reason, error, *_ in result.rows
     ]
 
 
@@ -195,7 +196,8 @@ def unix_now(admin: AdminSteps) -> Steps[float]:
 
 
 def save_hold(admin: AdminSteps, cause: Cause, *, note: str, by: str, until_s: float) -> Steps[bool]:
-    """Inside. Puts a cause on hold. Returns False if it has a hold with this note and this end already."""
+    """Puts a cause of dead letters on hold until ``until_s``. Returns False if it already has a hold with this note and this
+    end. Runs in the caller's transaction."""
     changed = yield from admin.upsert(
         """insert into {s}.dead_holds as h (consumer, fingerprint, note, by, until)
            values (:consumer, :fingerprint, :note, :by, :until)""",
@@ -212,6 +214,6 @@ def save_hold(admin: AdminSteps, cause: Cause, *, note: str, by: str, until_s: f
 
 
 def end_hold(admin: AdminSteps, cause: Cause) -> Steps[bool]:
-    """Inside. Ends the hold of a cause. Returns False if it had none."""
+    """Ends the hold on a cause of dead letters. Returns False if it had none. Runs in the caller's transaction."""
     ended = yield admin.sql(f"delete from {{s}}.dead_holds where {_CAUSE} and until > {{unix}}", **cause._asdict())
     return bool(ended.count)

@@ -1,4 +1,5 @@
-"""Reads the state of consumers, and counts what they have handled and what waits at them. ``consumer`` is a row's id."""
+"""Reads the state of consumers, and counts their handled and waiting messages. ``consumer`` is the id of a row in
+``consumers``."""
 
 from __future__ import annotations
 
@@ -33,7 +34,7 @@ __all__ = [
 
 
 class ConsumerState(NamedTuple):
-    """A row of ``consumers``."""
+    """A consumer's names, topics and pause state, with the seconds since its last heartbeat and its first start."""
 
     id: int
     name: str
@@ -57,7 +58,7 @@ class IdleConsumer(NamedTuple):
 
 
 class BlockedKeys(NamedTuple):
-    """A consumer's keys in one state."""
+    """How many of a consumer's ordering keys are blocked in one state, and for how long the oldest has been."""
 
     state: str
     keys: int
@@ -65,7 +66,7 @@ class BlockedKeys(NamedTuple):
 
 
 class HourCounts(TypedDict):
-    """What a consumer has received in one hour."""
+    """How many messages a consumer has handled, and received as duplicates or redeliveries, in one hour."""
 
     hour: int
     handled: int
@@ -74,7 +75,8 @@ class HourCounts(TypedDict):
 
 
 class Processed(NamedTuple):
-    """Describes the newest inbox rows of processed messages."""
+    """Statistics about a consumer's newest processed inbox rows: how many were sampled, how many of those are within a time
+    window, and the age of the oldest."""
 
     rows: int
     within_window: int
@@ -83,7 +85,7 @@ class Processed(NamedTuple):
 
 def states(texts: SqlTexts, only: Collection[int] | None) -> Steps[list[ConsumerState]]:
     """Returns all consumers, or those with the ids ``only``, by name."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
         f"from {{s}}.consumers {'' if only is None else 'where id {any:only}'} order by name limit :most",
         only=texts.values(only or ()),
@@ -91,33 +93,33 @@ def states(texts: SqlTexts, only: Collection[int] | None) -> Steps[list[Consumer
     )
     return [
         ConsumerState(id, name, group, owner, bool(paused), bool(full), seen_s, json.loads(former), json.loads(topics), age_s)
-        for id, name, group, owner, paused, full, seen_s, former, topics, age_s in found.rows
+        for id, name, group, owner, paused, full, seen_s, former, topics, age_s in result.rows
     ]
 
 
 def idle(texts: SqlTexts, ids: Collection[int]) -> Steps[list[IdleConsumer]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select id, owner, {age:seen_at}, {age:started_at} from {s}.consumers where id {any:ids} "
         "and seen_at < {ago:gone_s} order by name",
         ids=texts.values(ids),
         gone_s=WORKER_GONE_S,
     )
-    return [IdleConsumer(*row) for row in found.rows]
+    return [IdleConsumer(*row) for row in result.rows]
 
 
 def started_age_s(texts: SqlTexts, consumer: int) -> Steps[float]:
     """Returns the seconds since the consumer's first start."""
-    found = yield texts.sql("select {age:started_at} from {s}.consumers where id = :id", id=consumer)
-    return float(found.rows[0][0])
+    result = yield texts.sql("select {age:started_at} from {s}.consumers where id = :id", id=consumer)
+    return float(result.rows[0][0])
 
 
 def topics_ever_read(texts: SqlTexts, group: str) -> Steps[list[str]]:
-    found = yield texts.sql("select topic_ids from {s}.consumers where group_name = :group", group=group)
-    return [topic for (ids,) in found.rows for topic in json.loads(ids)]
+    result = yield texts.sql("select topic_ids from {s}.consumers where group_name = :group", group=group)
+    return [topic for (ids,) in result.rows for topic in json.loads(ids)]
 
 
 def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[BlockedKeys]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         """select state, count(*), max({age:since}) from
                (select state, since from {s}.blocked_keys where consumer = :consumer and state <> 'waiting' limit :cap) counted
                group by state
@@ -125,21 +127,22 @@ def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[B
         consumer=consumer,
         cap=count_max,
     )
-    return [BlockedKeys(*row) for row in found.rows]
+    return [BlockedKeys(*row) for row in result.rows]
 
 
 def parked(admin: AdminSteps, consumer: int, count_max: int) -> Steps[int]:
-    """Leaves out the messages that wait in lines, as ``blocked_keys`` does their keys."""
+    """Counts a consumer's parked messages, up to ``count_max``. Leaves out messages in wait queues, as ``blocked_keys`` does
+    their keys."""
     return counted(admin, "{s}.parked where consumer = :consumer and reason <> 'waiting'", cap=count_max, consumer=consumer)
 
 
 def first_parked(texts: SqlTexts, consumer: int) -> Steps[tuple[str, str] | None]:
     """Returns the id and the last error of the consumer's first parked message."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select id, error from {s}.parked where consumer = :consumer order by topic, key, keyed, position limit 1",
         consumer=consumer,
     )
-    return next(((id, error) for id, error in found.rows), None)
+    return next(((id, error) for id, error in result.rows), None)
 
 
 def due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[tuple[int, int]]:
@@ -156,20 +159,20 @@ def due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[tuple[int, i
 
 
 def hours(texts: SqlTexts, consumer: int) -> Steps[list[HourCounts]]:
-    """Returns the counts of the last 25 hours with messages, the latest first."""
-    found = yield texts.sql(
+    """Returns a consumer's message counts for the last 25 hours in which it had messages, the latest first."""
+    result = yield texts.sql(
         "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
         "limit 25",
         consumer=consumer,
     )
     return [
         {"hour": hour, "handled": handled, "copies": copies, "redelivered": redelivered}
-        for hour, handled, copies, redelivered in found.rows
+        for hour, handled, copies, redelivered in result.rows
     ]
 
 
 def recently_processed(texts: SqlTexts, consumer: int, rows_max: int, window_s: float) -> Steps[Processed]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         """select count(*), count(case when changed_at >= {ago:window_s} then 1 end), {age:min(changed_at)} from
            (select changed_at from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit :cap) r
         """,
@@ -177,22 +180,24 @@ def recently_processed(texts: SqlTexts, consumer: int, rows_max: int, window_s: 
         cap=rows_max,
         window_s=window_s,
     )
-    return Processed(*found.rows[0])
+    return Processed(*result.rows[0])
 
 
 def last_processed_id(texts: SqlTexts, consumer: int) -> Steps[str | None]:
-    """Returns the highest id of a processed message. That of a job's run is its planned time."""
-    found = yield texts.sql(  # COALESCE hides the index of processed rows, which would be read whole
+    """Returns the highest id among the consumer's processed messages. For a periodic job, the id of a run is its planned
+    time."""
+    # COALESCE keeps the planner from using the index of processed rows, which it would read whole.
+    result = yield texts.sql(
         "select max(id) from {s}.inbox where consumer = :consumer and coalesce(state = 'p', false)", consumer=consumer
     )
-    highest: str | None = found.rows[0][0]
+    highest: str | None = result.rows[0][0]
     return highest
 
 
 def redriving(texts: SqlTexts, jobs_max: int) -> Steps[set[str]]:
     """Returns the names of the consumers with an unfinished redrive job."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select consumers from {s}.redrive_jobs where next_at is not null and coalesce(state = 'running', false) "
         f"order by next_at limit {jobs_max}"
     )
-    return {name for (consumers,) in found.rows for name in json.loads(consumers)}
+    return {name for (consumers,) in result.rows for name in json.loads(consumers)}

@@ -15,14 +15,14 @@ __all__ = ["ListedConsumer", "belongings", "change_identity", "every", "mark_for
 
 
 class ListedConsumer(NamedTuple):
-    """One consumer in a list."""
+    """One consumer, as shown in the operators' list of consumers."""
 
     consumer: str
     group: str
     service: str
     owner: str
     topics: str
-    """A JSON array."""
+    """The topics that the consumer reads, as a JSON array."""
     start: str
     started_at: str
     paused: bool
@@ -31,15 +31,15 @@ class ListedConsumer(NamedTuple):
 
 def every(admin: AdminSteps) -> Steps[list[ListedConsumer]]:
     """Returns the consumers that have run on this database, by name."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select name, group_name, service, owner, topics, start_at, {at:started_at}, paused, processed from {s}.consumers "
         f"order by name limit {CONSUMERS_MAX}"
     )
-    return [one._replace(paused=bool(one.paused)) for one in map(ListedConsumer._make, found.rows)]
+    return [consumer._replace(paused=bool(consumer.paused)) for consumer in map(ListedConsumer._make, result.rows)]
 
 
 def set_paused(admin: AdminSteps, consumer: int, paused: bool) -> Steps[bool]:
-    """Inside. Pauses or resumes a consumer. Returns False if it was in that state already."""
+    """Pauses or resumes a consumer. Returns False if it was in that state already. Runs in the caller's transaction."""
     done = yield admin.sql(
         "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=consumer, paused=paused
     )
@@ -47,7 +47,8 @@ def set_paused(admin: AdminSteps, consumer: int, paused: bool) -> Steps[bool]:
 
 
 def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
-    """Inside. Gives the database another identity, so that all its consumers have last run in another database."""
+    """Gives the database a new identity, which marks it as a copy: all its consumers then count as having last run in another
+    database. Runs in the caller's transaction."""
     yield from admin.upsert(
         f"insert into {{s}}.meta (name, value) values ('{DATABASE_ID}', :id)",
         unique="name",
@@ -55,13 +56,13 @@ def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
         returning=COUNT,
         id=identity,
     )
-    # A consumer that was carried over, and has not run since, names no database yet.
+    # A consumer that was migrated from the first release, and has not run since, has no database recorded yet.
     yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
 
 
 def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     """Counts a consumer's rows by kind, up to ``COUNT_MAX``: ``inbox``, ``effects``, ``parked``, and ``dead`` for open dead
-    letters. ``missing`` and ``sagas`` are there only if events are missing, or instances open."""
+    letters. ``missing`` and ``sagas`` are included only if events are missing, or saga instances are open."""
     counts = {}
     for kind, rows in (
         ("inbox", "inbox where"),
@@ -80,7 +81,8 @@ def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
 
 
 def mark_forgotten(admin: AdminSteps, consumer: int) -> Steps[None]:
-    """Inside. Takes a consumer's names and its service away. The purge then deletes its rows."""
+    """Marks a consumer as removed, by clearing its names and its service. The purge then deletes its rows. Runs in the caller's
+    transaction."""
     yield admin.sql(
         "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id",
         id=consumer,

@@ -9,8 +9,9 @@ __all__ = ["are_wrong", "by_reason", "recount_script"]
 
 
 def by_reason(texts: SqlTexts, consumer: int) -> Steps[dict[str, int]]:
-    """Counts a consumer's open dead letters. All of a cause count for the reason of its oldest one."""
-    found = yield texts.sql(
+    """Counts a consumer's open dead letters by reason. All dead letters of one cause are counted under the reason of its oldest
+    one."""
+    result = yield texts.sql(
         """select reason, sum(letters) from (
                 select sum(letters) as letters,
                     (select reason from {s}.dead_letters d where d.consumer = n.consumer and d.fingerprint = n.fingerprint
@@ -19,19 +20,20 @@ def by_reason(texts: SqlTexts, consumer: int) -> Steps[dict[str, int]]:
             where reason is not null group by reason""",
         consumer=consumer,
     )
-    return {reason: count for reason, count in found.rows}
+    return {reason: count for reason, count in result.rows}
 
 
 def are_wrong(texts: SqlTexts) -> Steps[bool]:
-    found = yield texts.sql(
+    """Returns whether the totals in ``dead_counts`` differ from the actual numbers of open dead letters."""
+    result = yield texts.sql(
         f"select 1 from (select hour, consumer, fingerprint, -letters as letters from {texts.table('dead_counts')} "
         f"where hour = 0 union all {_true_counts(texts)}) sides group by consumer, fingerprint having sum(letters) <> 0 limit 1"
     )
-    return bool(found.rows)
+    return bool(result.rows)
 
 
 def recount_script(texts: SqlTexts) -> str:
-    """Returns the statements with which an operator makes the totals right."""
+    """Returns an SQL script with which an operator rebuilds the totals of open dead letters in ``dead_counts``."""
     counts = texts.table("dead_counts")
     return (
         f"delete from {counts} where hour = 0; "

@@ -68,7 +68,8 @@ _NAMESAKES = f"""select 'copy', d.id from {{s}}.dead_letters d where {OF_MESSAGE
 
 
 def is_old_copy(reason: str, attempts: int) -> bool:
-    """Returns whether a dead letter is a copy that was not allowed to run. A handler that has run may give the same reason."""
+    """Returns whether a dead letter is a late or possibly handled copy of a message, which was never allowed to run.
+    ``attempts`` must be 0, because a handler that has run may give the same reason."""
     return reason in _OLD_COPY and not attempts
 
 
@@ -115,7 +116,7 @@ class DeadLetter(NamedTuple):
 
     @property
     def cursor(self) -> str:
-        """The ``after`` of the page that follows this dead letter."""
+        """The pagination cursor (``after``) for the page that follows this dead letter."""
         return f"{self.position}_{self.id}"
 
     def as_json(self) -> dict[str, Any]:
@@ -126,20 +127,20 @@ class DeadLetter(NamedTuple):
 
 
 def _letter(row: tuple[Any, ...]) -> DeadLetter:
-    found = DeadLetter(*row)
-    key, record_key = (None if key is None else bytes(key) for key in (found.key, found.record_key))
-    return found._replace(keyed=bool(found.keyed), key=key, record_key=record_key, name=name_in(found.type, row[-1]))
+    letter = DeadLetter(*row)
+    key, record_key = (None if key is None else bytes(key) for key in (letter.key, letter.record_key))
+    return letter._replace(keyed=bool(letter.keyed), key=key, record_key=record_key, name=name_in(letter.type, row[-1]))
 
 
 class Body(NamedTuple):
-    """The body that a dead letter has now, and the hash of the one with which it came."""
+    """A dead letter's current body, which an operator may have edited, and the hash of its original body."""
 
     value: bytes | None
     hash: bytes | None
 
 
 class Contents(NamedTuple):
-    """What a ``DeadLetter`` leaves out."""
+    """The large fields of a dead letter, which ``DeadLetter`` leaves out: body, headers, failure history and hashes."""
 
     body: bytes | None
     headers: Headers
@@ -151,7 +152,7 @@ class Contents(NamedTuple):
 
 
 class Envelope(NamedTuple):
-    """What a reply to a dead letter's message is made from."""
+    """The fields of a dead letter that are needed to send a reply to its message."""
 
     message_id: str
     type: str
@@ -160,17 +161,19 @@ class Envelope(NamedTuple):
 
 
 class Namesake(NamedTuple):
-    """A message with the id and source of a dead letter, where the inbox row belongs to another content."""
+    """Another message with the same source and id as a dead letter but a different body, found when the inbox row does not
+    belong to the dead letter's content."""
 
     kind: Literal["copy", "dead", "processed", "waiting"]
     letter_id: int | None
-    """Its dead letter, for the first two kinds."""
+    """The other message's dead letter, if ``kind`` is ``copy`` or ``dead``."""
 
 
 def this_moment(admin: AdminSteps) -> Steps[Moment]:
-    """Returns the present moment, for ``Selection.seen``."""
-    found = yield admin.sql("select (select max(id) from {s}.dead_letters), {at:moment} from (select {now} as moment) clock")
-    last_id, at = found.rows[0]
+    """Returns the highest dead letter id and the current time. As ``DeadLetterSelection.seen``, it leaves out dead letters that
+    are added or changed later."""
+    result = yield admin.sql("select (select max(id) from {s}.dead_letters), {at:moment} from (select {now} as moment) clock")
+    last_id, at = result.rows[0]
     return Moment(last_id or 0, at)
 
 
@@ -181,13 +184,13 @@ def page(admin: AdminSteps, wanted: Selection, *, limit: int, after: tuple[int, 
     if after is not None:
         where += " and (d.position, d.id) > (:position, :id)"
         params["position"], params["id"] = after
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer "
         f"where {where} order by d.position, d.id limit :limit",
         **params,
         limit=limit,
     )
-    return [_letter(row) for row in found.rows]
+    return [_letter(row) for row in result.rows]
 
 
 def find(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter | None]:
@@ -200,19 +203,20 @@ def find(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter | None]:
 
 
 def lock(admin: AdminSteps, letter_id: int) -> Steps[None]:
-    """Inside. Locks a dead letter's row until the transaction ends."""
+    """Locks a dead letter's row until the caller's transaction ends."""
     yield admin.sql("select id from {s}.dead_letters where id = :id {lock}", id=letter_id)
 
 
 def lock_progress(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, int] | None]:
-    """Inside. Locks a dead letter, and returns its state and its number of redrives. None if it is gone."""
-    found = yield admin.sql("select state, redrives from {s}.dead_letters where id = :id {lock}", id=letter_id)
-    return next(((state, redrives) for state, redrives in found.rows), None)
+    """Locks a dead letter, and returns its state and its number of redrives; None if it was deleted. Runs in the caller's
+    transaction."""
+    result = yield admin.sql("select state, redrives from {s}.dead_letters where id = :id {lock}", id=letter_id)
+    return next(((state, redrives) for state, redrives in result.rows), None)
 
 
 def consumers_of(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]:
     """Returns the full name of each dead letter's consumer. Ids that are no dead letters are left out."""
-    found: dict[int, str] = {}
+    names: dict[int, str] = {}
     for start in range(0, len(ids), _IDS_AT_ONCE):
         params: dict[str, Any] = {}
         rows = yield admin.sql(
@@ -220,83 +224,87 @@ def consumers_of(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]
             f"where d.id in ({listed(params, 'id', ids[start : start + _IDS_AT_ONCE])})",
             **params,
         )
-        found.update(rows.rows)
-    return found
+        names.update(rows.rows)
+    return names
 
 
 def body_of(admin: AdminSteps, letter_id: int) -> Steps[Body]:
     """Returns the body of a dead letter, which must exist."""
-    found = yield admin.sql("select body, hash from {s}.dead_letters where id = :id", id=letter_id)
-    return Body(*found.rows[0])
+    result = yield admin.sql("select body, hash from {s}.dead_letters where id = :id", id=letter_id)
+    return Body(*result.rows[0])
 
 
 def contents_of(admin: AdminSteps, letter_id: int) -> Steps[Contents]:
-    """Returns the contents of a dead letter, which must exist."""
-    found = yield admin.sql(
+    """Returns the body, headers, failure history and hashes of a dead letter, which must exist."""
+    result = yield admin.sql(
         "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
     )
-    body, headers, history, hash_, edited_hash, changed_at = found.rows[0]
+    body, headers, history, hash_, edited_hash, changed_at = result.rows[0]
     return Contents(body, unpack_headers(bytes(headers)), history, hash_, edited_hash, changed_at)
 
 
 def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[Envelope]:
-    """Returns the envelope of a dead letter, which must exist."""
-    found = yield admin.sql(
+    """Returns the fields needed to reply to the message of a dead letter, which must exist."""
+    result = yield admin.sql(
         "select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
     )
-    [(message_id, type_, headers, changed_at)] = found.rows
+    [(message_id, type_, headers, changed_at)] = result.rows
     return Envelope(message_id, type_, unpack_headers(bytes(headers)), changed_at)
 
 
 def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record] | None]:
-    """Returns the consumer's name, and the record with the body that the dead letter has now. None if there is no such id."""
-    found = yield admin.sql(
+    """Returns the name of a dead letter's consumer, and its broker record with the current, possibly edited, body. None if
+    there is no such dead letter."""
+    result = yield admin.sql(
         "select c.name, d.topic, d.record_log, d.record_partition, d.record_offset, d.record_key, d.body, d.headers, "
         "d.timestamp_ms from {s}.dead_letters d join {s}.consumers c on c.id = d.consumer where d.id = :id",
         id=letter_id,
     )
-    if not found.rows:
+    if not result.rows:
         return None
-    consumer, *columns = found.rows[0]
+    consumer, *columns = result.rows[0]
     return consumer, record_from(*columns)
 
 
 def headers_unless_started(admin: AdminSteps, letter_id: int) -> Steps[tuple[Headers, str] | None]:
     """Returns a dead letter's headers, and the present time. None if it is gone, or if a handler with ``effects=True`` has
     started with its message."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         """select headers, {at:moment} from {s}.dead_letters d, (select {now} as moment) clock
            where d.id = :id and not exists (select 1 from {s}.effects e where e.consumer = d.consumer
                and e.message_id = d.message_id and e.source = d.source and e.name <> '(on_dead)'
                and not (e.name = '(deadline)' and e.key = 'missed'))""",
         id=letter_id,
     )
-    return next(((unpack_headers(bytes(headers)), now) for headers, now in found.rows), None)
+    return next(((unpack_headers(bytes(headers)), now) for headers, now in result.rows), None)
 
 
 def inbox_matches(admin: AdminSteps, ids: Iterable[int]) -> Steps[dict[int, Literal["known", "other"]]]:
-    """Returns by id what the inbox says of these dead letters. ``known``: their message is processed or parked. ``other``: the
-    row belongs to another content. Those of which it says neither are left out."""
-    found = yield admin.sql(
+    """Returns, by dead letter id, what the inbox knows of its message: ``known`` if it is processed or parked, ``other`` if the
+    inbox row has a different body hash. All other dead letters are left out."""
+    result = yield admin.sql(
         """select id, (select case when i.state in ('p', 'k') then 'known' when i.hash <> d.hash then 'other' end
                from {s}.inbox i where i.consumer = d.consumer and i.id = d.message_id and i.source = d.source)
            from {s}.dead_letters d where id {any:ids}""",
         ids=admin.values(ids),
     )
-    return {id_: match for id_, match in found.rows if match}
+    return {id_: match for id_, match in result.rows if match}
 
 
 def namesake_of(admin: AdminSteps, letter: DeadLetter) -> Steps[Namesake | None]:
-    """Returns what stands against a redrive if the dead letter's inbox row belongs to another content, and so tells nothing of
-    its runs. None if nothing does."""
-    found = yield admin.sql(_NAMESAKES, **letter.inbox._asdict(), letter=letter.id)
-    return Namesake(*found.rows[0]) if found.rows else None
+    """Returns another message with the same source and id that prevents a redrive of ``letter``, or None. The inbox row then
+    belongs to a different body, and says nothing about whether this one has run."""
+    result = yield admin.sql(_NAMESAKES, **letter.inbox._asdict(), letter=letter.id)
+    return Namesake(*result.rows[0]) if result.rows else None
 
 
 def holding(admin: AdminSteps, queue: Queue) -> Steps[list[int]]:
-    """Returns the dead letter that holds a held key. No later message of the key has run since, so it is the last one. But an
-    unknown outcome comes first: it holds even with ``then="pass"``, where later dead letters do not. An old copy may arrive
-    at a held key, and holds none: it comes last."""
+    """Returns the id of the dead letter that blocks a held key, as a list of at most one.
+
+    No later message of the key has run since, so it is normally the latest. A dead letter with an unknown outcome takes
+    precedence, because it blocks the key even with ``then="pass"``, where later ones do not. An old copy may arrive at a held
+    key but never blocks it, so it is chosen last.
+    """
     rows = yield admin.sql(
         f"select id from {{s}}.dead_letters where {_MAY_HOLD} order by reason = 'outcome_unknown' desc, "
         f"reason in {_OLD_COPY} and attempts = 0, position desc limit 1",
@@ -306,7 +314,7 @@ def holding(admin: AdminSteps, queue: Queue) -> Steps[list[int]]:
 
 
 def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_hash: bytes) -> Steps[None]:
-    """Inside. Gives a dead letter another body. The hash of the original one stays."""
+    """Replaces a dead letter's body. The hash of the original body is kept. Runs in the caller's transaction."""
     yield admin.sql(
         "update {s}.dead_letters set body = :body, edited_hash = :hash, changed_at = {now} where id = :id",
         body=body,
@@ -316,7 +324,8 @@ def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_h
 
 
 def mark_redriven(admin: AdminSteps, letter_id: int) -> Steps[None]:
-    """Inside. Records that a dead letter's message is parked again, and counts the redrive."""
+    """Marks a dead letter as redriven, which means that its message is parked again, and counts the redrive. Runs in the
+    caller's transaction."""
     yield admin.sql(
         "update {s}.dead_letters set state = 'redriven', redrives = redrives + 1, changed_at = {now} where id = :id",
         id=letter_id,
@@ -324,17 +333,17 @@ def mark_redriven(admin: AdminSteps, letter_id: int) -> Steps[None]:
 
 
 def mark_discarded(admin: AdminSteps, letter_id: int) -> Steps[None]:
-    """Inside. Closes a dead letter that an operator has given up."""
+    """Marks a dead letter as discarded by an operator. Runs in the caller's transaction."""
     yield admin.sql("update {s}.dead_letters set state = 'discarded', changed_at = {now} where id = :id", id=letter_id)
 
 
 def close(admin: AdminSteps, letter_id: int, state: Literal["done", "discarded"]) -> Steps[None]:
-    """Inside. Closes a dead letter whose message needs no redrive."""
+    """Closes a dead letter whose message needs no redrive. Runs in the caller's transaction."""
     yield admin.sql("update {s}.dead_letters set state = :state, changed_at = {now} where id = :id", state=state, id=letter_id)
 
 
 def mark_skipped(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
-    """Inside. Gives dead letters the reason ``skipped``, with which they hold no key."""
+    """Gives dead letters the reason ``skipped``, so that they no longer block their key. Runs in the caller's transaction."""
     params: dict[str, Any] = {}
     yield admin.sql(
         f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} where id in ({listed(params, 'id', ids)})",
@@ -343,14 +352,15 @@ def mark_skipped(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
 
 
 def reopen_skipped(admin: AdminSteps, letter_id: int) -> Steps[None]:
-    """Inside. Opens a redriven dead letter again, with the reason ``skipped``."""
+    """Reopens a redriven dead letter, with the reason ``skipped``. Runs in the caller's transaction."""
     yield admin.sql(
         "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter_id
     )
 
 
 def add_skipped(admin: AdminSteps, queue: Queue, position: int) -> Steps[int]:
-    """Inside. Copies a parked message to a new dead letter with the reason ``skipped``, and returns its id."""
+    """Copies a parked message to a new dead letter with the reason ``skipped``, and returns its id. Runs in the caller's
+    transaction."""
     made = yield from admin.change_returning(
         f"""insert into {{s}}.dead_letters (consumer, owner, reason, fingerprint, error, source, message_id, type,
                    hash, topic, record_log, record_partition, record_offset, timestamp_ms, keyed, key, record_key, position,

@@ -18,25 +18,28 @@ __all__ = ["IS_LEASED", "LEASE_MAX_S", "PAGE_MAX", "delete", "extent", "lock_idl
 
 PAGE_MAX = 500
 LEASE_MAX_S = 3_600.0
-"""A lease that ends later was written before the clock was set back."""
+"""Seconds beyond which a lease cannot end. One that ends later was written before the clock was set back."""
 IS_LEASED = "lease_until > {leaseclock} and lease_until < {lease:longest_s}"
 _RESTART_S = 2.0
-"""Seconds after which a key without its former first message is due. Until then, the next page finds it without a lease."""
+"""Seconds after which a key whose first message was dropped is due again. Until then no worker leases it, so the next page of
+the drop can still lock it."""
 _ORDER = "topic, key, keyed, position"
-_MESSAGES = "consumer = :consumer and id {text:ids} and position + 0 {any:positions}"  # only the index of ids must serve
+# ``+ 0`` leaves the planner only the index of ids
+_MESSAGES = "consumer = :consumer and id {text:ids} and position + 0 {any:positions}"
 _OF_KEY = "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.key = k.key and p.keyed = k.keyed"
 
 
 def extent(admin: AdminSteps, consumer: int) -> Steps[tuple[int, int]]:
-    """Returns the number of parked messages, and their highest position."""
-    found = yield admin.sql("select count(*), max(position) from {s}.parked where consumer = :consumer", consumer=consumer)
-    return found.rows[0][0], found.rows[0][1] or 0
+    """Returns the number of a consumer's parked messages, and their highest position."""
+    result = yield admin.sql("select count(*), max(position) from {s}.parked where consumer = :consumer", consumer=consumer)
+    return result.rows[0][0], result.rows[0][1] or 0
 
 
 def page(admin: AdminSteps, consumer: int, after: StoredMessage | None, last_position: int) -> Steps[list[StoredMessage]]:
-    """Returns the next messages by key and position, without those that were parked after ``last_position``."""
+    """Returns the next page of a consumer's parked messages, by key and position, without those that were parked after
+    ``last_position``."""
     columns = ", ".join("''" if name == "fingerprint" else name for name in MESSAGE)
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select {columns} from (select p.*, sum(length(body)) over (order by {_ORDER}) - length(body) as ahead from ("
         f"select * from {{s}}.parked where consumer = :consumer and ({_ORDER}) > (:topic, :key, :keyed, :position) "
         f"and position + 0 <= :last order by {_ORDER} limit {PAGE_MAX}) p) q "
@@ -46,56 +49,62 @@ def page(admin: AdminSteps, consumer: int, after: StoredMessage | None, last_pos
         position=0 if after is None else after.position,
         last=last_position,
     )
-    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in found.rows]
+    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
 
 
 def lock_idle_keys(admin: AdminSteps, consumer: int, keys: Collection[OrderingKey]) -> Steps[dict[OrderingKey, int]]:
-    """Inside. Locks those keys that no worker has leased or locked, and returns the position of each one's first message."""
+    """Locks those blocked ``keys`` that no worker has leased or locked, and returns the position of each one's first parked
+    message. Runs in the caller's transaction."""
     heads: dict[OrderingKey, int] = {}
     for condition, params in _conditions(consumer, keys):
-        found = yield admin.sql(
+        result = yield admin.sql(
             f"select topic, keyed, key, (select p.position {_OF_KEY} order by p.position limit 1) from {{s}}.blocked_keys k "
             f"where {condition} and not coalesce({IS_LEASED}, false) {{skip}}",
             **params,
             **admin.lease_clock(),
             longest_s=LEASE_MAX_S,
         )
-        heads |= {OrderingKey(topic, bool(keyed), bytes(key)): head for topic, keyed, key, head in found.rows}
+        heads |= {OrderingKey(topic, bool(keyed), bytes(key)): head for topic, keyed, key, head in result.rows}
     return heads
 
 
 def not_begun(store: Store, consumer: int, messages: Collection[tuple[str, int | None]]) -> Steps[set[int]]:
-    """Inside, after their keys are locked. Takes ids with positions, and returns the positions of the messages that are still
-    parked and not begun."""
-    found = yield store.admin.sql(
+    """Returns the positions of those ``messages`` (id, position) that are still parked and have never started. Runs in the
+    caller's transaction, after their keys are locked."""
+    result = yield store.admin.sql(
         f"select position, source, id, history, crashes, redrives from {{s}}.parked where {_MESSAGES}",
         **_of_messages(store.admin, consumer, messages),
     )
-    waiting = {position: WaitingMessage((source, id), *rest) for position, source, id, *rest in found.rows}
+    waiting = {position: WaitingMessage((source, id), *rest) for position, source, id, *rest in result.rows}
     names = yield from select_not_begun(store, consumer, waiting.values())
-    return {position for position, one in waiting.items() if one.name in names and not one.has_run}
+    return {position for position, message in waiting.items() if message.name in names and not message.has_run}
 
 
 def delete(admin: AdminSteps, consumer: int, messages: Sequence[StoredMessage], heads: dict[OrderingKey, int]) -> Steps[None]:
-    """Inside, with the result of ``lock_idle_keys``. Deletes the messages, and marks their inbox rows as discarded.
+    """Deletes parked messages, and marks their inbox rows as discarded. Runs in the caller's transaction; ``heads`` is the
+    result of ``lock_idle_keys``.
 
-    A key is freed if it is empty. If it has lost its first message, it no longer waits for that one's limit or retry."""
+    A key without further messages is unblocked. A key that has lost its first message no longer waits for that message's limit
+    or retry.
+    """
     yield admin.change(
         f"delete from {{s}}.parked where {_MESSAGES}",
-        **_of_messages(admin, consumer, [(one.id, one.position) for one in messages]),
+        **_of_messages(admin, consumer, [(message.id, message.position) for message in messages]),
     )
     yield admin.change(
         "update {s}.inbox set state = 'x', changed_at = {now} where consumer = :consumer and (id, source) in {names} "
         "and coalesce(state = 'k', false)",
         consumer=consumer,
-        **admin.names([(one.source, one.id) for one in messages]),
+        **admin.names([(message.source, message.id) for message in messages]),
     )
-    for condition, params in _conditions(consumer, {one.queue for one in messages}):
+    for condition, params in _conditions(consumer, {message.queue for message in messages}):
         empty = f"coalesce(state <> 'held', false) and (select 1 {_OF_KEY} limit 1) is null"
         yield admin.change(f"delete from {{s}}.blocked_keys as k where {condition} and {empty}", **params)
         # A worker whose lease has run out may still have these messages in its memory, and must not commit.
         yield admin.change(f"update {{s}}.blocked_keys set epoch = epoch + 1 where {condition} and epoch > 0", **params)
-    for condition, params in _conditions(consumer, {one.queue for one in messages if heads[one.queue] == one.position}):
+    for condition, params in _conditions(
+        consumer, {message.queue for message in messages if heads[message.queue] == message.position}
+    ):
         yield admin.change(
             "update {s}.blocked_keys set state = 'retrying', since = {now}, next_at = {in:restart_s} "
             f"where {condition} and coalesce(state <> 'held', false)",
@@ -111,7 +120,7 @@ def _of_messages(admin: AdminSteps, consumer: int, messages: Collection[tuple[st
 
 def _conditions(consumer: int, keys: Collection[OrderingKey]) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yields conditions that together select these rows of ``blocked_keys``, each with its parameters."""
-    for topic, keyed in sorted({(one.topic, one.keyed) for one in keys}):
+    for topic, keyed in sorted({(key.topic, key.keyed) for key in keys}):
         params: dict[str, Any] = {"consumer": consumer, "topic": topic, "keyed": keyed}
-        among = listed(params, "key", [one.key for one in keys if (one.topic, one.keyed) == (topic, keyed)])
+        among = listed(params, "key", [key.key for key in keys if (key.topic, key.keyed) == (topic, keyed)])
         yield f"consumer = :consumer and topic = :topic and keyed = :keyed and key in ({among})", params

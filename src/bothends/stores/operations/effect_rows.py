@@ -1,4 +1,4 @@
-"""Reads the outside calls of one message, and records what an operator has found out about them."""
+"""Reads the external calls (``ctx.once``) of one message, and records an operator's verdict on their outcome."""
 
 from __future__ import annotations
 
@@ -13,12 +13,13 @@ from bothends.stores.steps import Steps
 __all__ = ["OF_MESSAGE", "EffectState", "decide", "details", "states"]
 
 OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
-"""Selects the outside calls, or the dead letters, of one message. Its parameters are the fields of an ``InboxKey``."""
+"""The SQL condition for the external calls, or the dead letters, of one message. Its parameters are the fields of an
+``InboxKey``."""
 _CALLS = f"{OF_MESSAGE} and name <> '{ON_DEAD}'"
 
 
 class EffectState(NamedTuple):
-    """The state of one outside call."""
+    """The name and state of one call that a handler has made to another system with ``ctx.once``."""
 
     name: str
     state: str
@@ -27,20 +28,20 @@ class EffectState(NamedTuple):
 
 
 def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[EffectState]]:
-    """Returns the states of a message's outside calls. ``lock`` locks their rows until the transaction ends."""
-    found = yield admin.sql(
+    """Returns the states of a message's external calls. ``lock`` locks their rows until the transaction ends."""
+    result = yield admin.sql(
         f"select name, state, decided_by from {{s}}.effects where {_CALLS} {'{lock}' if lock else ''}", **message._asdict()
     )
-    return [EffectState(*row) for row in found.rows]
+    return [EffectState(*row) for row in result.rows]
 
 
 def details(admin: AdminSteps, message: InboxKey) -> Steps[list[dict[str, Any]]]:
-    """Returns at most 100 outside calls of a message, by name."""
-    found = yield admin.sql(
+    """Returns up to 100 of a message's external calls (``ctx.once``) as dicts, sorted by name."""
+    result = yield admin.sql(
         f"select name, state, key, error, runs, decided_by from {{s}}.effects where {_CALLS} order by name limit 100",
         **message._asdict(),
     )
-    return named(found, "name state key error runs decided_by")
+    return named(result, "name state key error runs decided_by")
 
 
 def decide(
@@ -52,7 +53,8 @@ def decide(
     verdict: str,
     result: bytes | None,
 ) -> Steps[None]:
-    """Inside. Stores an operator's verdict on one outside call, and its ``result`` if it is completed."""
+    """Stores an operator's verdict on one external call, and the call's ``result`` if it is completed. Runs in the caller's
+    transaction."""
     yield admin.sql(
         f"update {{s}}.effects set state = :state, decided_by = :verdict, changed_at = {{now}}, result = case "
         f"when :state = 'completed' then cast(:result as {{type:blob}}) else result end where {OF_MESSAGE} and name = :name",

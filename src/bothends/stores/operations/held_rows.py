@@ -28,7 +28,7 @@ _NAMED_MAX = 10_000
 
 
 class HeldEvent(NamedTuple):
-    """One held event without its body."""
+    """An event that a relay could not publish and has set aside, without its body."""
 
     seq: int
     id: str
@@ -47,7 +47,8 @@ class HeldEvent(NamedTuple):
 
 
 class HeldState(NamedTuple):
-    """The state of a held event, and the request that waits for its relay."""
+    """The state of an event that a relay could not publish, and any operator's request for it that the relay has yet to carry
+    out."""
 
     id: str
     source: str
@@ -55,14 +56,14 @@ class HeldState(NamedTuple):
     request: Request | None
 
 
-def _events(admin: AdminSteps, which: str, limit: int, **params: Any) -> Steps[list[HeldEvent]]:
-    found = yield admin.sql(
+def _events(admin: AdminSteps, condition: str, limit: int, **params: Any) -> Steps[list[HeldEvent]]:
+    result = yield admin.sql(
         "select seq, id, source, type, topic, key, state, attempts, reason, error, owner_request, {at:held_at}, {at:next_at}, "
-        f"{of_task('attributes')} from {{s}}.held where {which} order by seq limit :limit",
+        f"{of_task('attributes')} from {{s}}.held where {condition} order by seq limit :limit",
         limit=limit,
         **params,
     )
-    return [one._replace(name=name_in(one.type, one.name)) for one in map(HeldEvent._make, found.rows)]
+    return [event._replace(name=name_in(event.type, event.name)) for event in map(HeldEvent._make, result.rows)]
 
 
 def dead(
@@ -75,54 +76,62 @@ def dead(
     name: str | None = None,
     discarded: bool = True,
 ) -> Steps[list[HeldEvent]]:
-    """Returns the dead events that match every given condition, in order. Only the first 10,000 of ``seqs`` count.
-    ``discarded`` includes those that a relay has yet to discard."""
+    """Returns, in order, the held events that relays have given up on and that match every given condition. Only the first
+    10,000 of ``seqs`` count. ``discarded`` includes those that a relay has yet to discard."""
     params: dict[str, Any] = {}
-    which = "state = 'dead'" + (f" and seq in ({listed(params, 'seq', seqs[:_NAMED_MAX])})" if seqs else "")
-    which += " and reason = :reason" * bool(reason) + " and held_at < {ago:older}" * bool(older_than_s)
+    condition = "state = 'dead'" + (f" and seq in ({listed(params, 'seq', seqs[:_NAMED_MAX])})" if seqs else "")
+    if reason:
+        condition += " and reason = :reason"
+    if older_than_s:
+        condition += " and held_at < {ago:older}"
     if name is not None:
-        has_name, of_name = is_named(admin, name, "attributes")
-        which = f"{which} and {has_name}"
-        params = params | of_name
-    which += "" if discarded else " and coalesce(owner_request, '') <> 'discard'"
-    return (yield from _events(admin, which, limit, **params, reason=reason, older=older_than_s))
+        name_condition, name_params = is_named(admin, name, "attributes")
+        condition = f"{condition} and {name_condition}"
+        params = params | name_params
+    if not discarded:
+        condition += " and coalesce(owner_request, '') <> 'discard'"
+    return (yield from _events(admin, condition, limit, **params, reason=reason, older=older_than_s))
 
 
 def heads(admin: AdminSteps, limit: int) -> Steps[list[HeldEvent]]:
-    """Returns the first events of keys, and of unavailable topics, that wait."""
+    """Returns the held events that block their key or belong to an unavailable topic, without those that only wait behind
+    another."""
     return (yield from _events(admin, "state in ('retrying', 'unavailable', 'dead') and not passed", limit))
 
 
 def heads_of_key(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[dict[str, int]]:
-    """Returns by topic the number of the first event with which this key waits: in ``topic``, or with None in any."""
-    found = yield admin.sql(
+    """Returns, by topic, the number of the first held event that blocks this key. ``topic=None`` searches all topics."""
+    result = yield admin.sql(
         f"select topic, min(seq) from {{s}}.held where key = :key and state <> 'behind' and not passed "
         f"{'' if topic is None else 'and topic = :topic'} group by topic order by topic",
         key=key,
         topic=topic,
     )
-    return {its_topic: int(seq) for its_topic, seq in found.rows}
+    return {held_topic: int(seq) for held_topic, seq in result.rows}
 
 
 def lock(admin: AdminSteps, seq: int) -> Steps[HeldState | None]:
-    """Inside. Locks a held event, and returns its state. None if it is not held."""
+    """Locks a held event, and returns its state; None if it is not held. Runs in the caller's transaction."""
     row = yield admin.sql("select id, source, state, owner_request from {s}.held where seq = :seq {lock}", seq=seq)
     return HeldState(*row.rows[0]) if row.rows else None
 
 
 def lock_dead(admin: AdminSteps, seq: int) -> Steps[tuple[str, bytes | None] | None]:
-    """Inside. Locks a dead event, and returns its id and its body. None if it is not dead."""
+    """Locks a held event that relays have given up on, and returns its id and body; None if it is not in state ``dead``. Runs
+    in the caller's transaction."""
     row = yield admin.sql("select id, body from {s}.held where seq = :seq and state = 'dead' {lock}", seq=seq)
     return next(((id_, None if body is None else bytes(body)) for id_, body in row.rows), None)
 
 
 def save_request(admin: AdminSteps, seq: int, what: Request) -> Steps[None]:
-    """Inside. Stores a request for the relay that owns the event's lane."""
+    """Stores an operator's request (retry, skip or discard) for a held event. The relay that owns the event's lane carries it
+    out. Runs in the caller's transaction."""
     yield admin.sql("update {s}.held set owner_request = :what where seq = :seq", what=what, seq=seq)
 
 
 def replace_body(admin: AdminSteps, seq: int, body: bytes | None) -> Steps[None]:
-    """Inside. Gives a dead event another body, and requests its retry."""
+    """Replaces the body of a held event that relays have given up on, and requests its retry. Runs in the caller's
+    transaction."""
     yield admin.sql(
         "update {s}.held set body = :body, owner_request = 'retry' where seq = :seq and state = 'dead'", body=body, seq=seq
     )

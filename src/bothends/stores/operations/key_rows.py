@@ -1,4 +1,4 @@
-"""Reads and changes the keys that wait at a consumer (``blocked_keys``), and the messages behind them (``parked``)."""
+"""Reads and changes a consumer's blocked ordering keys (``blocked_keys``), and the messages parked behind them (``parked``)."""
 
 from __future__ import annotations
 
@@ -38,25 +38,27 @@ __all__ = [
 
 
 class Queue(NamedTuple):
-    """The messages of one consumer that wait for each other. The fields are the parameters of ``KEY``."""
+    """Identifies one ordering key of one consumer, whose parked messages run in order. The fields are the parameters of
+    ``KEY``."""
 
     consumer: int
     topic: str
     keyed: bool
-    """False for a message that waits alone."""
+    """False if the message has a key of its own, so that no other message waits behind it."""
     key: bytes | None
     """None only for a dead letter that could not be decoded."""
 
 
 class QueueState(NamedTuple):
-    """One waiting key, and why it waits."""
+    """A blocked ordering key, and the state that says why it is blocked."""
 
     queue: Queue
     state: str
 
 
 class ListedKey(NamedTuple):
-    """One waiting key in a list. Only a message that waits alone has a ``type`` and a ``name``."""
+    """A blocked ordering key, as shown in the operators' list. ``type`` and ``name`` are only set for a single message without
+    a key."""
 
     topic: str
     keyed: bool
@@ -70,26 +72,28 @@ class ListedKey(NamedTuple):
 
 
 class Head(NamedTuple):
-    """The first message of a key."""
+    """The first parked message of a blocked key, which must succeed or be skipped before the others run."""
 
     position: int
     id: str
     source: str
     failures: int
     dead_letter: int | None
-    """The dead letter that was redriven."""
+    """The dead letter from which the message was redriven, if any."""
     hash: bytes
 
 
 def longest_waiting(admin: AdminSteps, consumer: int, *, state: str | None, limit: int, cap: int) -> Steps[list[ListedKey]]:
-    """Returns the keys that wait, the longest waiting first, and those in lines last. The messages of each are counted up
-    to ``cap``."""
-    its = "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
-    found = yield admin.sql(
+    """Returns a consumer's blocked keys, the longest blocked first, and those in wait queues last. The messages of each are
+    counted up to ``cap``."""
+    from_parked = (
+        "from {s}.parked p where p.consumer = k.consumer and p.topic = k.topic and p.keyed = k.keyed and p.key = k.key"
+    )
+    result = yield admin.sql(
         f"""select k.topic, k.keyed, k.key, k.state, {{age:k.since}}, {{at:k.next_at}},
-               (select count(*) from (select 1 {its} limit :cap) counted),
-               case when not k.keyed then (select p.type {its} order by p.position limit 1) end,
-               case when not k.keyed then (select {of_task("headers", "p")} {its} order by p.position limit 1) end
+               (select count(*) from (select 1 {from_parked} limit :cap) counted),
+               case when not k.keyed then (select p.type {from_parked} order by p.position limit 1) end,
+               case when not k.keyed then (select {of_task("headers", "p")} {from_parked} order by p.position limit 1) end
             from {{s}}.blocked_keys k where k.consumer = :consumer {"" if state is None else "and k.state = :state"}
             order by k.state = 'waiting', k.since limit :limit""",
         consumer=consumer,
@@ -97,40 +101,42 @@ def longest_waiting(admin: AdminSteps, consumer: int, *, state: str | None, limi
         cap=cap,
         state=state,
     )
-    return [_listed_key(row) for row in found.rows]
+    return [_listed_key(row) for row in result.rows]
 
 
 def _listed_key(row: tuple[Any, ...]) -> ListedKey:
-    found = ListedKey(*row)
-    return found._replace(name=found.type and name_in(found.type, row[-1]))
+    key = ListedKey(*row)
+    name = name_in(key.type, row[-1]) if key.type else key.type
+    return key._replace(name=name)
 
 
 def find(admin: AdminSteps, consumer: int, key: bytes, topic: str | None, *, lock: bool) -> Steps[list[QueueState]]:
-    """Returns where this key waits: in ``topic``, or with None in any. ``lock`` locks the rows until the transaction ends."""
-    found = yield admin.sql(
+    """Returns the consumer's blocked keys with the value ``key``, in ``topic`` or with None in any. ``lock`` locks the rows
+    until the transaction ends."""
+    result = yield admin.sql(
         f"select topic, keyed, state from {{s}}.blocked_keys where consumer = :consumer and key = :key "
         f"{'' if topic is None else 'and topic = :topic'} order by topic, keyed {'{lock}' if lock else ''}",
         consumer=consumer,
         key=key,
         topic=topic,
     )
-    return [QueueState(Queue(consumer, its_topic, keyed, key), state) for its_topic, keyed, state in found.rows]
+    return [QueueState(Queue(consumer, key_topic, keyed, key), state) for key_topic, keyed, state in result.rows]
 
 
 def is_held(admin: AdminSteps, queue: Queue) -> Steps[bool]:
-    """Returns whether a dead letter holds the key. Takes no lock."""
-    found = yield admin.sql(f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'held'", **queue._asdict())
-    return bool(found.rows)
+    """Returns whether a dead letter blocks the key until an operator acts. Takes no lock."""
+    result = yield admin.sql(f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'held'", **queue._asdict())
+    return bool(result.rows)
 
 
 def is_held_once_locked(admin: AdminSteps, queue: Queue) -> Steps[bool]:
-    """Inside. Locks the key, and returns whether a dead letter holds it."""
+    """Locks a key, and returns whether a dead letter blocks it until an operator acts. Runs in the caller's transaction."""
     row = yield admin.sql(f"select state from {{s}}.blocked_keys where {KEY} {{lock}}", **queue._asdict())
     return bool(row.rows) and row.rows[0][0] == "held"
 
 
 def block(admin: AdminSteps, queue: Queue) -> Steps[None]:
-    """Inside. Blocks the key, and makes it due now."""
+    """Blocks a key, and makes its first parked message due now. Runs in the caller's transaction."""
     yield from admin.upsert(
         "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at) "
         "values (:consumer, :topic, :keyed, :key, 'retrying', {now})",
@@ -142,7 +148,8 @@ def block(admin: AdminSteps, queue: Queue) -> Steps[None]:
 
 
 def go_on(admin: AdminSteps, queue: Queue) -> Steps[None]:
-    """Inside. Lets a locked key go on. It is free if no message is parked; else its first message is due now."""
+    """Resumes a key that the caller's transaction has locked: unblocks it if no message is parked, and otherwise makes its
+    first message due now."""
     params = queue._asdict()
     freed = yield admin.sql(
         f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})", **params
@@ -152,12 +159,14 @@ def go_on(admin: AdminSteps, queue: Queue) -> Steps[None]:
 
 
 def end_lease(admin: AdminSteps, queue: Queue) -> Steps[None]:
-    """Inside. Keeps a worker that is running the key's first message from committing, since that would undo the repair."""
+    """Invalidates any lease on a key, so that a worker that is running its first message cannot commit and undo the repair.
+    Runs in the caller's transaction."""
     yield admin.sql(f"update {{s}}.blocked_keys set epoch = epoch + 1 where {KEY} and epoch > 0", **queue._asdict())
 
 
 def void_markers(admin: AdminSteps, runs: Sequence[int]) -> Steps[None]:
-    """Inside. Voids start markers, so that their crashes are charged to no message. Skips those that a worker has locked."""
+    """Voids start markers, so that their crashes are charged to no message. Skips markers that a worker has locked. Runs in the
+    caller's transaction."""
     yield admin.sql(
         "update {s}.runs set voided = true where id in (select id from {s}.runs where id {any:runs} {skip})",
         runs=admin.values(runs),
@@ -165,32 +174,32 @@ def void_markers(admin: AdminSteps, runs: Sequence[int]) -> Steps[None]:
 
 
 def parked(admin: AdminSteps, queue: Queue, limit: int) -> Steps[list[dict[str, Any]]]:
-    """Returns the first messages of a key, without their bodies and headers."""
-    found = yield admin.sql(
+    """Returns the first parked messages of a key, without their bodies and headers."""
+    result = yield admin.sql(
         f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
                error, {{at:parked_at}}, {of_task("headers")} from {{s}}.parked where {KEY} order by position limit :limit""",
         **queue._asdict(),
         limit=limit,
     )
-    rows = named(found, "position id source type partition offset attempts crashes redrives reason error parked_at name")
-    return [one | {"name": name_in(one["type"], one["name"])} for one in rows]
+    rows = named(result, "position id source type partition offset attempts crashes redrives reason error parked_at name")
+    return [row | {"name": name_in(row["type"], row["name"])} for row in rows]
 
 
 def count_parked(admin: AdminSteps, queue: Queue) -> Steps[int]:
-    """Counts the messages of a key, up to ``COUNT_MAX``."""
+    """Counts the parked messages of a key, up to ``COUNT_MAX``."""
     return (yield from counted(admin, f"{{s}}.parked where {KEY}", **queue._asdict()))
 
 
 def lock_head(admin: AdminSteps, queue: Queue) -> Steps[Head | None]:
-    """Inside. Locks the first message of a key, and returns it. None if no message waits."""
-    excused = f"case when reason in ('unavailable', 'waiting') and {admin.contains('history', 'outage')} then 1 else 0 end"
-    found = yield admin.sql(
-        f"select position, id, source, attempts + crashes + {excused}, dead_letter, hash from {{s}}.parked where {KEY} "
+    """Locks and returns the first parked message of a key; None if there is none. Runs in the caller's transaction."""
+    outages = f"case when reason in ('unavailable', 'waiting') and {admin.contains('history', 'outage')} then 1 else 0 end"
+    result = yield admin.sql(
+        f"select position, id, source, attempts + crashes + {outages}, dead_letter, hash from {{s}}.parked where {KEY} "
         "order by position limit 1 {lock}",
         **queue._asdict(),
         outage='"outage":',
     )
-    return Head(*found.rows[0]) if found.rows else None
+    return Head(*result.rows[0]) if result.rows else None
 
 
 def head_record(admin: AdminSteps, queue: Queue) -> Steps[Record | None]:
@@ -220,7 +229,7 @@ def record_from(
 
 
 def park_letter(admin: AdminSteps, queue: Queue, letter_id: int) -> Steps[None]:
-    """Inside. Parks the message of a dead letter, at the position where it first failed."""
+    """Parks the message of a dead letter again, at the position where it first failed. Runs in the caller's transaction."""
     # The hash stays that of the original body, with which copies from the broker's log are compared.
     yield from admin.insert_new(
         """insert into {s}.parked (consumer, topic, keyed, key, position, source, id, type, hash, record_log,
@@ -237,7 +246,7 @@ def park_letter(admin: AdminSteps, queue: Queue, letter_id: int) -> Steps[None]:
 
 
 def replace_body(admin: AdminSteps, queue: Queue, position: int, body: bytes | None) -> Steps[None]:
-    """Inside. Gives a parked message another body."""
+    """Replaces the body of a parked message. Runs in the caller's transaction."""
     yield admin.sql(
         f"update {{s}}.parked set body = :body where {KEY} and position = :position",
         **queue._asdict(),
@@ -247,5 +256,5 @@ def replace_body(admin: AdminSteps, queue: Queue, position: int, body: bytes | N
 
 
 def delete_parked(admin: AdminSteps, queue: Queue, position: int) -> Steps[None]:
-    """Inside. Deletes one parked message."""
+    """Deletes one parked message. Runs in the caller's transaction."""
     yield admin.sql(f"delete from {{s}}.parked where {KEY} and position = :position", **queue._asdict(), position=position)

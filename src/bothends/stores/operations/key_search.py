@@ -1,8 +1,8 @@
-"""Finds all rows that may belong to some keys, for ``bothends erase``. Alone, and only reads.
+"""Finds all rows that may belong to some message keys, for ``bothends erase``. Only reads, outside a transaction.
 
-No index has the key, so tables are read along their primary keys, a bounded part with each statement. That statement returns
-only a few short columns. They are compared with the keys here, so its cost does not depend on the number of keys. The rows
-that may match are then read by their primary keys. They are too many, and the caller decides.
+No index has the key, so tables are scanned in primary key order, a bounded part with each statement. That statement returns
+only a few short columns. They are compared with the keys in Python, so its cost does not depend on the number of keys. The rows
+that may match are then read by their primary keys. They include false matches, which the caller filters out.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ ReceivedTable = Literal["parked", "dead_letters"]
 DigestTable = Literal["effects", "inbox", "requests"]
 
 DUE_SOON_S = 10.0
-"""Seconds before its time from which a relay may read a delayed event before its deletion is committed."""
+"""Seconds before its due time from which a relay may read a delayed event before the event's deletion is committed."""
 AT_REST: dict[EventTable, str] = {
     "timers": "true",
     "outbox": "false",
@@ -77,7 +77,7 @@ AT_REST: dict[EventTable, str] = {
         select 1 from {s}.held b where b.lane = e.lane and b.topic = e.topic and b.key = e.key and not b.passed
         and b.seq < e.seq and b.state = 'dead' and b.owner_request is null))""",
 }
-"""The condition under which not even a running relay has the row ``e`` in its memory."""
+"""For each table, the SQL condition under which not even a running relay can have the row ``e`` in its memory."""
 _STATE: dict[EventTable, str] = {
     "timers": "'scheduled'",
     "outbox": "case when e.deliver_at > {now} then 'scheduled' else 'unpublished' end",
@@ -105,18 +105,20 @@ PAGES_READ, PAGES_RETURNED = 50, 4
 _MENTIONS_MAX = 10_000
 _RECORD = "topic, record_log, record_partition, record_offset, record_key, body, headers, timestamp_ms"
 _STORED_KEY = re.compile(rb"\xa3key(?=([\xa0-\xbf])|\xd9(.)|\xda(..))", re.DOTALL)
-"""In MessagePack, a field named ``key`` and the length of its text."""
+"""Matches a MessagePack field named ``key``, and captures the length of its text."""
 _MAY_BE_TASK = f"e.type in ('', '{TASK_TYPE}')"
-"""The copy of an event has its type only in its headers."""
+"""The SQL condition for a row that may be a task call. A copy of an event has an empty type column, and its type only in its
+headers."""
 
 
 class Wanted(NamedTuple):
-    """Selects rows with one of ``keys``, and rows without a key that have one of them as their id or as a header's value."""
+    """The criteria of a search for rows to erase: rows with one of ``keys``, and rows without a key whose id or a header value
+    is one of them."""
 
     keys: Collection[bytes]
     marker: bytes
-    """Bytes that the headers or the page of each such row contain, and the body of each call of a task that is of interest.
-    The database leaves other rows out. Empty if there are no such bytes."""
+    """Bytes that occur in the headers or page of every matching row, and in the body of every matching task call, so that the
+    database can filter out other rows. Empty if there are no such bytes."""
     header: str | None = None
     """Also selects rows without a key that have a header of this name."""
 
@@ -125,12 +127,14 @@ class Wanted(NamedTuple):
             return True
         try:
             return any(name == self.header or value in self.keys for name, value in unpack_headers(headers or b"\x90"))
-        except msgspec.DecodeError:  # the caller knows what a relay makes of such a row
+        # Report an unreadable row as a match; the caller knows how a relay treats it.
+        except msgspec.DecodeError:
             return True
 
 
 class Scan(NamedTuple):
-    """Describes the search of one table. ``selects`` is called with the values of ``columns`` of each row."""
+    """Describes how to scan one table for rows to erase. ``selects`` gets the values of ``columns`` of each row, and returns
+    whether it may match."""
 
     table: str
     columns: str
@@ -146,15 +150,15 @@ class Scan(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class EventRow:
-    """An event in a table of the producer."""
+    """An event that a search has found in one of the producer's tables: the outbox, held, delayed or kept events, or timers."""
 
     ref: Ref
     row: tuple[Any, ...]
-    """As ``RowSteps.fetch`` returns it."""
+    """The event's columns, as ``OutboxReaderSteps.fetch`` returns them."""
     state: str = ""
     at_rest: bool = True
     kept_s: float = 0.0
-    """When it was kept, in Unix seconds."""
+    """For an event that is kept for resending, when it was stored, in Unix seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,20 +172,22 @@ class ReceivedRow:
     state: str
     reason: str
     ordering_key: bytes | None
-    """As ``queue_key`` shortens it. A consumer's format may give a message another key than its record has."""
+    """The ordering key, as ``queue_key`` shortens it. A consumer's format may give a message another key than its record
+    has."""
     record: Record
 
 
 class Mention(NamedTuple):
-    """A row that has the key, and is no message."""
+    """A row that contains a key to erase but is not a message, such as an audit row or a saga instance."""
 
     table: Literal["runs", "sessions", "resent_keys", "audit", "sagas"]
     ref: Ref
-    """If only some steps of a saga's instance have the key, their names follow its primary key."""
+    """The row's primary key. If only some steps of a saga instance have the key, their names follow."""
 
 
 def candidates(admin: AdminSteps, scan: Scan, after: Ref | None) -> Steps[tuple[list[Ref], Ref | None]]:
-    """Returns the selected rows in the part of the table behind ``after``, and the end of that part, or None at the last."""
+    """Scans the next part of a table, after the primary key ``after``. Returns the primary keys of the rows that ``scan``
+    selects, and the key at which to continue, or None at the end of the table."""
     names = _KEYS[scan.table]
     keys = ", ".join(f"e.{name}" for name in names)
     read = PAGES_READ if scan.table == "kept" else ROWS_READ
@@ -189,27 +195,28 @@ def candidates(admin: AdminSteps, scan: Scan, after: Ref | None) -> Steps[tuple[
     behind = "true" if after is None else f"({keys}) > ({', '.join(f':{name}' for name in params)})"
     # Only LIMIT ends a part. With an upper bound on several columns, PostgreSQL reads on while the first one is equal.
     # The limit is a subquery, so that a planner without statistics walks the index. The outer one keeps the plan's cost low.
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select * from (select {keys}, {scan.columns} from {{s}}.{scan.table} e where {scan.within} and {behind} "
         f"order by {keys} limit (select {read})) part limit {read}",
         **scan.params,
         **params,
     )
     size = len(names)
-    refs = [tuple(row[:size]) for row in found.rows if scan.selects(*row[size:])]
-    return refs, tuple(found.rows[-1][:size]) if len(found.rows) == read else None
+    refs = [tuple(row[:size]) for row in result.rows if scan.selects(*row[size:])]
+    return refs, tuple(result.rows[-1][:size]) if len(result.rows) == read else None
 
 
 def _read(
     admin: AdminSteps, table: str, columns: str, refs: Sequence[Ref], **params: Any
 ) -> Steps[list[tuple[Ref, tuple[Any, ...]]]]:
-    """Returns the primary key and the columns of those of these rows that are still there."""
+    """Reads ``columns`` of the rows with the primary keys ``refs``, and returns (primary key, values) for those that still
+    exist."""
     names = _KEYS[table]
     keys = ", ".join(f"e.{name}" for name in names)
     params |= {f"{name}_{n}": value for n, ref in enumerate(refs) for name, value in zip(names, ref, strict=True)}
     chosen = " or ".join(" and ".join(f"e.{name} = :{name}_{n}" for name in names) for n in range(len(refs)))
-    found = yield admin.sql(f"select {keys}, {columns} from {{s}}.{table} e where {chosen} order by {keys}", **params)
-    return [(tuple(row[: len(names)]), tuple(row[len(names) :])) for row in found.rows]
+    result = yield admin.sql(f"select {keys}, {columns} from {{s}}.{table} e where {chosen} order by {keys}", **params)
+    return [(tuple(row[: len(names)]), tuple(row[len(names) :])) for row in result.rows]
 
 
 def _has_marker(admin: AdminSteps, column: str, marker: bytes | str) -> str:
@@ -217,7 +224,8 @@ def _has_marker(admin: AdminSteps, column: str, marker: bytes | str) -> str:
 
 
 def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: Wanted) -> str:
-    """Returns three columns that only rows without a key have: the id, the headers, and whether it is a call of interest."""
+    """Returns three SQL columns that are only filled for rows without a key: the id, the headers, and whether the row may be a
+    matching task call."""
     is_call = "false" if wanted.header else f"{_MAY_BE_TASK} and {_has_marker(admin, 'e.body', wanted.marker)}"
     return (
         f"case when {key} is null then {id} end, "
@@ -234,7 +242,8 @@ def event_scan(admin: AdminSteps, table: EventTable, wanted: Wanted) -> Scan:
 
 
 def event_rows(store: Store, table: EventTable, refs: Sequence[Ref]) -> Steps[list[EventRow]]:
-    """A row that relays have passed has no ``state``, nor has a delayed event that was cancelled."""
+    """Reads the events with these primary keys from a table of the producer. ``state`` is empty for an event that relays have
+    already dealt with, and for a cancelled delayed event."""
     matches = yield from _read(store.admin, table, f"{_STATE[table]}, {AT_REST[table]}, {FIELDS}", refs, soon_s=DUE_SOON_S)
     seqs = [ref[0] for ref, _ in matches if table == "outbox"]
     passed = (yield from store.erasure.passed_by_relays(seqs)) if seqs else set()
@@ -254,13 +263,14 @@ def kept_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
 
 
 def kept_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[EventRow]]:
-    """Returns all events of these pages."""
+    """Returns all events in the pages ``refs`` of events that are kept for resending."""
     matches = yield from _read(admin, "kept", "at, events", refs)
     return [EventRow(ref, tuple(row), kept_s=at) for ref, (at, page) in matches for row in msgspec.msgpack.decode(page)]
 
 
 def received_scan(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, short_keys: Collection[bytes]) -> Scan:
-    """``short_keys`` are the keys as ``queue_key`` shortens them."""
+    """Returns the scan that finds the ``wanted`` parked messages or dead letters. ``short_keys`` are the keys as ``queue_key``
+    shortens them."""
 
     def selects(short: bytes | None, key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
         return short in short_keys or (is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys)
@@ -270,26 +280,28 @@ def received_scan(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, short
 
 
 def received_rows(admin: AdminSteps, table: ReceivedTable, refs: Sequence[Ref]) -> Steps[list[ReceivedRow]]:
-    """Leaves out dead letters that are erased already."""
+    """Reads the parked messages or dead letters with these primary keys. Leaves out dead letters that are erased already."""
     id, state = ("id", "'parked'") if table == "parked" else ("message_id", "state")
     columns = f"error, consumer, source, {id}, {state}, reason, case when keyed then key end, {_RECORD}"
     matches = yield from _read(admin, table, columns, refs)
     return [
-        ReceivedRow(ref, consumer, source, message_id, its_state, reason, key, record_from(*record))
-        for ref, (error, consumer, source, message_id, its_state, reason, key, *record) in matches
+        ReceivedRow(ref, consumer, source, message_id, row_state, reason, key, record_from(*record))
+        for ref, (error, consumer, source, message_id, row_state, reason, key, *record) in matches
         if table == "parked" or error != erased.ERROR
     ]
 
 
 def digest_scan(table: DigestTable, consumer: int | None, selects: Callable[[bytes | None], bool]) -> Scan:
-    """Selects rows by their digest of a key. The inbox is read for one ``consumer``."""
+    """Returns the scan that finds rows of ``table`` by the digest of their message's key. The inbox is scanned for one
+    ``consumer``."""
     return Scan(
         table, "e.key_digest", selects, {"consumer": consumer}, "true" if consumer is None else "e.consumer = :consumer"
     )
 
 
 def saga_scan(admin: AdminSteps, wanted: Wanted, ids: Collection[str]) -> Scan:
-    """Selects the instances of the keys, those that seem to have stored a message of one, and those with these ids."""
+    """Returns the scan that finds saga instances with a ``wanted`` key or one of the ``ids``, and those that seem to have
+    stored a message with such a key."""
 
     def selects(key: bytes, id: str, has_marker: bool) -> bool:
         return has_marker or key in wanted.keys or id in ids
@@ -300,38 +312,40 @@ def saga_scan(admin: AdminSteps, wanted: Wanted, ids: Collection[str]) -> Scan:
 def saga_instances(
     admin: AdminSteps, wanted: Wanted, ids: Collection[str], refs: Sequence[Ref]
 ) -> Steps[list[tuple[Ref, SagaRow]]]:
-    """Decodes only those that may concern the keys, so that a damaged instance of another key stops nothing."""
-    found = yield from _read(admin, "sagas", f"e.id, e.record, {COLUMNS}", refs)
+    """Reads and decodes those saga instances among ``refs`` that may concern the ``wanted`` keys. Others are not decoded, so
+    that a damaged instance of another key stops nothing."""
+    rows = yield from _read(admin, "sagas", f"e.id, e.record, {COLUMNS}", refs)
     return [
         (ref, row_of(row))
-        for ref, (id, record, *row) in found
+        for ref, (id, record, *row) in rows
         if ref[1] in wanted.keys or id in ids or any(key in wanted.keys for key in _stored_keys(record))
     ]
 
 
 def _stored_keys(record: bytes) -> Iterator[bytes]:
-    for found in _STORED_KEY.finditer(record):
-        short, longer = found[1], found[2] or found[3] or b""
-        begin = found.end() + 1 + len(longer)
+    for match in _STORED_KEY.finditer(record):
+        short, longer = match[1], match[2] or match[3] or b""
+        begin = match.end() + 1 + len(longer)
         yield record[begin : begin + (short[0] & 0x1F if short else int.from_bytes(longer))]
 
 
 def task_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
-    """Selects the calls whose id is a key, and those that may have one in their arguments or their result."""
+    """Returns the scan that finds task calls whose id is a ``wanted`` key, or whose arguments or result may contain one."""
     marker = wanted.marker.decode() if wanted.marker.isascii() else ""  # this table's JSON escapes all other characters
     has_marker = f"{_has_marker(admin, 'e.call', marker)} or {_has_marker(admin, 'e.outcome', marker)}"
     return Scan("tasks", f"e.id, {has_marker}", lambda id, has: has or id.encode() in wanted.keys, {"marker": marker})
 
 
 def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, str, str | None]]]:
-    """Returns source, id, topic, call and outcome. The last two stay JSON, so that they are not redacted before the search."""
-    found = yield from _read(admin, "tasks", "topic, call, outcome", refs)
-    return [(source, id, topic, call, outcome) for (id, source), (topic, call, outcome) in found]
+    """Reads source, id, topic, call and outcome of the task calls ``refs``. The last two stay JSON text, so that they are not
+    redacted before the search."""
+    rows = yield from _read(admin, "tasks", "topic, call, outcome", refs)
+    return [(source, id, topic, call, outcome) for (id, source), (topic, call, outcome) in rows]
 
 
 def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[list[tuple[str, str, str]]]:
-    """Returns topic, source and id of events that Debezium has not confirmed, and that have one of these as their key or id.
-    An outbox without its mark has none. Raises ConfigError if this role cannot read them."""
+    """Returns topic, source and id of events that Debezium has not confirmed, and whose key or id is one of ``keys``. Returns
+    none if the outbox does not use Debezium. Raises ConfigError if this role cannot read them."""
     if not admin.dialect.has_log or not (yield admin.sql("select 1 from {s}.meta where name = :row", row=meta.DEBEZIUM)).rows:
         return []
     table = admin.table("debezium_outbox")
@@ -341,30 +355,32 @@ def waiting_for_debezium(admin: AdminSteps, keys: Collection[bytes]) -> Steps[li
         raise ConfigError(
             f"this role cannot see what waits for Debezium; let the tables' owner run: grant select on {table} to {role}"
         )
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select topic, source, id from {s}.debezium_outbox "
         f"where coalesce(key, id) in (select unnest(cast(:keys as bytea[]))) limit {ROWS_READ}",
         keys=list(keys),
     )
-    return [(topic, bytes(source or b"").decode(), bytes(id or b"").decode()) for topic, source, id in found.rows]
+    return [(topic, bytes(source or b"").decode(), bytes(id or b"").decode()) for topic, source, id in result.rows]
 
 
 def lane_owners(admin: AdminSteps) -> Steps[list[tuple[int, int, str, bool]]]:
-    """Returns each lane that has a relay, with its registration, its process, and whether its lease lasts."""
-    found = yield admin.sql(
+    """Returns, for each lane that a relay owns: the lane, the relay's registration number, its process, and whether its lease
+    is still valid."""
+    result = yield admin.sql(
         "select l.lane, r.id, r.process, r.lease_until > {now} from {s}.relay_lanes l join {s}.relays r on r.id = l.relay"
     )
-    return [(lane, relay, process, bool(lasts)) for lane, relay, process, lasts in found.rows]
+    return [(lane, relay, process, bool(lasts)) for lane, relay, process, lasts in result.rows]
 
 
 def marked_calls(admin: AdminSteps) -> Steps[list[tuple[bytes | None, Mention]]]:
-    """Returns the rows of ``runs`` and ``sessions`` that name a call, each with its key as ``queue_key`` shortens it."""
+    """Returns the start markers and session rows that name a running handler call, each with that call's key as ``queue_key``
+    shortens it."""
     runs = yield admin.sql(f"select id, call from {{s}}.runs where call <> '' order by id desc limit {_MENTIONS_MAX}")
-    found = [(_key_of(call), Mention("runs", (id, call))) for id, call in runs.rows]
+    mentions = [(_key_of(call), Mention("runs", (id, call))) for id, call in runs.rows]
     if admin.dialect.has_server:
         sessions = yield admin.sql(f"select name, call from {{s}}.sessions where call <> '' limit {_MENTIONS_MAX}")
-        found += [(_key_of(call), Mention("sessions", (name, call))) for name, call in sessions.rows]
-    return found
+        mentions += [(_key_of(call), Mention("sessions", (name, call))) for name, call in sessions.rows]
+    return mentions
 
 
 def resent_key_scan(short_keys: Collection[bytes]) -> Scan:
@@ -372,15 +388,15 @@ def resent_key_scan(short_keys: Collection[bytes]) -> Scan:
 
 
 def audit_scan() -> Scan:
-    """Selects the rows of commands that name a key, or a limit's value."""
+    """Returns the scan that finds audit rows of commands that may name a key, or a limit's value."""
     verbs = "'keys retry', 'keys skip', 'keys replace', 'keys advance', 'consumers drop'"
     return Scan("audit", f"substr(verb, 1, 10) = 'scheduled ' or verb in ({verbs})", bool, {})
 
 
 def audit_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[int, str, str, dict[str, Any]]]]:
-    """Returns id, verb, target and detail."""
-    found = yield from _read(admin, "audit", "verb, target, detail", refs)
-    return [(id, verb, target, json.loads(detail)) for (id,), (verb, target, detail) in found]
+    """Reads id, verb, target and detail of the audit rows with the primary keys ``refs``."""
+    rows = yield from _read(admin, "audit", "verb, target, detail", refs)
+    return [(id, verb, target, json.loads(detail)) for (id,), (verb, target, detail) in rows]
 
 
 def _key_of(text: str) -> bytes | None:

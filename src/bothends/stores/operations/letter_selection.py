@@ -16,15 +16,16 @@ _FINGERPRINT_DIGITS = 16
 
 
 class Moment(NamedTuple):
-    """A moment in the life of the dead letters: their highest id then, and the time as RFC 3339 text."""
+    """The highest dead letter id at some moment, and that time as RFC 3339 text. It limits a selection to dead letters that
+    existed then and have not changed since."""
 
     last_id: int
     at: str
 
 
 class Selection(NamedTuple):
-    """The dead letters that match every given condition. It is a ``Filter`` of ``repairs/dead_letters.py``, which explains the
-    fields, with its consumer looked up and its mark parsed."""
+    """The conditions that select dead letters; all given ones must match. It is a ``Filter`` of ``repairs/dead_letters.py``,
+    which explains the fields, with its consumer looked up and its mark parsed."""
 
     ids: Sequence[int] = ()
     consumer: int | None = None
@@ -49,26 +50,26 @@ def conditions(admin: AdminSteps, wanted: Selection) -> tuple[str, dict[str, Any
     if wanted.seen is not None:
         params["seen_id"], params["seen_at"] = wanted.seen
     params["ids"] = admin.values(wanted.ids)
-    has_name, of_name = is_named(admin, wanted.name or "", "headers", "d")
-    params |= of_name
+    name_condition, name_params = is_named(admin, wanted.name or "", "headers", "d")
+    params |= name_params
     prefixes = zip(wanted.prefixes, listed(params, "prefix", wanted.prefixes).split(", "), strict=False)
     names = [_begins("c.name", name) if prefix.endswith(".") else f"c.name = {name}" for prefix, name in prefixes]
-    # States are no parameters, and a whole fingerprint is compared as it is: only then are the indexes used.
+    # States are written as literals, and a complete fingerprint is compared with ``=``. Otherwise the indexes are not used.
     states = " or ".join(f"d.state = '{state}'" for state in _STATES if state in wanted.states) or "false"
     whole = len(wanted.fingerprint or "") == _FINGERPRINT_DIGITS
-    every = (
+    clauses = (
         (f"({states})", wanted.states),
         ("d.id {any:ids}", wanted.ids),
         ("d.consumer = :consumer", wanted.consumer is not None),
         ("d.reason = :reason", wanted.reason),
-        (has_name, wanted.name is not None),
+        (name_condition, wanted.name is not None),
         ("d.at < {ago:older}", wanted.older_than_s),
         ("d.fingerprint = :fingerprint" if whole else _begins("d.fingerprint", ":fingerprint"), wanted.fingerprint),
         (f"({' or '.join(names)})", wanted.prefixes),
         # A time in the future is from before the clock was set back.
         ("d.id + 0 <= :seen_id and ({at:d.changed_at} <= :seen_at or d.changed_at > {now})", wanted.seen is not None),
     )
-    return " and ".join(text for text, given in every if given) or "true", params
+    return " and ".join(text for text, applies in clauses if applies) or "true", params
 
 
 def _begins(column: str, parameter: str) -> str:

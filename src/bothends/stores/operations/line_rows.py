@@ -1,4 +1,4 @@
-"""Counts the messages and keys that wait in a consumer's lines, at no attempt."""
+"""Counts the messages and keys in a consumer's wait queues, where they wait without using a retry."""
 
 from __future__ import annotations
 
@@ -13,16 +13,17 @@ from bothends.stores.steps import Steps
 __all__ = ["LISTED_MAX", "ListedLine", "count_waiting", "list_lines"]
 
 LISTED_MAX = 1_000
-_ITS = f"from {{s}}.blocked_keys k where {IN_LINE} and line = named.name"
+_FROM_QUEUED_KEYS = f"from {{s}}.blocked_keys k where {IN_LINE} and line = named.name"
 _LINES = f"""
-    {NAMED_LINES} select name, (select count(*) from (select 1 {_ITS} limit :cap) counted),
+    {NAMED_LINES} select name, (select count(*) from (select 1 {_FROM_QUEUED_KEYS} limit :cap) counted),
         (select (select {{age:p.parked_at}} from {{s}}.parked p where p.consumer = k.consumer and p.topic = k.topic
-                 and p.key = k.key and p.keyed = k.keyed order by p.position limit 1) {_ITS} order by turn limit 1)
+                 and p.key = k.key and p.keyed = k.keyed order by p.position limit 1) {_FROM_QUEUED_KEYS} order by turn limit 1)
     from named where name is not null"""
 
 
 class ListedLine(NamedTuple):
-    """``age_s`` is the time for which its first message has been parked."""
+    """A wait queue, as shown to operators: its name, its number of keys, and the seconds for which its first message has been
+    parked."""
 
     name: str
     keys: int
@@ -30,11 +31,12 @@ class ListedLine(NamedTuple):
 
 
 def count_waiting(admin: AdminSteps, consumer: int) -> Steps[int]:
-    """Counts the messages, up to ``SCAN_MAX``."""
+    """Counts a consumer's messages in wait queues, up to ``SCAN_MAX``."""
     return counted(admin, "{s}.parked where consumer = :consumer and reason = 'waiting'", cap=SCAN_MAX, consumer=consumer)
 
 
 def list_lines(admin: AdminSteps, consumer: int) -> Steps[list[ListedLine]]:
-    """Returns the first ``LISTED_MAX`` lines by name. The keys of each are counted up to ``COUNT_MAX``."""
-    found = yield admin.sql(_LINES, consumer=consumer, after="", most=LISTED_MAX, cap=COUNT_MAX)
-    return [ListedLine(name, at_least(keys, keys >= COUNT_MAX), max(0.0, age_s or 0.0)) for name, keys, age_s in found.rows]
+    """Returns a consumer's first ``LISTED_MAX`` wait queues, sorted by name. The keys of each are counted up to
+    ``COUNT_MAX``."""
+    result = yield admin.sql(_LINES, consumer=consumer, after="", most=LISTED_MAX, cap=COUNT_MAX)
+    return [ListedLine(name, at_least(keys, keys >= COUNT_MAX), max(0.0, age_s or 0.0)) for name, keys, age_s in result.rows]

@@ -1,4 +1,4 @@
-"""Reads the audit rows in which relays and workers have recorded a lost slot or topic."""
+"""Reads the audit rows in which relays and workers have recorded a lost replication slot or topic."""
 
 from __future__ import annotations
 
@@ -18,27 +18,29 @@ LOST_S = 7 * 86_400.0
 class Loss(NamedTuple):
     at: str
     target: str
-    """The slot, or the consumer."""
+    """The replication slot that was lost, or the consumer that lost a topic."""
     reason: str
     detail: dict[str, str]
 
 
 def of_slots(texts: SqlTexts, rows_max: int) -> Steps[list[Loss]]:
-    """Returns the latest first. ``detail`` has the positions ``after`` and ``until``."""
+    """Returns the recent losses of replication slots from the audit log, the latest first. ``detail`` has the log positions
+    ``after`` and ``until``."""
     return _losses(texts, "lost the slot", rows_max)
 
 
 def of_topics(texts: SqlTexts, rows_max: int) -> Steps[list[Loss]]:
-    """Returns the latest first. ``detail`` has the ``topic``."""
+    """Returns the recent cases in the audit log of a topic that was deleted and created again, the latest first. ``detail`` has
+    the ``topic``."""
     return _losses(texts, LOST_TOPIC, rows_max)
 
 
 def _losses(texts: SqlTexts, verb: str, rows_max: int) -> Steps[list[Loss]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select {at:at}, target, reason, detail from {s}.audit where verb = :verb and at > {ago:since_s} "
         "order by at desc limit :cap",
         cap=rows_max,
         verb=verb,
         since_s=LOST_S,
     )
-    return [Loss(at, target, reason, json.loads(detail)) for at, target, reason, detail in found.rows]
+    return [Loss(at, target, reason, json.loads(detail)) for at, target, reason, detail in result.rows]

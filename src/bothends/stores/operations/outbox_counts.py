@@ -1,4 +1,4 @@
-"""Reads what waits in an outbox, how fast it moves, and which relays and slots serve it."""
+"""Reads an outbox's backlog and throughput, and which relays and replication slots serve it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ __all__ = [
 
 
 class Waiting(NamedTuple):
-    """The waiting events of one topic."""
+    """The number of unpublished events of one topic in the outbox, and the time of the oldest."""
 
     topic: str
     events: int
@@ -38,7 +38,7 @@ class Waiting(NamedTuple):
 
 
 class Held(NamedTuple):
-    """The rows of ``held`` with one topic and state."""
+    """The number of held events with one topic and state, and the time of the oldest."""
 
     topic: str
     state: str
@@ -74,23 +74,23 @@ class SlotStatus(TypedDict):
 
 
 def waiting(admin: AdminSteps, count_max: int, scan_max: int) -> Steps[list[Waiting]]:
-    found = yield admin.waiting(count_max, scan_max)
-    return [Waiting(*row) for row in found.rows]
+    result = yield admin.waiting(count_max, scan_max)
+    return [Waiting(*row) for row in result.rows]
 
 
 def backlog(admin: AdminSteps) -> Steps[int]:
-    """Estimates how many events wait, without counting them."""
+    """Estimates how many events in the outbox are unpublished, without counting them."""
     return int((yield admin.backlog()).rows[0][0])
 
 
 def held(admin: AdminSteps, count_max: int) -> Steps[list[Held]]:
-    found = yield admin.sql(
+    result = yield admin.sql(
         """select topic, state, count(*), min(time) from
            (select topic, state, time from {s}.held order by seq limit :cap) counted
            group by topic, state""",
         cap=count_max,
     )
-    return [Held(*row) for row in found.rows]
+    return [Held(*row) for row in result.rows]
 
 
 def delayed(admin: AdminSteps) -> Steps[tuple[int, int]]:
@@ -103,8 +103,8 @@ def delayed(admin: AdminSteps) -> Steps[tuple[int, int]]:
 
 def recent_progress(admin: AdminSteps, rows_max: int) -> Steps[list[tuple[float, int]]]:
     """Returns the age of each of the relays' latest batches, and how many events it has published."""
-    found = yield admin.sql("select {age:at}, published from {s}.relay_progress order by id desc limit :cap", cap=rows_max)
-    return [(age_s, published) for age_s, published in found.rows]
+    result = yield admin.sql("select {age:at}, published from {s}.relay_progress order by id desc limit :cap", cap=rows_max)
+    return [(age_s, published) for age_s, published in result.rows]
 
 
 def recent_times(admin: AdminSteps, rows_max: int) -> Steps[list[str | None]]:
@@ -113,7 +113,7 @@ def recent_times(admin: AdminSteps, rows_max: int) -> Steps[list[str | None]]:
 
 
 def live_relays(admin: AdminSteps) -> Steps[list[RelayStatus]]:
-    found = yield admin.sql(
+    result = yield admin.sql(
         """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
                (select count(*) from {s}.relay_lanes l where l.relay = r.id)
            from {s}.relays r where r.lease_until > {now} order by r.id limit 100"""
@@ -131,7 +131,7 @@ def live_relays(admin: AdminSteps) -> Steps[list[RelayStatus]]:
             "up_s": round(up_s, 1),
             "lanes": lanes,
         }
-        for name, host, pid, state, detail, wants, source, reason, up_s, lanes in found.rows
+        for name, host, pid, state, detail, wants, source, reason, up_s, lanes in result.rows
     ]
 
 

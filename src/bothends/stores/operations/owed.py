@@ -29,7 +29,8 @@ _NOT_CANCELLED = (
 
 
 class Owed(NamedTuple):
-    """A kind of work, which is owed either to the readers of a topic or to one consumer."""
+    """A kind of future work that is in no topic yet, such as a timer or a saga step. It is meant for the readers of ``topic``,
+    or for one ``consumer``."""
 
     kind: Literal["delayed event", "timer", "saga step", "undo", "open instance", "open run"]
     topic: str = ""
@@ -39,11 +40,12 @@ class Owed(NamedTuple):
 
 
 def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[Owed, int]]:
-    """Alone. Counts what is owed. No index has the topic, so a ``whole`` search reads every row. Otherwise it reads only the
-    events that are due first, and the first instances by key.
+    """Counts, by kind, the future work that is in no topic yet. No index has the topic, so a ``whole`` search reads every row.
+    Otherwise it reads only the events that are due first, and the first saga instances by key. Runs outside a transaction.
 
-    The outbox is read before ``delayed``, so an event that a relay moves meanwhile may be counted twice, but is not missed."""
-    found = Counter[Owed]()
+    The outbox is read before ``delayed``, so an event that a relay moves meanwhile may be counted twice, but is not missed.
+    """
+    counts = Counter[Owed]()
     for kind, table, order, condition in (
         ("delayed event", admin.unread_events(), "", f"{NOT_WITHDRAWN} and {_NOT_CANCELLED}"),
         ("delayed event", "{s}.delayed", "order by deliver_at", f"{NOT_WITHDRAWN} and {_NOT_CANCELLED}"),
@@ -54,18 +56,18 @@ def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[Owed, int]]:
             f"select count(*), topic, type, version from {rows} e where {condition} group by topic, type, version",
             scan_max=2**62 if whole else SAMPLE,
         )
-        found.update({Owed._make((kind, *names, None)): count for count, *names in groups.rows})
+        counts.update({Owed._make((kind, *names, None)): count for count, *names in groups.rows})
     sagas = yield from find_consumers(admin)
     for row in (yield from recorded(admin.table)):
         if row.service and row.id in sagas:
-            found.update((yield from _of_saga(admin, row.id, whole=whole)))
+            counts.update((yield from _of_saga(admin, row.id, whole=whole)))
         elif row.service and not (row.topics or row.loop) and (yield from first_parked(admin, row.id)):
-            found[Owed("open run", consumer=row.id)] += 1
-    return dict(found)
+            counts[Owed("open run", consumer=row.id)] += 1
+    return dict(counts)
 
 
 def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[Owed]]:
-    found = Counter[Owed]()
+    counts = Counter[Owed]()
     after = b""
     while True:
         page = yield admin.sql(
@@ -75,16 +77,17 @@ def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[
             after=after,
         )
         for values in page.rows:
-            found[Owed("open instance", consumer=consumer)] += 1
+            counts[Owed("open instance", consumer=consumer)] += 1
             with suppress(ConfigError):  # an unreadable instance must not hide the others; `sagas list` reports it
-                found.update(_of_instance(row_of(values).record.instance))
+                counts.update(_of_instance(row_of(values).record.instance))
         if not whole or len(page.rows) < SAMPLE:
-            return found
+            return counts
         after = bytes(page.rows[-1][1])
 
 
 def _of_instance(instance: Instance) -> Iterator[Owed]:
-    """A finished instance cannot abort, so it undoes only the steps that it has given up."""
+    """Yields the commands that a saga instance may still send: unfinished steps, and undo commands. A finished instance cannot
+    abort, so it only undoes the steps that it has given up."""
     for step in instance.steps:
         if step.status in ("open", "failed"):
             yield Owed("saga step", step.command.topic, step.command.type, step.command.version)

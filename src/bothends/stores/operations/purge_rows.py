@@ -1,7 +1,7 @@
-"""Has the statements of the purge. Which rows have outlived their retention is decided in ``repairs/purge.py``.
+"""The SQL of the purge. Which rows have outlived their retention is decided in ``repairs/purge.py``.
 
-Each ``delete_`` function deletes up to ``limit`` rows in one statement, and returns their number. ``keep_s`` is the age
-in seconds from which rows go. A ``service`` or ``source`` of None means any.
+Each ``delete_`` function deletes up to ``limit`` rows in one statement, and returns their number. ``keep_s`` is the age in
+seconds from which rows are deleted. A ``service`` or ``source`` of None means any.
 """
 
 from __future__ import annotations
@@ -94,10 +94,10 @@ _LETTERS = _limited(
     + """
     and state in ('done', 'discarded') and changed_at < {ago:keep_s} order by changed_at""",
 )
-# The record of an outside call must outlive its message's inbox row: otherwise a later copy would make the call again.
-# An unsettled message may lack that row: a dead or parked one if its consumer has no inbox, and one whose worker was killed.
-# An unanswered request needs no operator's decision, since a handler may go on without the reply.
-# Not NOT EXISTS: PostgreSQL might read the whole inbox for each batch.
+# The record of an external call must outlive its message's inbox row: otherwise a later copy would make the call again. An
+# unfinished message may lack that row: a dead or parked one if its consumer has no inbox, and one whose worker was killed. An
+# unanswered request needs no operator's decision, since a handler may go on without the reply. NOT EXISTS is avoided, because
+# PostgreSQL might read the whole inbox for each batch.
 _EFFECTS = _limited(
     "effects",
     "consumer, message_id, source, name",
@@ -120,13 +120,15 @@ _JOBS = _limited("redrive_jobs", "id", "next_at is null and changed_at < {ago:ke
 _TRENDS = _limited("dead_counts", "id", "hour between 1 and cast({unix} / 3600 as {type:bigint}) - 48")
 _HOLDS = _limited("dead_holds", "consumer, fingerprint", "until < {unix}")
 _KEPT = _limited("kept", "id", "source = :source and at < {unix} - :keep_s and manifest is not null order by at, id")
-"""A page never goes before an earlier one of the same time: a resend learns from later pages what has overtaken an event."""
+"""Deletes kept pages in order, never one before an earlier page of the same time: a resend learns from later pages which events
+have overtaken an event."""
 _DROPPED = _limited(
     "dropped",
     "consumer, id, source",
     "consumer = :consumer and at < (select purged_until from {s}.consumers where id = :consumer) order by at",
 )
-# A dead or parked message may be a start, which would begin a purged instance again.
+# Keep an instance while a message of its key is dead or parked. That message may be a start event, which would begin the saga
+# again if it ran after the purge.
 _SAGAS = _limited(
     "sagas",
     "consumer, key",
@@ -149,17 +151,18 @@ class InboxAges(NamedTuple):
 
     name: str
     oldest_s: float
-    """Has a meaning only with ``last_s``."""
+    """The age of the oldest row. Only meaningful if ``last_s`` is not None."""
     last_s: float | None
-    """Of the newest row before the grace period. None if there is none."""
+    """The age of the newest row that is older than the grace period. None if there is none."""
     has_dropped: bool
     """True if the consumer has records of dropped events."""
 
 
 def inbox_ages(admin: AdminSteps, names: Iterable[str], grace_s: float) -> Steps[list[InboxAges]]:
-    """Alone. Returns the ages for the consumers with these full names. One statement serves all."""
+    """Returns the ages of the oldest and newest processed inbox rows of each consumer with one of these full names, with a
+    single query. Runs outside a transaction."""
     processed = "from {s}.inbox i where i.consumer = c.id and i.state = 'p'"
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select c.name, (select {{age:i.changed_at}} {processed} order by i.changed_at limit 1), "
         f"(select {{age:i.changed_at}} {processed} and i.changed_at < {{ago:grace_s}} order by i.changed_at desc limit 1), "
         "(select 1 from {s}.dropped d where d.consumer = c.id order by d.at limit 1) "
@@ -167,7 +170,7 @@ def inbox_ages(admin: AdminSteps, names: Iterable[str], grace_s: float) -> Steps
         names=admin.values(names),
         grace_s=grace_s,
     )
-    return [InboxAges(name, oldest_s, last_s, bool(dropped)) for name, oldest_s, last_s, dropped in found.rows]
+    return [InboxAges(name, oldest_s, last_s, bool(dropped)) for name, oldest_s, last_s, dropped in result.rows]
 
 
 def last_activity_s(admin: AdminSteps, consumer: int, grace_s: float) -> Steps[float | None]:
@@ -192,7 +195,8 @@ def oldest_processed_s(admin: AdminSteps, consumer: int) -> Steps[float | None]:
 
 
 def note_purged(admin: AdminSteps, consumer: int, age_s: float) -> Steps[None]:
-    """Alone. Moves ``purged_until`` forward to ``age_s`` ago, unless the consumer and all its rows are younger."""
+    """Records that the consumer's inbox is purged up to ``age_s`` seconds ago, by moving ``purged_until`` forward. Does nothing
+    if the consumer and all its rows are younger. Runs outside a transaction."""
     yield admin.change(
         "update {s}.consumers set purged_until = {unix} - :age_s where id = :consumer and purged_until < {unix} - :age_s and ("
         "purged_until > 0 or started_at < {ago:age_s} or (select changed_at from {s}.inbox where consumer = :consumer and "
@@ -213,24 +217,26 @@ def delete_expired_inbox_rows(admin: AdminSteps, limit: int) -> Steps[int]:
 
 
 def delete_dropped(admin: AdminSteps, limit: int, *, consumer: int) -> Steps[int]:
-    """Deletes a consumer's records of dropped events, as far as its inbox is purged."""
+    """Deletes a consumer's records of dropped events, up to the time to which its inbox is purged."""
     return _delete(admin, _DROPPED, limit, consumer=consumer)
 
 
 def unsettled_topics(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
-    """Alone. Returns the topics of a consumer's dead and parked messages, which it may have left. Reads one row of each."""
+    """Returns the topics of a consumer's open dead letters and parked messages, including topics that it no longer reads. Reads
+    one row for each topic. Runs outside a transaction."""
     topics: set[str] = set()
-    for rows in ("dead_letters where state = 'open' and", "parked where"):  # the order in which a redrive moves a message
-        text = f"select topic from {{s}}.{rows} consumer = :consumer and topic > :after order by topic limit 1"
+    # A redrive moves a message from the first table to the second, so reading in this order cannot miss it.
+    for table in ("dead_letters where state = 'open' and", "parked where"):
+        text = f"select topic from {{s}}.{table} consumer = :consumer and topic > :after order by topic limit 1"
         after = ""
-        while found := (yield admin.sql(text, consumer=consumer, after=after)).rows:
-            topics.add(after := found[0][0])
+        while rows := (yield admin.sql(text, consumer=consumer, after=after)).rows:
+            topics.add(after := rows[0][0])
     return topics
 
 
 def delete_sagas(admin: AdminSteps, limit: int, *, consumer: int, topics: Iterable[str]) -> Steps[int]:
-    """Deletes the instances that were closed before the time up to which the inbox is purged, unless a message of
-    their key is dead or parked in one of the ``topics``."""
+    """Deletes saga instances that were closed before the time up to which the inbox is purged, unless a message of their key is
+    dead or parked in one of the ``topics``."""
     return _delete(admin, _SAGAS, limit, consumer=consumer, topics=admin.values(topics))
 
 
@@ -255,19 +261,23 @@ def delete_dead_letters(admin: AdminSteps, limit: int, *, keep_s: float, service
 
 
 def delete_effects(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
-    """Deletes finished outside calls whose message has no inbox row, unclosed dead letter, parked row or start marker."""
-    markers = yield admin.sql("select messages from {s}.runs")  # once: the statement would parse them all for each call
+    """Deletes the records of finished external calls whose message has no inbox row, unclosed dead letter, parked row or start
+    marker."""
+    # Read the start markers once here; the DELETE would otherwise parse all of them for each external call.
+    markers = yield admin.sql("select messages from {s}.runs")
     started = {id for (messages,) in markers.rows for _, id in json.loads(messages)}
     return (yield from _delete(admin, _EFFECTS, limit, keep_s=keep_s, service=service, started=admin.values(sorted(started))))
 
 
 def delete_probes(admin: AdminSteps, limit: int, *, keep_s: float, service: str | None) -> Steps[int]:
-    """Deletes the records of resent keys."""
+    """Deletes the rows of ``resent_keys``, in which consumers track the keys of a resend, once they are older than
+    ``keep_s``."""
     return _delete(admin, _PROBES, limit, keep_s=keep_s, service=service)
 
 
 def delete_kept_pages(admin: AdminSteps, limit: int, *, source: str, keep_s: float) -> Steps[int]:
-    """Deletes pages of kept events that have their manifest."""
+    """Deletes a source's pages of kept events that are older than ``keep_s``, provided that a manifest has been assigned to
+    them."""
     return _delete(admin, _KEPT, limit, source=source, keep_s=keep_s)
 
 
@@ -287,7 +297,7 @@ def delete_trends(admin: AdminSteps, limit: int) -> Steps[int]:
 
 
 def delete_holds(admin: AdminSteps, limit: int) -> Steps[int]:
-    """Deletes holds of causes that have ended."""
+    """Deletes operators' holds on causes of dead letters once they have expired."""
     return _delete(admin, _HOLDS, limit)
 
 
@@ -302,7 +312,8 @@ def delete_rows_of(admin: AdminSteps, limit: int, *, table: str, consumer: int) 
 
 
 def last_deletions(admin: AdminSteps, consumer: int) -> list[Callable[[], Steps[int]]]:
-    """Returns steps that delete a forgotten consumer's rows of ``meta``, and then the consumer. Each needs a transaction."""
+    """Returns the last step functions for removing a consumer: they delete its rows in ``meta``, and then its own row. Each
+    needs a transaction."""
     return [
         *(
             partial(_delete, admin, "delete from {s}.meta where name like :rows", rows=rows)
@@ -313,5 +324,6 @@ def last_deletions(admin: AdminSteps, consumer: int) -> list[Callable[[], Steps[
 
 
 def _delete(admin: AdminSteps, text: str, limit: int = 1, **params: Any) -> Steps[int]:
-    """The limit becomes part of the text: a generic plan would take it for a tenth of the table, and read all of that."""
+    """Executes a DELETE, and returns the number of deleted rows. ``limit`` is written into the SQL: for a parameter, a generic
+    plan would assume a tenth of the table, and read all of that."""
     return (yield admin.sql(text.replace(":limit", f"{limit:d}"), **params)).count

@@ -1,4 +1,4 @@
-"""Has short ways to write the queries of operators, and the limits at which their counts stop."""
+"""Helpers for writing operators' queries, and the limits at which their counts stop."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ __all__ = ["COUNT_MAX", "SCAN_MAX", "counted", "listed", "named"]
 
 COUNT_MAX = 10_000
 SCAN_MAX = 200_000
-"""Counts stop at the first, so that they are quick with a large backlog. At the second stop the reading of the outbox, and the
-counts of parked messages and their keys: it is above the default of ``parked_max``."""
+"""Counts stop at ``COUNT_MAX``, so that they are quick with a large backlog. Scans of the outbox, and counts of parked messages
+and their keys, stop at ``SCAN_MAX``, which is above the default of ``parked_max``."""
 
 
 def listed(params: dict[str, Any], name: str, values: Sequence[Any]) -> str:
@@ -24,12 +24,12 @@ def listed(params: dict[str, Any], name: str, values: Sequence[Any]) -> str:
     return ", ".join(f":{key}" for key in keys)
 
 
-def named(found: Result, names: str) -> list[dict[str, Any]]:
-    """Returns the rows as dicts. ``names`` are those of the columns, with spaces between."""
-    return [dict(zip(names.split(), row, strict=True)) for row in found.rows]
+def named(result: Result, names: str) -> list[dict[str, Any]]:
+    """Returns a query's rows as dicts. ``names`` has the column names, separated by spaces."""
+    return [dict(zip(names.split(), row, strict=True)) for row in result.rows]
 
 
 def counted(admin: AdminSteps, rows: str, *, cap: int = COUNT_MAX, **params: Any) -> Steps[int]:
     """Counts ``rows`` (a table, with its conditions). At ``cap`` it stops, and returns an ``AtLeast``."""
-    found = yield admin.sql(f"select count(*) from (select 1 from {rows} limit :cap) counted", cap=cap, **params)
-    return at_least(int(found.rows[0][0]), found.rows[0][0] >= cap)
+    result = yield admin.sql(f"select count(*) from (select 1 from {rows} limit :cap) counted", cap=cap, **params)
+    return at_least(int(result.rows[0][0]), result.rows[0][0] >= cap)

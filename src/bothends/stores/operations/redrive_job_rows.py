@@ -1,4 +1,5 @@
-"""Reads and changes redrive jobs (``redrive_jobs``), and the dead letters that each has yet to count (``redrive_letters``)."""
+"""Reads and changes redrive jobs (``redrive_jobs``), and the dead letters whose outcome each job has yet to count
+(``redrive_letters``)."""
 
 from __future__ import annotations
 
@@ -36,7 +37,7 @@ __all__ = [
 ]
 
 COUNTS = ("waiting", "done", "failed_again", "skipped", "refused")
-"""The counts of a job. Each dead letter that has had its turn is in one of them."""
+"""The counters of a redrive job. Each dead letter that the job has dealt with is in exactly one of them."""
 _FIELDS = (
     "id",
     "state",
@@ -51,7 +52,7 @@ _FIELDS = (
     "refusals",
 )
 Fate = Literal["done", "failed_again", "runnable", "held"]
-"""What has become of a redriven message. With the last two it still waits; ``held`` means that it cannot run now."""
+"""The outcome of a redriven message. With the last two it still waits; ``held`` means that it cannot run now."""
 
 
 class Job(NamedTuple):
@@ -78,7 +79,7 @@ class Job(NamedTuple):
 
 
 class LockedJob(NamedTuple):
-    """What a batch needs beside the ``Job``."""
+    """The fields of a locked redrive job that are needed to run its next batch, besides those of ``RedriveJob``."""
 
     decisions: list[str]
     paced: float | None
@@ -87,7 +88,8 @@ class LockedJob(NamedTuple):
 
 
 class Chosen(NamedTuple):
-    """A dead letter of a job, with the state and the number of redrives that it had at the job's start."""
+    """A dead letter that a redrive job has selected, with the state and the number of redrives that it had at the job's
+    start."""
 
     position: int
     letter: int
@@ -106,7 +108,8 @@ def add(
     rate: float | None,
     stop_after_failures: int | None,
 ) -> Steps[int | None]:
-    """Inside. Adds a job without dead letters, and returns its number. None if there is a job for this ``request`` already."""
+    """Creates a redrive job without dead letters, and returns its number. Returns None if there is a job for this ``request``
+    already. Runs in the caller's transaction."""
     made = yield from admin.insert_new(
         """insert into {s}.redrive_jobs (request, by, reason, fingerprint, decisions, rate, stop_after_failures, at, changed_at)
            values (:request, :by, :reason, :fingerprint, :decisions, :rate, :failures, {now}, {now})""",
@@ -123,12 +126,13 @@ def add(
 
 
 def number_of(admin: AdminSteps, request: str | None) -> Steps[int]:
-    """Returns the number of the job that has kept ``add`` from adding one."""
+    """Returns the number of the existing redrive job for this ``request``, after ``add`` has returned None."""
     return int((yield admin.sql("select id from {s}.redrive_jobs where request = :request", request=request)).rows[0][0])
 
 
 def add_letters(admin: AdminSteps, job: int, wanted: Selection, most: int) -> Steps[int]:
-    """Inside. Gives a job the first ``most`` dead letters that are ``wanted``, and returns how many it has."""
+    """Adds the first ``most`` ``wanted`` dead letters to a redrive job, and returns how many it added. Runs in the caller's
+    transaction."""
     where, params = conditions(admin, wanted)
     chosen = yield admin.sql(
         f"""insert into {{s}}.redrive_letters (job, position, letter, state, redrives)
@@ -143,16 +147,17 @@ def add_letters(admin: AdminSteps, job: int, wanted: Selection, most: int) -> St
 
 def consumers_of(admin: AdminSteps, job: int) -> Steps[list[str]]:
     """Returns the full names of the consumers whose dead letters the job has."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select name from {s}.consumers where id in (select distinct (select consumer from {s}.dead_letters where id = letter) "
         "from {s}.redrive_letters where job = :job) order by name",
         job=job,
     )
-    return [name for (name,) in found.rows]
+    return [name for (name,) in result.rows]
 
 
 def begin(admin: AdminSteps, job: int, total: int, consumers: Sequence[str]) -> Steps[None]:
-    """Inside. Makes a new job due now. One without dead letters is finished at once."""
+    """Starts a new redrive job, by making it due now. A job without dead letters is finished at once. Runs in the caller's
+    transaction."""
     yield admin.change(
         "update {s}.redrive_jobs set total = :total, consumers = :consumers, state = :state, "
         "next_at = case when :busy then {now} end where id = :job",
@@ -165,23 +170,24 @@ def begin(admin: AdminSteps, job: int, total: int, consumers: Sequence[str]) -> 
 
 
 def find(admin: AdminSteps, job: int, *, unattended_s: float) -> Steps[Job | None]:
-    """Returns the job with this number, or None. A running job is unattended once it has been due for ``unattended_s``."""
-    found = yield from _jobs(admin, "where id = :job", job=job, silent_s=unattended_s)
-    return found[0] if found else None
+    """Returns the redrive job with this number, or None. A running job counts as unattended once it has been due for
+    ``unattended_s``."""
+    jobs = yield from _jobs(admin, "where id = :job", job=job, silent_s=unattended_s)
+    return jobs[0] if jobs else None
 
 
 def newest(admin: AdminSteps, limit: int, *, unattended_s: float) -> Steps[list[Job]]:
-    """Returns the newest jobs. ``unattended_s`` is as in ``find``."""
+    """Returns the newest redrive jobs. A running job counts as unattended once it has been due for ``unattended_s``."""
     return (yield from _jobs(admin, "order by id desc limit :limit", limit=limit, silent_s=unattended_s))
 
 
-def _jobs(admin: AdminSteps, which: str, **params: Any) -> Steps[list[Job]]:
-    found = yield admin.sql(
+def _jobs(admin: AdminSteps, clauses: str, **params: Any) -> Steps[list[Job]]:
+    result = yield admin.sql(
         f"select {', '.join(_FIELDS)}, {{at:at}}, {{at:changed_at}}, state = 'running' and next_at < {{ago:silent_s}} "
-        f"from {{s}}.redrive_jobs {which}",
+        f"from {{s}}.redrive_jobs {clauses}",
         **params,
     )
-    return [_job(row) for row in found.rows]
+    return [_job(row) for row in result.rows]
 
 
 def _job(row: tuple[Any, ...]) -> Job:
@@ -190,7 +196,7 @@ def _job(row: tuple[Any, ...]) -> Job:
 
 
 def cancel(admin: AdminSteps, job: int) -> Steps[bool]:
-    """Inside. Marks a job as cancelled. Returns False if it is not running."""
+    """Marks a redrive job as cancelled. Returns False if it is not running. Runs in the caller's transaction."""
     ended = yield admin.sql(
         "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'", job=job
     )
@@ -198,13 +204,14 @@ def cancel(admin: AdminSteps, job: int) -> Steps[bool]:
 
 
 def due(admin: AdminSteps) -> Steps[list[int]]:
-    """Returns at most ten unfinished jobs that no process is advancing."""
-    found = yield admin.sql("select id from {s}.redrive_jobs where next_at <= (select {now}) order by next_at limit 10")
-    return [number for (number,) in found.rows]
+    """Returns the numbers of at most ten unfinished redrive jobs that no process is advancing."""
+    result = yield admin.sql("select id from {s}.redrive_jobs where next_at <= (select {now}) order by next_at limit 10")
+    return [number for (number,) in result.rows]
 
 
 def take_over(admin: AdminSteps, job: int, due_in_s: float) -> Steps[bool]:
-    """Makes a job that is due wait for ``due_in_s``. Returns False if it is not due, or another process has locked it."""
+    """Claims a due redrive job for this process, by postponing it for ``due_in_s`` seconds. Returns False if it is not due, or
+    another process has locked it."""
     taken = yield admin.sql(
         "update {s}.redrive_jobs set next_at = {in:keep_s} where id in "
         "(select id from {s}.redrive_jobs where id = :job and next_at <= {now} {skip})",
@@ -215,7 +222,8 @@ def take_over(admin: AdminSteps, job: int, due_in_s: float) -> Steps[bool]:
 
 
 def lock(admin: AdminSteps, job: int) -> Steps[LockedJob | None]:
-    """Inside. Locks a job for one batch. None if it has nothing left to do, or another process has locked it."""
+    """Locks a redrive job to run one batch. Returns None if it has nothing left to do, or another process has locked it. Runs
+    in the caller's transaction."""
     locked = yield admin.sql(
         "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=job
     )
@@ -234,8 +242,9 @@ def save_progress(
     due_in_s: float,
     moved: bool,
 ) -> Steps[None]:
-    """Inside. Stores the result of a batch, with each of ``COUNTS``. A ``busy`` job is due again in ``due_in_s``, and any other
-    never. Only a job that has ``moved`` counts as changed."""
+    """Stores a redrive job's progress after a batch; ``counts`` has each of ``COUNTS``. A ``busy`` job is due again in
+    ``due_in_s`` seconds, and any other never. Its change time is only updated if it has ``moved``. Runs in the caller's
+    transaction."""
     yield admin.change(
         f"""update {{s}}.redrive_jobs set {", ".join(f"{name} = :{name}" for name in COUNTS)}, state = :state, paced = :paced,
                 refusals = :refusals, next_at = case when :busy then {{in:keep_s}} end,
@@ -252,10 +261,10 @@ def save_progress(
 
 
 def fates(admin: AdminSteps, job: int) -> Steps[list[tuple[int, Fate | None]]]:
-    """Returns each dead letter that the job has redriven and not yet counted, with its fate, or None if it is gone. A message
-    is ``held`` if its key is, or if a version before it is missing. One whose key is not blocked has left that key to wait for
-    a version."""
-    found = yield admin.sql(
+    """Returns each dead letter that a job has redriven and not yet counted, with its outcome, or None if it was deleted. The
+    outcome is ``held`` if the message's key is held, or an earlier version is missing. A message whose key is not blocked has
+    left that key to wait for a version, and so is ``held`` too."""
+    result = yield admin.sql(
         """select i.letter, (
                select case when d.redrives > i.redrives + 1 or d.state in ('open', 'discarded') then 'failed_again'
                    when d.state = 'done' then 'done'
@@ -266,11 +275,11 @@ def fates(admin: AdminSteps, job: int) -> Steps[list[tuple[int, Fate | None]]]:
            from {s}.redrive_letters i where i.job = :job and i.sent = 1""",
         job=job,
     )
-    return [(letter, fate) for letter, fate in found.rows]
+    return [(letter, fate) for letter, fate in result.rows]
 
 
 def delete_sent(admin: AdminSteps, job: int, letters: Iterable[int]) -> Steps[None]:
-    """Inside. Takes redriven dead letters out of a job, once their results are counted."""
+    """Removes redriven dead letters from a redrive job, once their outcomes are counted. Runs in the caller's transaction."""
     yield admin.change(
         "delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}",
         job=job,
@@ -279,18 +288,19 @@ def delete_sent(admin: AdminSteps, job: int, letters: Iterable[int]) -> Steps[No
 
 
 def next_unsent(admin: AdminSteps, job: int, count: int) -> Steps[list[Chosen]]:
-    """Returns the next ``count`` dead letters that have not had their turn."""
-    found = yield admin.sql(
+    """Returns the next ``count`` dead letters that a redrive job has not dealt with yet."""
+    result = yield admin.sql(
         "select position, letter, state, redrives from {s}.redrive_letters where job = :job and sent = 0 "
         "order by position, letter limit :count",
         job=job,
         count=count,
     )
-    return [Chosen(*row) for row in found.rows]
+    return [Chosen(*row) for row in result.rows]
 
 
 def settle_unsent(admin: AdminSteps, job: int, chosen: Chosen, *, sent: bool) -> Steps[None]:
-    """Inside. Records that a dead letter has had its turn: it stays in the job if it was ``sent``, and leaves it otherwise."""
+    """Records that a redrive job has dealt with a dead letter. If it was redriven (``sent``), it stays in the job until its
+    outcome is counted; otherwise it is removed. Runs in the caller's transaction."""
     change = "update {s}.redrive_letters set sent = 1" if sent else "delete from {s}.redrive_letters"
     yield admin.change(
         f"{change} where job = :job and sent = 0 and position = :position and letter = :letter",
@@ -301,5 +311,5 @@ def settle_unsent(admin: AdminSteps, job: int, chosen: Chosen, *, sent: bool) ->
 
 
 def delete_unsent(admin: AdminSteps, job: int) -> Steps[None]:
-    """Inside. Takes all dead letters out of a job that have not had their turn."""
+    """Removes from a redrive job all dead letters that it has not dealt with yet. Runs in the caller's transaction."""
     yield admin.change("delete from {s}.redrive_letters where job = :job and sent = 0", job=job)

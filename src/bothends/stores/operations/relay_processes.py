@@ -10,5 +10,5 @@ __all__ = ["relay_processes"]
 
 def relay_processes(admin: AdminSteps) -> Steps[list[str]]:
     """Returns the processes of at most 1,000 relays whose lease has not run out."""
-    found = yield admin.sql("select process from {s}.relays where lease_until > {now} limit 1000")
-    return [process for (process,) in found.rows]
+    result = yield admin.sql("select process from {s}.relays where lease_until > {now} limit 1000")
+    return [process for (process,) in result.rows]

@@ -12,7 +12,7 @@ __all__ = ["RequestRow", "count_unanswered", "latest_requests"]
 
 
 class RequestRow(NamedTuple):
-    """Times are RFC 3339."""
+    """A request and its reply, as shown to operators. Times are RFC 3339."""
 
     id: str
     type: str
@@ -24,12 +24,12 @@ class RequestRow(NamedTuple):
     replies: int
     reply_type: str | None
     reply: bytes | None
-    """Only read for a request that was asked for by its id."""
+    """The reply's body. Only read when a single request is looked up by its id."""
 
 
 def latest_requests(texts: SqlTexts, source: str, *, id: str | None, limit: int) -> Steps[list[RequestRow]]:
     """Returns the request ``id`` of ``source``, or those with the latest deadlines."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select id, type, {at:asked_at}, {at:deadline}, {at:replied_at}, coalesce(replied_at, {now}) > deadline, replies, "
         f"reply_type, {'null' if id is None else 'reply'} from {{s}}.requests r where source = :source "
         f"{'' if id is None else 'and id = :id'} order by r.deadline desc limit :limit",
@@ -38,15 +38,17 @@ def latest_requests(texts: SqlTexts, source: str, *, id: str | None, limit: int)
         limit=limit,
     )
     return [
-        RequestRow(id, type, asked_at, deadline, replied_at, bool(over), replies, kind, None if body is None else bytes(body))
-        for id, type, asked_at, deadline, replied_at, over, replies, kind, body in found.rows
+        RequestRow(
+            id, type, asked_at, deadline, replied_at, bool(is_late), replies, reply_type, None if body is None else bytes(body)
+        )
+        for id, type, asked_at, deadline, replied_at, is_late, replies, reply_type, body in result.rows
     ]
 
 
 def count_unanswered(texts: SqlTexts, source: str, *, recent_s: float, overdue_s: float) -> Steps[dict[str, int]]:
     """Counts by type, up to ``COUNT_MAX`` in all, the requests without a reply whose deadline passed between ``recent_s`` and
     ``overdue_s`` seconds ago."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select type, count(*) from (select type from {s}.requests where source = :source and replied_at is null "
         "and deadline between {ago:recent_s} and {ago:overdue_s} limit :cap) counted group by type order by type",
         source=source,
@@ -54,4 +56,4 @@ def count_unanswered(texts: SqlTexts, source: str, *, recent_s: float, overdue_s
         overdue_s=overdue_s,
         cap=COUNT_MAX,
     )
-    return {row[0]: row[1] for row in found.rows}
+    return {row[0]: row[1] for row in result.rows}

@@ -1,4 +1,4 @@
-"""Has the statements that let one resend run at a time, and that find resends in the audit table."""
+"""The SQL that lets only one resend run at a time, and that finds resends in the audit table."""
 
 from __future__ import annotations
 
@@ -10,11 +10,12 @@ from bothends.system.processes import lives, this_process
 __all__ = ["LEASE_S", "has_resend_after", "latest_audit", "release_lease", "try_lease"]
 
 LEASE_S = 30.0
-"""Seconds for which a silent command retains the lease that lets one resend run at a time."""
+"""Seconds for which a resend command keeps its exclusive lease without renewing it."""
 
 
 def try_lease(admin: AdminSteps, resend: str) -> Steps[bool]:
-    """Inside. Takes or renews the row ``meta.RESENDING``. Returns False if another command has it."""
+    """Takes or renews the lease that lets only one resend run at a time (the row ``meta.RESENDING``). Returns False if another
+    command holds it. Runs in the caller's transaction."""
     yield from admin.lock(meta.RESENDING)
     for row in (yield from dated_rows.read(admin, meta.RESENDING, 1)):
         if row.fields[0] != resend and row.age_s < LEASE_S and lives(row.fields[1], admin.dialect.has_server) is not False:
@@ -24,7 +25,8 @@ def try_lease(admin: AdminSteps, resend: str) -> Steps[bool]:
 
 
 def release_lease(texts: SqlTexts, resend: str) -> Steps[None]:
-    """Alone. Deletes the row ``meta.RESENDING``, unless another resend has taken it."""
+    """Releases the lease that lets only one resend run at a time, unless another resend has taken it. Runs outside a
+    transaction."""
     yield texts.change("delete from {s}.meta where name = :row and value like :mine", row=meta.RESENDING, mine=f"%{resend}%")
 
 
@@ -36,9 +38,9 @@ def latest_audit(texts: SqlTexts) -> Steps[tuple[int, float]]:
 
 def has_resend_after(texts: SqlTexts, source: str, audit_id: int) -> Steps[bool]:
     """Returns whether a later audit row than this one records a resend of the source's events."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
         seen=audit_id,
         source=source,
     )
-    return bool(found.rows)
+    return bool(result.rows)

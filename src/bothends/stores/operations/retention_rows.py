@@ -27,20 +27,21 @@ class Retention(NamedTuple):
 
 
 def stored(admin: AdminSteps) -> Steps[dict[str, Retention]]:
-    """Returns what all services have stored, by their names. Raises ConfigError for a row that cannot be read."""
+    """Returns the retention periods that services have stored, by service name. Raises ConfigError for a row that cannot be
+    read."""
     rows = yield admin.sql(
         f"select name, value from {{s}}.meta where {BEGINS} limit :most", **beginning(RETENTION), most=_SERVICES_MAX
     )
-    found = {}
+    retentions = {}
     for name, value in rows.rows:
         if (fields := json_rows.parsed(value, json_rows.RetentionFields)) is None:
             raise json_rows.unreadable(name)
-        found[fields.service] = Retention(*astuple(fields))
-    return found
+        retentions[fields.service] = Retention(*astuple(fields))
+    return retentions
 
 
 def save(admin: AdminSteps, retention: Retention) -> Steps[None]:
-    """Inside. Stores the retention of one service."""
+    """Stores the retention periods of one service. Runs in the caller's transaction."""
     yield from admin.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",
         unique="name",

@@ -29,26 +29,27 @@ class Listed(NamedTuple):
 
 
 def count_phases(admin: AdminSteps, consumer: int, *, closed: bool) -> Steps[tuple[dict[str, int], bool]]:
-    """Counts the open or the closed instances by phase. Also returns whether it has stopped, at ``COUNT_MAX`` in all."""
-    found = yield admin.sql(
+    """Counts a saga's open or closed instances by phase. Also returns whether counting stopped at ``COUNT_MAX`` instances."""
+    result = yield admin.sql(
         f"select phase, count(*) from (select phase from {_CLOSED if closed else _OPEN} limit (select {COUNT_MAX})) g "
         "group by phase",
         consumer=consumer,
     )
-    counts = {phase: int(count) for phase, count in found.rows}
+    counts = {phase: int(count) for phase, count in result.rows}
     return counts, sum(counts.values()) >= COUNT_MAX
 
 
 def sample_paths(admin: AdminSteps, consumer: int) -> Steps[list[list[str]]]:
-    """Returns the phases in the timelines of the first open and the last closed instances, without large ones."""
+    """Returns the sequence of phases that each of a sample of saga instances went through: the first open and the last closed
+    ones, without large ones."""
     paths = []
     for rows in (_OPEN, _CLOSED):
-        found = yield admin.sql(
+        result = yield admin.sql(
             f"select {COLUMNS} from (select * from {rows} limit (select {SAMPLE_MAX})) g "
             f"where length(record) <= {_SAMPLED_BYTES_MAX}",
             consumer=consumer,
         )
-        for row in found.rows:
+        for row in result.rows:
             try:
                 paths.append([entry.phase for entry in row_of(row).record.timeline])
             except ConfigError:  # a newer release has stored it
@@ -57,7 +58,8 @@ def sample_paths(admin: AdminSteps, consumer: int) -> Steps[list[list[str]]]:
 
 
 def list_instances(admin: AdminSteps, consumer: int, selection: Selection, after: bytes, most: int) -> Steps[list[Listed]]:
-    """Returns instances in the order of their keys, and reads no record. Of the stuck, it finds the latest ``COUNT_MAX``."""
+    """Returns a page of a saga's instances in the order of their keys, without reading their records. Of the stuck ones, only
+    the latest ``COUNT_MAX`` are found."""
     columns = "key, status, phase, started"
     rows = {
         "all": f"{_ALL} and",
@@ -65,10 +67,10 @@ def list_instances(admin: AdminSteps, consumer: int, selection: Selection, after
         "stuck": f"(select {columns}, alarm_at, trouble from {_ALL} and alarm_at <= {{unix}} "
         f"order by alarm_at desc limit (select {COUNT_MAX})) g where",
     }[selection]
-    found = yield admin.sql(
+    result = yield admin.sql(
         f"select {columns}, case when alarm_at <= {{unix}} then trouble end from {rows} key > :after "
         f"order by key limit (select {most:d})",
         consumer=consumer,
         after=after,
     )
-    return [Listed(bytes(key), status, phase, float(at_s), trouble) for key, status, phase, at_s, trouble in found.rows]
+    return [Listed(bytes(key), status, phase, float(at_s), trouble) for key, status, phase, at_s, trouble in result.rows]

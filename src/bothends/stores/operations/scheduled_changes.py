@@ -2,7 +2,8 @@
 
 A relay of any release may read an event's row in the outbox again, from an older cursor, or copy it to ``delayed`` again from
 the log, which has its first due time. So while the outbox has the row, a *withdrawn* event stays in both tables, due *never*.
-The first is then not sent, and the second refuses the copy. The purge removes it once the outbox has lost the row.
+The outbox row is then not sent, and the row in ``delayed`` makes a second copy fail. The purge removes that row once the outbox
+no longer has the event.
 """
 
 from __future__ import annotations
@@ -47,27 +48,31 @@ def is_in_outbox(admin: AdminSteps, entry: Entry) -> Steps[bool]:
 
 
 def withdraw(admin: AdminSteps, entry: Entry) -> Steps[Withdrawn | None]:
-    """Inside. Makes a delayed event one that no relay reads as due after the commit. Returns None if it is gone.
+    """Takes a delayed event off the schedule, so that no relay reads it as due after the commit. Returns its columns, or None
+    if it no longer exists. Runs in the caller's transaction.
 
-    A relay may have read it before: only the clock, after the commit, tells whether that was possible."""
-    one = {"seq": entry.seq, "id": entry.id}
-    in_outbox = (yield admin.sql(f"select {FIELDS} from {{s}}.outbox where {_ONE}", **one)).rows
-    rows = (yield admin.sql(f"select {FIELDS} from {{s}}.delayed where {_ONE}", **one)).rows or in_outbox
+    A relay may have read it earlier: only a look at the clock after the commit shows whether that was possible.
+    """
+    params = {"seq": entry.seq, "id": entry.id}
+    in_outbox = (yield admin.sql(f"select {FIELDS} from {{s}}.outbox where {_ONE}", **params)).rows
+    rows = (yield admin.sql(f"select {FIELDS} from {{s}}.delayed where {_ONE}", **params)).rows or in_outbox
     if not rows:
         return None
     event = dict(zip(_NAMES, rows[0], strict=True))
     if in_outbox:
-        yield admin.change(f"update {{s}}.outbox set deliver_at = {{time:never}} where {_ONE}", never=_NEVER_S, **one)
+        yield admin.change(f"update {{s}}.outbox set deliver_at = {{time:never}} where {_ONE}", never=_NEVER_S, **params)
         yield from _store(admin, event, entry.seq, _NEVER_S)
     else:
-        yield admin.change(f"delete from {{s}}.delayed where {_ONE}", **one)
+        yield admin.change(f"delete from {{s}}.delayed where {_ONE}", **params)
     return event
 
 
 def put_back(admin: AdminSteps, event: Withdrawn, seq: int, due_s: float) -> Steps[None]:
-    """Inside. Schedules a withdrawn event again.
+    """Schedules a withdrawn event again, for the Unix time ``due_s``. Runs in the caller's transaction.
 
-    Where relays read a log it gets a new number. A relay will delete that row, and the old one must go on refusing copies."""
+    On a database whose log relays can read, the event gets a new number. A relay will delete the new row, and the old one must
+    stay to block further copies.
+    """
     if admin.dialect.has_log:
         [(seq,)] = (yield admin.sql("select nextval('{s}.outbox_seq')")).rows
         yield admin.change(_INSERT, **_values(event, seq, due_s))
@@ -76,7 +81,8 @@ def put_back(admin: AdminSteps, event: Withdrawn, seq: int, due_s: float) -> Ste
 
 
 def _store(admin: AdminSteps, event: Withdrawn, seq: int, due_s: float) -> Steps[None]:
-    """Waits for a relay that is copying the event. In a restored database another event may have its number for a while."""
+    """Inserts an event into ``delayed`` with this due time, or updates its due time. Waits for a relay that is copying the
+    event. Leaves the row of another event alone, which may have the same number for a while in a restored database."""
     update = "deliver_at = excluded.deliver_at where {s}.delayed.id = excluded.id"
     yield from admin.upsert(_INSERT, unique="seq", update=update, **_values(event, seq, due_s))
 
@@ -86,8 +92,9 @@ def _values(event: Withdrawn, seq: int, due_s: float) -> dict[str, Any]:
 
 
 def delete_withdrawn(admin: AdminSteps, limit: int) -> Steps[int]:
-    """Alone or inside. Deletes up to ``limit`` withdrawn events that no relay can copy again, and returns their number."""
-    found = yield admin.sql(
+    """Deletes up to ``limit`` withdrawn delayed events that no relay can copy again, and returns their number. Runs in or
+    outside a transaction."""
+    result = yield admin.sql(
         "delete from {s}.delayed where seq in (with chosen as materialized (select seq from {s}.delayed e "
         "where deliver_at > {time:last} and deliver_at <= {time:never} "
         "and (select 1 from {s}.outbox o where o.seq = e.seq limit 1) is null "
@@ -95,14 +102,14 @@ def delete_withdrawn(admin: AdminSteps, limit: int) -> Steps[int]:
         last=LAST_S,
         never=_NEVER_S,
     )
-    return found.count
+    return result.count
 
 
 def acts_on(admin: AdminSteps, target: str) -> Steps[list[Act]]:
     """Returns the first 100 audit rows of ``bothends scheduled`` about this target."""
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select verb, {at:at}, by, reason, detail from {s}.audit where target = :target and substr(verb, 1, 10) = 'scheduled ' "
         "order by id + 0 limit 100",
         target=target,
     )
-    return [Act(verb, at, by, reason, json.loads(detail)["source"]) for verb, at, by, reason, detail in found.rows]
+    return [Act(verb, at, by, reason, json.loads(detail)["source"]) for verb, at, by, reason, detail in result.rows]

@@ -38,14 +38,14 @@ Kind = Literal["delayed", "timer"]
 Table = Literal["outbox", "delayed", "timers"]
 
 LAST_S = 221_845_392_000.0
-"""The year 9000. What is due later is never published, and counts as cancelled."""
+"""The year 9000 in Unix seconds. An event that is due later is never published, and counts as cancelled."""
 NOT_WITHDRAWN = f"deliver_at <= {{epoch:{LAST_S}}}"
 """The condition for rows of ``delayed`` that will be published (see ``scheduled_changes``)."""
 SEARCH_MAX = 100_000
 """Rows of a table that one search reads, besides those that are due at the same time as the last of them."""
 _DUE: dict[Table, str] = {"outbox": "deliver_at", "delayed": "deliver_at", "timers": "due_at"}
 _TABLES: dict[Kind, tuple[Table, ...]] = {"delayed": ("outbox", "delayed"), "timer": ("timers",)}
-"""In this order, no event is missed that a relay moves meanwhile."""
+"""The tables of each kind. Reading them in this order misses no event that a relay moves meanwhile."""
 _EQUALS_MAX = 10
 
 
@@ -55,7 +55,7 @@ class Entry(NamedTuple):
     table: Table
     due_s: float
     seq: int
-    """0 for a timer."""
+    """The event's number in the outbox; 0 for a timer."""
     timer: str | None
     id: str
     source: str
@@ -74,7 +74,8 @@ class Entry(NamedTuple):
 
 
 class Wanted(NamedTuple):
-    """``name`` is a type, a task or a timer. Both ends of the time are included."""
+    """The criteria of a search for timers and delayed events. ``name`` is an event type, a task name or a timer name. Both ends
+    of the time range are included."""
 
     sources: Sequence[str]
     since_s: float = 0.0
@@ -84,7 +85,7 @@ class Wanted(NamedTuple):
 
 
 class Position(NamedTuple):
-    """A place among the rows of one kind that are due at the same time."""
+    """A pagination position among timers or delayed events that are due at the same time."""
 
     seq: int
     source: str
@@ -101,18 +102,19 @@ def now_s(admin: AdminSteps) -> Steps[float]:
 
 
 def search_end(admin: AdminSteps, wanted: Wanted) -> Steps[float]:
-    """Returns the due time up to which a search may go: ``wanted.until_s``, or less if that has too many rows."""
+    """Returns the due time up to which a search for scheduled events may go: ``wanted.until_s``, or less if that range has too
+    many rows."""
     until_s = wanted.until_s
     tables: list[Table] = ["delayed", "timers"] if wanted.key is None else ["delayed"]
     for table in tables:
         due = _DUE[table]
-        found = yield admin.sql(
+        result = yield admin.sql(
             f"select {{unixof:{due}}} from {{s}}.{table} where {due} > {{time:since}} and {due} < {{time:until}} "
             f"order by {due} limit 1 offset {SEARCH_MAX:d}",
             since=wanted.since_s,
             until=until_s,
         )
-        until_s = found.rows[0][0] if found.rows else until_s
+        until_s = result.rows[0][0] if result.rows else until_s
     return until_s
 
 
@@ -124,47 +126,49 @@ def has_unsearched_events(admin: AdminSteps) -> Steps[bool]:
 def page(
     admin: AdminSteps, kind: Kind, wanted: Wanted, limit: int, after: Position | Literal["all"] | None
 ) -> Steps[list[Entry]]:
-    """Returns the first entries of one kind, in order. ``after`` leaves out some, or all, of those due at ``since_s``."""
-    found: list[Entry] = []
+    """Returns the first timers or delayed events that are ``wanted``, by due time. ``after`` skips those due at
+    ``wanted.since_s`` up to a position, or all of them."""
+    entries: list[Entry] = []
     for table in _TABLES[kind]:
-        which, params = _condition(admin, table, wanted)
+        condition, params = _condition(admin, table, wanted)
         if after == "all":
-            which += f" and {_DUE[table]} > {{time:since}}"
+            condition += f" and {_DUE[table]} > {{time:since}}"
         elif after is not None:
             later = "(source, name) > (:after_source, :after_timer)" if kind == "timer" else "seq > :after_seq"
-            which += f" and ({_DUE[table]} > {{time:since}} or {later})"
+            condition += f" and ({_DUE[table]} > {{time:since}} or {later})"
             params |= {f"after_{name}": value for name, value in after._asdict().items()}
-        found += yield from _entries(admin, table, which, params, limit)
-    return _each_once(found)[:limit]
+        entries += yield from _entries(admin, table, condition, params, limit)
+    return _each_once(entries)[:limit]
 
 
 def with_id(admin: AdminSteps, kinds: Sequence[Kind], wanted: Wanted, id: str) -> Steps[list[Entry]]:
-    """Returns the entries with this event id. Reads all timers and delayed events that are due in the wanted time."""
-    found: list[Entry] = []
+    """Returns the timers and delayed events with this event id. Scans all that are due in the ``wanted`` time range."""
+    entries: list[Entry] = []
     for table in (table for kind in kinds for table in _TABLES[kind]):
-        which, params = _condition(admin, table, wanted)
-        found += yield from _entries(admin, table, f"{which} and id = :id", params | {"id": id}, _EQUALS_MAX, "id = :id")
-    return _each_once(found)
+        condition, params = _condition(admin, table, wanted)
+        entries += yield from _entries(admin, table, f"{condition} and id = :id", params | {"id": id}, _EQUALS_MAX, "id = :id")
+    return _each_once(entries)
 
 
 def with_timer_name(admin: AdminSteps, sources: Sequence[str], name: str, *, lock: bool = False) -> Steps[list[Entry]]:
-    """Returns the timer of this name in each source that has one. ``lock`` waits for those who set, cancel or fire it."""
+    """Returns the timer of this name in each source that has one. ``lock`` locks the rows, and waits for transactions that set,
+    cancel or fire them."""
     params = {"sources": admin.values(sources), "name": name}
     return (yield from _entries(admin, "timers", "source {text:sources} and name = :name", params, _EQUALS_MAX, lock=lock))
 
 
 def content_of(admin: AdminSteps, entry: Entry) -> Steps[Content | None]:
-    """Returns None if the entry is gone."""
+    """Returns the body and headers of a timer's event or a delayed event, or None if it no longer exists."""
     for table in _TABLES[entry.kind]:
-        which = "source = :source and name = :timer" if table == "timers" else "seq = :seq"
-        found = yield admin.sql(
-            f"select body, headers from {{s}}.{table} where {which} and id = :id",
+        condition = "source = :source and name = :timer" if table == "timers" else "seq = :seq"
+        result = yield admin.sql(
+            f"select body, headers from {{s}}.{table} where {condition} and id = :id",
             source=entry.source,
             timer=entry.timer,
             seq=entry.seq,
             id=entry.id,
         )
-        for body, headers in found.rows:
+        for body, headers in result.rows:
             return Content(None if body is None else bytes(body), list(unpack_headers(bytes(headers))) if headers else [])
     return None
 
@@ -177,9 +181,9 @@ def _condition(admin: AdminSteps, table: Table, wanted: Wanted) -> tuple[str, di
         filters.append("key = :key")
         params["key"] = wanted.key
     if wanted.name is not None:
-        has_name, of_name = is_named(admin, wanted.name, "attributes")
-        filters.append(f"({has_name} or name = :name)" if table == "timers" else has_name)
-        params |= of_name
+        name_condition, name_params = is_named(admin, wanted.name, "attributes")
+        filters.append(f"({name_condition} or name = :name)" if table == "timers" else name_condition)
+        params |= name_params
     due = _DUE[table]
     indexed = f"{due} >= {{time:since}} and {due} <= {{time:until}}"
     if table == "timers" and wanted.key is not None:
@@ -188,7 +192,14 @@ def _condition(admin: AdminSteps, table: Table, wanted: Wanted) -> tuple[str, di
 
 
 def _entries(
-    admin: AdminSteps, table: Table, which: str, params: dict[str, Any], limit: int, indexed: str = "", *, lock: bool = False
+    admin: AdminSteps,
+    table: Table,
+    condition: str,
+    params: dict[str, Any],
+    limit: int,
+    indexed: str = "",
+    *,
+    lock: bool = False,
 ) -> Steps[list[Entry]]:
     due = _DUE[table]
     rows = admin.unread_events(indexed) if table == "outbox" else f"{{s}}.{table}"
@@ -196,18 +207,23 @@ def _entries(
     place = "0, name" if is_timer else "seq, null"
     of_timer = "{unixof:latest_at}, error" if is_timer else "null, null"
     order = "source, name" if is_timer else "seq"
-    found = yield admin.sql(
+    lock_clause = " {lock}" if lock else ""
+    result = yield admin.sql(
         f"select {{unixof:{due}}} as due_s, {place}, id, source, type, topic, key, time, {of_timer}, "
-        f"{of_task('attributes')} from {rows} e where {which} order by {due}, {order} limit {limit:d}{' {lock}' * lock}",
+        f"{of_task('attributes')} from {rows} e where {condition} order by {due}, {order} limit {limit:d}{lock_clause}",
         scan_max=SCAN_MAX,
         **params,
     )
-    entries = [Entry._make((table, *row)) for row in found.rows]
-    return [one._replace(key=None if one.key is None else bytes(one.key), name=name_in(one.type, one.name)) for one in entries]
+    entries = [Entry._make((table, *row)) for row in result.rows]
+    return [
+        entry._replace(key=None if entry.key is None else bytes(entry.key), name=name_in(entry.type, entry.name))
+        for entry in entries
+    ]
 
 
 def _each_once(entries: Sequence[Entry]) -> list[Entry]:
-    """A relay that reads the log copies an event some seconds before it stores its cursor. The copy counts. The sort is stable,
-    so timers stay in the database's order of names."""
-    unique = {(one.seq, one.source, one.timer): one for one in entries}
-    return sorted(unique.values(), key=lambda one: (one.due_s, one.seq))
+    """Removes duplicates from scheduled events, and sorts them by due time. A relay that reads the log copies an event to
+    ``delayed`` some seconds before it stores its cursor, so the event may be read twice; the copy wins. The sort is stable, so
+    timers stay in the database's order of names."""
+    unique = {(entry.seq, entry.source, entry.timer): entry for entry in entries}
+    return sorted(unique.values(), key=lambda entry: (entry.due_s, entry.seq))

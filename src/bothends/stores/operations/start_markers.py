@@ -1,4 +1,4 @@
-"""Reads the start markers (the table ``runs``) for what they tell of crashes and of busy workers."""
+"""Reads the start markers (the table ``runs``) to find repeated crashes and busy workers."""
 
 from __future__ import annotations
 
@@ -12,23 +12,24 @@ from bothends.stores.steps import Steps
 __all__ = ["Marker", "crashed_with", "exclusive", "is_crashing", "opened_within"]
 
 _CRASHING = "r.crashes + r.lapses > case when r.alone then 0 else 1 end"
-"""A marker counts the deaths after the first one, and that of a lapsed run one more in advance."""
+"""The SQL condition for a start marker whose messages have seen at least two process deaths. A marker counts the deaths after
+the first one, and that of a run that no longer runs by itself counts one more in advance."""
 
 
 class Marker(NamedTuple):
     worker: str
     messages: list[tuple[str, str]]
-    """The source and id of each."""
+    """The source and id of each message that the marker covers."""
 
 
 def _marker(worker: str, messages: str) -> Marker:
-    return Marker(worker, [tuple(one) for one in json.loads(messages)])
+    return Marker(worker, [tuple(name) for name in json.loads(messages)])
 
 
 def is_crashing(texts: SqlTexts, consumer: int, since_s: float) -> Steps[bool]:
-    """Returns whether processes have died at least twice with a message that is still not done. An inbox row from before the
-    run says nothing: without an inbox, or when a dead letter is published again, the message runs all the same."""
-    found = yield texts.sql(
+    """Returns whether processes have died at least twice while running a message that is still unfinished. An inbox row from
+    before the run is ignored: without an inbox, or when a dead letter is published again, the message runs despite that row."""
+    result = yield texts.sql(
         f"""select 1 from {{s}}.runs r where r.consumer = :consumer and not r.voided and r.opened > {{ago:since_s}}
            and {_CRASHING}
            and exists (select 1 from {{pairs:r.messages}} m where not exists (select 1 from {{s}}.inbox i
@@ -37,37 +38,37 @@ def is_crashing(texts: SqlTexts, consumer: int, since_s: float) -> Steps[bool]:
         consumer=consumer,
         since_s=since_s,
     )
-    return bool(found.rows)
+    return bool(result.rows)
 
 
 def crashed_with(texts: SqlTexts, consumer: int, source: str, id: str) -> Steps[list[int]]:
     """Returns the start markers which say that processes have died at least twice with this message. Its parked row does not
     count those deaths."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"""select r.id from {{s}}.runs r where r.consumer = :consumer and not r.voided and {_CRASHING}
            and exists (select 1 from {{pairs:r.messages}} m where m.source = :source and m.id = :id)""",
         consumer=consumer,
         source=source,
         id=id,
     )
-    return [int(run) for (run,) in found.rows]
+    return [int(run) for (run,) in result.rows]
 
 
 def exclusive(texts: SqlTexts, consumer: int) -> Steps[list[tuple[Marker, float]]]:
     """Returns the markers of crash suspects that run exclusively, each with its age in seconds."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select messages, worker, {age:opened} from {s}.runs where consumer = :consumer and alone and lapses >= :lapses "
         "and not voided order by id limit 10",
         consumer=consumer,
         lapses=LAPSES_MAX,
     )
-    return [(_marker(worker, messages), age_s) for messages, worker, age_s in found.rows]
+    return [(_marker(worker, messages), age_s) for messages, worker, age_s in result.rows]
 
 
 def opened_within(texts: SqlTexts, consumer: int, age_s: float) -> Steps[list[Marker]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select worker, messages from {s}.runs where consumer = :consumer and not voided and opened > {ago:ago_s} limit 1000",
         consumer=consumer,
         ago_s=age_s,
     )
-    return [_marker(*row) for row in found.rows]
+    return [_marker(*row) for row in result.rows]

@@ -29,11 +29,11 @@ _ROWS: dict[RowKind, str] = {
     "kept": "kept where count > 0",
 }
 _SINCE: dict[RowKind, int] = {"kept": 8, "timers": 11}
-"""The first version of the tables that has these."""
+"""The first schema version that has the table of each of these kinds."""
 
 
 def count_lost_contents(admin: AdminSteps, version: int, to: int) -> Steps[dict[RowKind, int]]:
-    """Counts the rows that matter in those tables which a step from ``version`` down to ``to`` drops."""
+    """Counts, by kind, the data that a downgrade from schema ``version`` to version ``to`` would delete."""
     if to == 0:
         return (yield from count_contents(admin, version))
     counts: dict[RowKind, int] = {}
@@ -44,7 +44,8 @@ def count_lost_contents(admin: AdminSteps, version: int, to: int) -> Steps[dict[
 
 
 def count_contents(admin: AdminSteps, version: int) -> Steps[dict[RowKind, int]]:
-    """Counts the rows that matter in tables of this version, each kind up to ``COUNT_MAX``."""
+    """Counts, by kind, the data that dropping bothends's tables of this schema version would delete, each kind up to
+    ``COUNT_MAX``."""
     waiting = yield admin.waiting(COUNT_MAX, SCAN_MAX)
     events = sum(row[1] for row in waiting.rows)
     stopped = events >= COUNT_MAX or not all(row[3] for row in waiting.rows)

@@ -15,19 +15,19 @@ class TimerCounts(NamedTuple):
     waiting: int
     due: int
     overdue_s: float
-    """Seconds since the first one became due, or 0."""
+    """Seconds since the earliest timer became due, or 0."""
     refused: int
-    """Those whose event the outbox has refused."""
+    """The number of timers that could not fire because the outbox refused their event."""
     error: str
-    """The reason of one of these."""
+    """The error of one of the refused timers."""
 
 
 def count_timers(admin: AdminSteps) -> Steps[TimerCounts]:
-    found = yield admin.sql(
+    result = yield admin.sql(
         "select (select {age:due_at} from {s}.timers order by due_at limit 1), "
         "(select error from {s}.timers where error is not null order by source limit 1)"
     )
-    age_s, error = found.rows[0]
+    age_s, error = result.rows[0]
     if age_s is None:
         return TimerCounts(0, 0, 0.0, 0, "")
     waiting = yield from counted(admin, "{s}.timers order by due_at")

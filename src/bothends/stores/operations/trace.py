@@ -54,7 +54,8 @@ _CONTENT: dict[ContentTable, str] = {
 
 
 class AddedEvent(NamedTuple):
-    """An event in the outbox. Here and below, times are RFC 3339, and ``name`` is a task's, or None for other messages."""
+    """An event that a trace has found in the outbox. In all classes of this module, times are RFC 3339, and ``name`` is a
+    task's name, or None for other messages."""
 
     id: str
     source: str
@@ -68,7 +69,7 @@ class AddedEvent(NamedTuple):
 class InboxTrace(NamedTuple):
     source: str
     state: str
-    """The stored letter."""
+    """The inbox state, as the single letter that is stored."""
     at: str
 
 
@@ -111,11 +112,11 @@ class EffectTrace(NamedTuple):
 class Content(NamedTuple):
     body: bytes | None
     headers: bytes
-    """Packed, or empty."""
+    """The packed headers, or empty."""
 
 
 class KeyEvent(NamedTuple):
-    """An event of a key, and where it was found."""
+    """An event that a search by key has found, and the table in which it was."""
 
     id: str
     type: str
@@ -127,52 +128,52 @@ class KeyEvent(NamedTuple):
 
 
 def added_events(texts: SqlTexts, table: OutboxTable, ids: Sequence[str]) -> Steps[list[AddedEvent]]:
-    """Returns the events with these ids, of any source."""
+    """Returns the events with these ids in one of the outbox's tables, from any source."""
     params: dict[str, Any] = {}
-    waits = f" and {NOT_WITHDRAWN}" * (table == "delayed")
-    found = yield texts.sql(
+    not_withdrawn = f" and {NOT_WITHDRAWN}" if table == "delayed" else ""
+    result = yield texts.sql(
         f"select id, source, type, topic, key, time, {of_task('attributes')} from {{s}}.{table} "
-        f"where id in ({listed(params, 'id', ids)}){waits} limit 1000",
+        f"where id in ({listed(params, 'id', ids)}){not_withdrawn} limit 1000",
         **params,
     )
-    return [AddedEvent._make(_decode_task_name(row)) for row in found.rows]
+    return [AddedEvent._make(_decode_task_name(row)) for row in result.rows]
 
 
 def inbox_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[InboxTrace]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}", consumer=consumer, id=id
     )
-    return [InboxTrace._make(row) for row in found.rows]
+    return [InboxTrace._make(row) for row in result.rows]
 
 
 def parked_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[ParkedTrace]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, "
         f"{of_task('headers')} from {{s}}.parked where id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [ParkedTrace._make(_decode_task_name(row)) for row in found.rows]
+    return [ParkedTrace._make(_decode_task_name(row)) for row in result.rows]
 
 
 def dead_letter_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[DeadLetterTrace]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         "select id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
         f"{of_task('headers')} from {{s}}.dead_letters where message_id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [DeadLetterTrace._make(_decode_task_name(row)) for row in found.rows]
+    return [DeadLetterTrace._make(_decode_task_name(row)) for row in result.rows]
 
 
 def effect_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[EffectTrace]]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects "
         f"where name <> '{ON_DEAD}' and message_id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [EffectTrace._make(row) for row in found.rows]
+    return [EffectTrace._make(row) for row in result.rows]
 
 
 def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
@@ -183,25 +184,26 @@ def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
 def received_sources(texts: SqlTexts, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
     """Returns (id, source) of those of these events that the consumer's inbox has."""
     params: dict[str, Any] = {}
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({listed(params, 'id', ids)}) limit 1000",
         consumer=consumer,
         **params,
     )
-    return [(id, source) for id, source in found.rows]
+    return [(id, source) for id, source in result.rows]
 
 
 def content_of(texts: SqlTexts, table: ContentTable, source: str, id: str, consumer: int | None) -> Steps[Content | None]:
-    """Returns None if the table lacks the event. The tables of the outbox need no ``consumer``."""
-    found = yield texts.sql(
+    """Returns the body and headers of an event in ``table``, or None if it is not there. The tables of the outbox need no
+    ``consumer``."""
+    result = yield texts.sql(
         f"select body, headers from {{s}}.{_CONTENT[table]} = :id and source = :source limit 1",
         id=id,
         source=source,
         consumer=consumer,
     )
-    if not found.rows:
+    if not result.rows:
         return None
-    body, headers = found.rows[0]
+    body, headers = result.rows[0]
     return Content(None if body is None else bytes(body), bytes(headers or b""))
 
 
@@ -210,7 +212,7 @@ def content_of(texts: SqlTexts, table: ContentTable, source: str, id: str, consu
 
 def key_in_all_tables(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
     """Returns events of ``key`` that are still in the outbox, or that are parked or dead at a consumer. Reads whole tables."""
-    found: dict[str, KeyEvent] = {}
+    events: dict[str, KeyEvent] = {}
     for table, id_, column, at in (
         ("outbox", "id", "key", "time"),
         ("held", "id", "key", "time"),
@@ -223,26 +225,26 @@ def key_in_all_tables(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
             f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key
         )
         for row in rows.rows:
-            found.setdefault(row[0], KeyEvent(row[0], row[1], row[2], table))
-    return list(found.values())
+            events.setdefault(row[0], KeyEvent(row[0], row[1], row[2], table))
+    return list(events.values())
 
 
 def key_in_latest_rows(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
     """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox, and as many held ones."""
-    found: list[KeyEvent] = []
+    events: list[KeyEvent] = []
     for table in ("outbox", "held"):
         rows = yield texts.sql(
             f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} order by seq desc "
             f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}",
             key=key,
         )
-        found += map(KeyEvent._make, rows.rows)
-    return found
+        events += map(KeyEvent._make, rows.rows)
+    return events
 
 
 def key_at_consumer(texts: SqlTexts, consumer: int, topic: str, key: bytes) -> Steps[list[KeyEvent]]:
     """Returns the parked messages and open dead letters of ``key`` in one topic, which an index finds."""
-    found: list[KeyEvent] = []
+    events: list[KeyEvent] = []
     for select in (
         "id, type, {at:parked_at}, 'parked' from {s}.parked where",
         "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and",
@@ -250,5 +252,5 @@ def key_at_consumer(texts: SqlTexts, consumer: int, topic: str, key: bytes) -> S
         rows = yield texts.sql(
             f"select {select} {KEY} limit {_KEY_EVENTS_MAX}", consumer=consumer, topic=topic, keyed=True, key=queue_key(key)
         )
-        found += map(KeyEvent._make, rows.rows)
-    return found
+        events += map(KeyEvent._make, rows.rows)
+    return events

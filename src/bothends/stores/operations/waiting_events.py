@@ -16,19 +16,19 @@ def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
 
     Dead events are not counted, since none is published until an operator acts.
     """
-    found = yield admin.waiting(COUNT_MAX, SCAN_MAX)
-    stopped = sum(row[1] for row in found.rows) >= COUNT_MAX or not all(row[3] for row in found.rows)
-    counts = {str(row[0]): at_least(int(row[1]), stopped) for row in found.rows}
+    result = yield admin.waiting(COUNT_MAX, SCAN_MAX)
+    stopped = sum(row[1] for row in result.rows) >= COUNT_MAX or not all(row[3] for row in result.rows)
+    counts = {str(row[0]): at_least(int(row[1]), stopped) for row in result.rows}
     for rows in (
         "{s}.held where state <> 'dead' order by seq",
         f"{{s}}.delayed where {NOT_WITHDRAWN} order by seq",
         "{s}.timers order by due_at",
     ):
-        found = yield admin.sql(
+        result = yield admin.sql(
             f"select topic, count(*) from (select topic from {rows} limit :cap) counted group by topic",
             cap=COUNT_MAX,
         )
-        stopped = sum(count for _, count in found.rows) >= COUNT_MAX
-        for topic, count in found.rows:
+        stopped = sum(count for _, count in result.rows) >= COUNT_MAX
+        for topic, count in result.rows:
             counts[topic] = counts.get(topic, 0) + at_least(count, stopped)
     return counts

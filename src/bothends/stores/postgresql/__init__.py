@@ -76,7 +76,8 @@ class PostgresqlStore(Store):
         from bothends.stores.guard import Guard
         from bothends.stores.postgresql.connection import connect
 
-        for_handlers = factory is not None and issubclass(factory, Guard)  # their sessions are ended by their heartbeats
+        # a frozen worker's sessions are ended by way of their heartbeats
+        for_handlers = factory is not None and issubclass(factory, Guard)
         return connect(self.url, name=name, factory=factory, ends_with_client=not for_handlers)
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:

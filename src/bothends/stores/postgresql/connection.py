@@ -1,6 +1,7 @@
-"""Opens connections to PostgreSQL over psycopg 3, for bothends itself.
+"""Opens bothends's own connections to PostgreSQL with psycopg 3.
 
-They are in autocommit mode, with BEGIN and COMMIT as statements, since only the command tag tells whether a COMMIT committed.
+They are in autocommit mode, and send BEGIN and COMMIT as statements, since only the command tag shows whether a COMMIT
+committed.
 """
 
 from __future__ import annotations
@@ -61,10 +62,11 @@ CONNECT_TIMEOUT_S = 5
 UNANSWERED = {"keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3_000}
 """libpq options with which a connection breaks about three seconds after the network is cut, instead of many minutes."""
 _KEEPALIVES = {"keepalives_idle": 5, "keepalives_interval": 2, "keepalives_count": 5}
-"""TCP keepalives of a worker's connections, which notice a dead host after 15 s. The URL may give others."""
+"""TCP keepalives of a worker's connections, which notice a dead server after 15 s. The URL may give others."""
 
 _NO_DATABASE = re.compile(r'database "(.+?)" does not exist')
-# Names the isolation level, since a role may have another default: each statement must see what was committed before it.
+# BEGIN names the isolation level, because a role may have another default. Under REPEATABLE READ, a statement that has waited
+# for another transaction would not see what that one committed.
 BEGIN, COMMIT = Sql("begin isolation level read committed"), Sql("commit")
 _READ_ONLY = Sql("set transaction read only")
 _REST_S = 1.0
@@ -73,14 +75,14 @@ _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR, Transac
 
 
 def dsn(url: str) -> str:
-    """Returns the URL as libpq reads it, without a driver's name (``postgresql+asyncpg://``), its own parameters and
-    ``password_from``."""
+    """Converts a database URL to the form that libpq accepts: without SQLAlchemy's driver name (``postgresql+asyncpg://``),
+    that driver's own parameters, and ``password_from``."""
     return passwords.taken_from(normal_database(url))[0] if re.match(r"postgres(?:ql)?(?:\+\w+)?://", url) else url
 
 
 def login(url: str) -> dict[str, Any]:
-    """Returns libpq's ``password`` for one new connection, if the URL names a function for it. Raises StoreUnavailable if that
-    fails, and ConfigError if there is no such function."""
+    """Returns the ``password`` argument for one new connection, by calling the function that the URL's ``password_from`` names;
+    an empty dict if it names none. Raises StoreUnavailable if the call fails, and ConfigError if there is no such function."""
     function = passwords.taken_from(url)[1]
     try:
         return {"password": passwords.ask(function)} if function else {}
@@ -100,11 +102,12 @@ def _arguments(url: str, name: str, factory: type[Any] | None = None) -> dict[st
 
 
 def ending_with_client(backend_pid: int) -> str:
-    """Returns a statement after which the server ends this session within a second of its client, even while a statement
-    waits. Otherwise the session keeps its locks, and carries that statement out whenever the wait is over.
+    """Returns a statement that makes the server end this session within a second of its client's disconnect, even while a
+    statement waits. Otherwise the session keeps its locks, and carries that statement out whenever the wait is over.
 
-    It changes nothing if the role has an interval of its own, on a server that may be unable to watch sockets, and behind a
-    pooler, which makes up the ``backend_pid`` of the login and shares its sessions."""
+    It changes nothing if the role has its own check interval, on a server that may be unable to watch sockets, and behind a
+    pooler, which announces a fake ``backend_pid`` at login and shares its sessions.
+    """
     return (
         "select set_config('client_connection_check_interval', '1s', false) "
         f"where pg_backend_pid()::bigint = {backend_pid} and version() like '%linux%' "
@@ -112,7 +115,7 @@ def ending_with_client(backend_pid: int) -> str:
     )
 
 
-def _is_amid(driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> bool:
+def _has_unfinished_operation(driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> bool:
     """Returns whether a COPY, a stream or a pipeline was begun on this connection and not ended. A ROLLBACK would wait for its
     end."""
     pgconn = driver.pgconn
@@ -132,31 +135,35 @@ def _explain_no_commit(status: int) -> Exception:
 
 
 def _check_tag(tag: str | None) -> None:
+    # PostgreSQL answers the COMMIT of a failed transaction with the tag ROLLBACK and no error. Without this check the messages
+    # would be acknowledged although nothing was stored.
+    """Raises CommitRefused unless the server's command tag says that the transaction was committed."""
     if tag != "COMMIT":
         raise CommitRefused(f"COMMIT was answered with {tag}: nothing was committed")
 
 
 def as_text(value: str | int | float | bytes | None) -> bytes | None:
-    """Returns a parameter as libpq takes it. The statement must cast it to its type."""
+    """Encodes a query parameter in libpq's text format. The statement must cast it to its type."""
     if value is None:
         return None
     if isinstance(value, bytes):
         return b"\\x" + value.hex().encode()
     text = str(value).encode()
-    if 0 in text:  # libpq would end the text there
+    if 0 in text:  # libpq would silently cut the text off at the NUL
         raise psycopg.DataError("PostgreSQL text cannot contain NUL (0x00)")
     return text
 
 
 def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]) -> Generator[Any, Any, Any]:
-    """Passes on the waits of a generator of psycopg, which wakes it ten times a second. Raises NoAnswer if the server is
-    silent for longer than ``may_wait`` allows."""
+    """Wraps a psycopg I/O generator, and raises NoAnswer once the server has been silent for longer than ``may_wait`` allows.
+    It relies on psycopg waking the generator ten times a second."""
     silent_since = None
     try:
         wanted = next(sending)
         while True:
             if ready := (yield wanted):
                 silent_since = None
+            # psycopg woke the generator although the socket is not ready, so the server is still silent.
             else:
                 silent_since = silent_since or time.monotonic()
                 if not may_wait(silent_s := time.monotonic() - silent_since):
@@ -167,8 +174,8 @@ def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]
 
 
 class _Base:
-    """Answers questions from the state that libpq keeps, without asking the server, and decides which statements are sent
-    together."""
+    """The logic that synchronous and asynchronous PostgreSQL connections share. It reads the state that libpq keeps, without
+    asking the server, and decides which statements are sent together."""
 
     driver: Any
     pooler: Pooler | None = None
@@ -190,26 +197,32 @@ class _Base:
         return bool(self.driver.pgconn.status != ConnStatus.BAD)
 
     def _setting_up(self, *, ends_with_client: bool) -> Steps[None]:
-        """Runs on the new connection. Notices a pooler or a load balancer, and corrects the role's settings."""
+        """Sets up a new connection: detects a pooler or a load balancer, and overrides unsafe settings of the role."""
         driver = self.driver
         server, corrections = yield from wrong_settings()
+        # The login reached a primary, but a standby answered this query: a load balancer sends reads elsewhere, so we would not
+        # see our own writes.
         if server.is_standby and driver.info.parameter_status("in_hot_standby") == "off":
             raise _reads_from_a_standby()
-        # The option must be the client's own, and must have reached the server. A pooler passes no options on.
+        # Trust ``bothends.pooler=off`` only if this client sent it and the server has it. A pooler passes no options on, so a
+        # value on the server alone may be the role's default.
         is_direct = server.has_pooler_off and b"bothends.pooler" in driver.pgconn.options
         if is_direct or not is_made_up(driver, server.pid):
             yield from put_right(corrections)
             if ends_with_client:
                 yield Sql(ending_with_client(server.pid))
             return
+        # Behind a pooler, a SET would stay with one server process and reach its next client. So the settings are kept here,
+        # and repeated in each transaction.
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
         self.pooler = Pooler(driver, corrections, kept)
-        if corrections:  # fails if the role may not make them
-            yield Sql(f"do $$ begin {''.join(f'set local {one}; ' for one in corrections)}end $$")
+        # Try the corrections once, so that a role that may not make them fails at login instead of in every transaction.
+        if corrections:
+            yield Sql(f"do $$ begin {''.join(f'set local {correction}; ' for correction in corrections)}end $$")
 
     def _in_time(self, statement: Sql) -> Generator[Any, Any, Result]:
-        """Runs a statement of ``_setting_up``. Raises StoreUnavailable without an answer within the URL's ``connect_timeout``:
-        a pooler accepts a login by itself, and then lets the first statement wait for minutes."""
+        """Runs a statement of ``_setting_up``. Raises StoreUnavailable if no answer comes within the URL's ``connect_timeout``:
+        a pooler accepts a login by itself, and may then let the first statement wait for minutes."""
         limit_s = float(self.driver.info.get_parameters().get("connect_timeout") or 0)
         sending = self._round_trips.send([statement])
         try:
@@ -226,11 +239,14 @@ class _Base:
         return [BEGIN] if self.pooler is None else [BEGIN, *self.pooler.after_begin()]
 
     def _committing(self, checks: Sequence[Sql]) -> tuple[list[Sql], int]:
-        """Returns the statements that commit, and the place of COMMIT among them. Raises CommitRefused."""
+        """Returns the statements that commit the transaction, and the index of COMMIT among them. Raises CommitRefused if there
+        is no healthy transaction."""
         if (status := self.driver.pgconn.transaction_status) != TransactionStatus.INTRANS:
             raise _explain_no_commit(status)
         if self.pooler is None:
             return [*checks, COMMIT], len(checks)
+        # The pooler keeps this server process for us until the round trip ends. So the statements around COMMIT can still clear
+        # what would otherwise reach its next client.
         before = [*self.pooler.before_commit(left_session_state=self._has_session_state()), *checks]
         return [*before, COMMIT, *self.pooler.after_commit()], len(before)
 
@@ -241,31 +257,34 @@ class _Base:
         return self._guard is not None and self._guard.left_session_state
 
     def _ended(self) -> None:
-        """Notes that the statements of ``_committing`` or ``_rolling_back`` have run."""
+        """Records that a commit or rollback behind a pooler has cleared the session state that a handler left."""
         if self.pooler is not None and self._has_session_state():
             self.driver.left_session_state = False
 
     def _with_state(self, pooler: Pooler, statement: Sql) -> Calls[Result] | None:
-        """Returns the calls that run a statement together with the session's state, or None if it needs none."""
+        """Returns the calls that run a statement behind a pooler together with the settings that it needs, or None if it needs
+        none."""
         if statement in POSTGRESQL.begin_reading:
-            return self._answer_among([*self._beginning(), _READ_ONLY], 0)
+            return self._send_and_pick_result([*self._beginning(), _READ_ONLY], 0)
         if statement is RESET_ALL:
-            return self._answer_among([statement, *pooler.after_reset()], 0)
+            return self._send_and_pick_result([statement, *pooler.after_reset()], 0)
         status = self.driver.pgconn.transaction_status
         is_inside = status == TransactionStatus.INTRANS
         before = pooler.time_limit() if is_inside else [*pooler.corrections, *pooler.time_limit()]
         if not before or not (is_inside or status == TransactionStatus.IDLE):
             return None
         if is_inside:
-            return self._answer_among([*before, statement], -1)
-        return self._answer_among([BEGIN, *before, statement, COMMIT], -2)
+            return self._send_and_pick_result([*before, statement], -1)
+        # SET LOCAL lasts for one transaction only, so a statement outside a transaction gets one of its own.
+        return self._send_and_pick_result([BEGIN, *before, statement, COMMIT], -2)
 
     def _setup(self) -> Sequence[Bound]:
-        """Returns what must follow RESET ALL on a direct connection."""
+        """Returns the statements that restore an ORM's settings after RESET ALL, on a connection without a pooler."""
         return () if self._guard is None else self._guard.setup
 
-    def _answer_among(self, statements: Sequence[Sql | Bound], place: int) -> Calls[Result]:
-        """Returns the result of one of the statements. If they fail, a transaction that they have begun is rolled back."""
+    def _send_and_pick_result(self, statements: Sequence[Sql | Bound], place: int) -> Calls[Result]:
+        """Sends statements in one round trip, and returns the result of the one at index ``place``. If they fail, a transaction
+        that they have begun is rolled back."""
         try:
             result: Result = yield partial(self._at_once, statements, place)
         except (Exception, asyncio.CancelledError):
@@ -275,7 +294,9 @@ class _Base:
         return result
 
     def _sending(self, statements: Sequence[Sql | Bound], place: int, text: str | None) -> Generator[Any, Any, Result]:
-        """A handler that has left something in the session may also have deallocated the prepared statements."""
+        """Returns the psycopg generator that sends statements in one round trip. They are only prepared on a worker's direct
+        connection, and not after a handler has left session state, since it may also have deallocated the prepared
+        statements."""
         guard = self._guard
         prepare = self.pooler is None and guard is not None and not guard.left_session_state
         return self._round_trips.send(statements, place, prepare=prepare, query=text)
@@ -284,7 +305,8 @@ class _Base:
 class PostgresqlConnection(_Base):
     def __init__(self, driver: psycopg.Connection[Any]) -> None:
         super().__init__(driver)
-        self._cursor = psycopg.RawCursor(driver, row_factory=tuple_row)  # leaves the text alone, and saves 12 us
+        # A raw cursor does not rewrite placeholders, which saves 12 us for each statement.
+        self._cursor = psycopg.RawCursor(driver, row_factory=tuple_row)
         self._cursor.format = getattr(driver, "results", Format.TEXT)
 
     def set_up(self, *, ends_with_client: bool) -> None:
@@ -296,6 +318,7 @@ class PostgresqlConnection(_Base):
     def execute(self, statement: Sql, /) -> Result:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return drive(calls, call)
+        # RESET ALL also undoes the settings with which an ORM set the connection up, so they are repeated right after it.
         if statement is RESET_ALL and (setup := self._setup()):
             return self._at_once([statement, *setup], 0)
         if self._round_trips.replaces_cursor(statement):
@@ -307,8 +330,8 @@ class PostgresqlConnection(_Base):
 
     def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1, text: str | None = None) -> Result:
         with self.driver.lock:
-            found: Result = self.driver.wait(self._sending(statements, place, text))
-        return found
+            result: Result = self.driver.wait(self._sending(statements, place, text))
+        return result
 
     def begin(self) -> None:
         if self.pooler is None:
@@ -329,7 +352,9 @@ class PostgresqlConnection(_Base):
     def rollback(self) -> None:
         if self.driver.closed or not self.in_transaction():
             return
-        if _is_amid(self.driver):
+        # A handler left a COPY, a stream or a pipeline open, and ROLLBACK would wait for it to end. Closing the connection
+        # makes the server roll back instead.
+        if _has_unfinished_operation(self.driver):
             self.driver.close()
             return
         try:
@@ -367,8 +392,8 @@ class PostgresqlAsyncConnection(_Base):
 
     async def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1, text: str | None = None) -> Result:
         async with self.driver.lock:
-            found: Result = await self.driver.wait(self._sending(statements, place, text))
-        return found
+            result: Result = await self.driver.wait(self._sending(statements, place, text))
+        return result
 
     async def begin(self) -> None:
         if self.pooler is None:
@@ -388,14 +413,14 @@ class PostgresqlAsyncConnection(_Base):
 
     async def rollback(self) -> None:
         if self.driver.pgconn.transaction_status == TransactionStatus.ACTIVE:
-            # A task that a handler has left running waits on the socket. Closing that would disturb the next connection
-            # that gets its number, so the statement gets a moment to end.
+            # A task that a handler left running still waits on the socket. If the socket were closed now, the next connection
+            # could get its descriptor number and be disturbed by that task. So the statement gets a moment to end first.
             with suppress(TimeoutError):
                 async with asyncio.timeout(_REST_S), self.driver.lock:
                     pass
         if self.driver.closed or not self.in_transaction():
             return
-        if _is_amid(self.driver):
+        if _has_unfinished_operation(self.driver):
             await self.driver.close()
             return
         try:
@@ -418,7 +443,8 @@ def _explained(url: str) -> Iterator[None]:
     except psycopg.OperationalError as error:
         raise _unavailable(error) from error
     except psycopg.ProgrammingError:
-        raise _unreadable(url) from None  # libpq repeats the URL, password and all
+        # Drop the cause, because libpq's message repeats the URL with its password.
+        raise _unreadable(url) from None
 
 
 def connect(
@@ -448,8 +474,9 @@ async def connect_async(
     name: str = "bothends",
     factory: type[psycopg.AsyncConnection[Any]] | None = None,
 ) -> PostgresqlAsyncConnection:
-    """Does the same as ``connect`` for coroutines."""
+    """Opens an asynchronous PostgreSQL connection of class ``factory``. Raises the same errors as ``connect``."""
     with _explained(url):
+        # The user's password function may block, so it must not run on the event loop.
         password = await asyncio.to_thread(login, url) if passwords.PARAMETER in url else {}
         driver = await (factory or psycopg.AsyncConnection).connect(dsn(url), **_arguments(url, name, factory), **password)
         connection = PostgresqlAsyncConnection(driver)
@@ -463,17 +490,18 @@ async def connect_async(
 
 def _unavailable(error: psycopg.OperationalError) -> StoreUnavailable:
     # Joins the lines of libpq's message. Its question whether a server is running is left out: the hint below asks the same.
-    said = ". ".join(line.strip(" \t.") for line in str(error).splitlines() if line.strip() and not line.endswith("?"))
+    message = ". ".join(line.strip(" \t.") for line in str(error).splitlines() if line.strip() and not line.endswith("?"))
     hint = "is it up, and does `bothends config` show the right URL?"
-    if missing := _NO_DATABASE.search(said):  # libpq gives no SQLSTATE (3D000) when a connection is refused
+    if missing := _NO_DATABASE.search(message):  # libpq gives no SQLSTATE (3D000) when a connection is refused
         hint = f"create it (`createdb {shlex.quote(missing[1])}`), or set the right URL (`bothends config` shows it)"
-    elif "unsupported startup parameter" in said:
+    elif "unsupported startup parameter" in message:
         hint = "the pooler passes no options on: take them out of the URL or Django's OPTIONS, and run `alter role ... set ...`"
-    return StoreUnavailable(f"PostgreSQL cannot be used: {said}; {hint}")
+    return StoreUnavailable(f"PostgreSQL cannot be used: {message}; {hint}")
 
 
 def _reads_from_a_standby() -> StoreUnavailable:
-    """It is no ConfigError, since a pooler may also answer like this during a failover."""
+    """Returns the error for a connection whose reads go to a standby. It is not a ConfigError, since a pooler may also behave
+    like this during a failover."""
     return StoreUnavailable(
         "PostgreSQL cannot be used: the login has reached a primary, but a standby has answered a query, so bothends would "
         "not see its own writes; if the URL leads to Pgpool-II, add this database to its database_redirect_preference_list "

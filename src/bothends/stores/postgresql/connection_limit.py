@@ -1,4 +1,4 @@
-"""Reads PostgreSQL's limits on connections. Any role may."""
+"""Reads PostgreSQL's limits on connections. Needs no special privileges."""
 
 from __future__ import annotations
 
@@ -19,5 +19,5 @@ _LIMITS = Sql("""
 
 
 def connection_limit() -> Steps[ConnectionLimit]:
-    found = yield _LIMITS
-    return ConnectionLimit(*(math.inf if most < 0 else most for row in found.rows for most in row))
+    result = yield _LIMITS
+    return ConnectionLimit(*(math.inf if most < 0 else most for row in result.rows for most in row))

@@ -27,7 +27,8 @@ POSTGRESQL = Dialect(
     inserts_in_with=True,
     begin_reading=(Sql("begin read only", rows=False),),
 )
-# Each reading of the clock is a subquery, which runs once. PostgreSQL searches no index for a value that keeps changing.
+# Each reading of the clock is a subquery, so that it is evaluated once. PostgreSQL cannot use an index to compare with a value
+# that changes for each row.
 _NOW = "(select clock_timestamp())"
 _UNIX = "(select extract(epoch from clock_timestamp())::float8)"
 _IN = "(select clock_timestamp() + make_interval(secs => cast(:{} as float8)))"
@@ -81,10 +82,10 @@ class PostgresqlAdmin(AdminSteps):
     def prepare(self) -> Steps[None]:
         # A snapshot from before the wait for the lock would not see the migrations that another process has just applied.
         yield Sql("set transaction isolation level read committed", rows=False)
-        yield from _need_text()
+        yield from _reject_sql_ascii()
         yield Sql("select pg_advisory_xact_lock(hashtextextended(:name, 0))", {"name": f"bothends schema {self.schema}"})
-        found = yield Sql("select 1 from pg_namespace where nspname = :schema", {"schema": self.schema})
-        if not found.rows:  # `if not exists` alone would need the right to create schemas even where it exists
+        result = yield Sql("select 1 from pg_namespace where nspname = :schema", {"schema": self.schema})
+        if not result.rows:  # `if not exists` alone would need the right to create schemas even where it exists
             yield Sql(f"create schema if not exists {self.quoted}", rows=False)
 
     def lock(self, name: str) -> Steps[None]:
@@ -100,8 +101,8 @@ class PostgresqlAdmin(AdminSteps):
         )
 
     def try_lock(self, name: str) -> Steps[bool]:
-        found = yield Sql("select pg_try_advisory_xact_lock(hashtextextended(:name, 0))", {"name": f"{self.quoted}.{name}"})
-        return bool(found.rows[0][0])
+        result = yield Sql("select pg_try_advisory_xact_lock(hashtextextended(:name, 0))", {"name": f"{self.quoted}.{name}"})
+        return bool(result.rows[0][0])
 
     def exists(self) -> Sql:
         return Sql("select to_regclass(:name) is not null", {"name": self.table("meta")})
@@ -118,7 +119,8 @@ class PostgresqlAdmin(AdminSteps):
         )
 
     def waiting(self, rows_max: int, scan_max: int) -> Sql:
-        """The relays' cursors tell which events in the outbox are still waiting."""
+        """Returns a query for the unpublished events by topic. Published events stay in the outbox, so it compares the rows
+        with the relays' cursors."""
         return self.sql(
             """
             with cursors as materialized (
@@ -163,7 +165,8 @@ class PostgresqlAdmin(AdminSteps):
             where c.hwm is null or o.seq > c.hwm or not pg_visible_in_snapshot(o.xid, c.snapshot))"""
 
     def backlog(self) -> Sql:
-        """Goes by the numbers in each child, since the sequence leaps from one to the next."""
+        """Returns a query that estimates the number of unpublished events from the range of row numbers in each child table of
+        the outbox. It treats them separately, because the sequence jumps from one child to the next."""
         spans = " union all ".join(f"select min(seq) as low, max(seq) as high from {{s}}.outbox_{child}" for child in range(3))
         return self.sql(
             f"""
@@ -181,9 +184,9 @@ class PostgresqlAdmin(AdminSteps):
         return sequences.catch_up(self)
 
     def slots(self) -> Steps[Result]:
-        """Returns the recorded slots, and the temporary slot that a relay reads rows from instead: (name, carries messages,
-        done up to, in use, wal_status, bytes of log that it keeps, temporary). Values that the server does not know are
-        null."""
+        """Returns the recorded replication slots, and any temporary slot from which a relay reads rows instead: (name, carries
+        messages, done up to, in use, wal_status, bytes of log that it keeps, temporary). Values that the server does not know
+        are null."""
         kept = yield from SlotSteps(self.schema).name()
         return (
             yield self.sql(
@@ -204,9 +207,9 @@ class PostgresqlAdmin(AdminSteps):
         )
 
 
-def _need_text() -> Steps[None]:
-    found = yield Sql("select current_setting('server_encoding'), current_database()")
-    encoding, name = found.rows[0]
+def _reject_sql_ascii() -> Steps[None]:
+    result = yield Sql("select current_setting('server_encoding'), current_database()")
+    encoding, name = result.rows[0]
     if encoding == "SQL_ASCII":
         raise ConfigError(
             f"the database {name!r} has the encoding SQL_ASCII, which accepts bytes that are not text, and relays would stop "
@@ -216,7 +219,7 @@ def _need_text() -> Steps[None]:
 
 
 def put_right(corrections: Sequence[str]) -> Steps[None]:
-    """Makes the corrections of ``wrong_settings`` for the session."""
+    """Applies the ``corrections`` that ``wrong_settings`` returned, with SET, for the whole session."""
     for correction in corrections:
         yield Sql(f"set {correction}", rows=False)
 
@@ -231,19 +234,19 @@ class ServerProcess(NamedTuple):
 
 
 def wrong_settings() -> Steps[tuple[ServerProcess, list[str]]]:
-    """Returns the server's process, and corrections for two settings that a role or a database may have changed,
-    each as ``name = value``. Raises ConfigError if the server is too old.
+    """Returns a description of the server process, and corrections (``name = value``) for two settings that a role or a
+    database may have changed. Raises ConfigError if the server is too old.
 
-    With ``session_replication_role = replica`` no trigger and no foreign key works. These free the lanes of dead relays, put
-    held rows in order, and refuse a handler's COMMIT. READ COMMITTED is needed so that a statement that has waited for another
-    transaction sees its changes.
+    With ``session_replication_role = replica`` no trigger and no foreign key works. bothends needs them to free the lanes of
+    dead relays, keep held rows in order, and refuse a handler's COMMIT. READ COMMITTED is needed so that a statement that has
+    waited for another transaction sees its changes.
     """
-    found = yield Sql(
+    result = yield Sql(
         "select current_setting('session_replication_role'), current_setting('default_transaction_isolation'), "
         "current_setting('server_version_num')::int, pg_backend_pid(), "
         "current_setting('in_hot_standby', true), current_setting('bothends.pooler', true)"
     )
-    ((triggers, isolation, version, pid, standby, pooler),) = found.rows
+    ((triggers, isolation, version, pid, standby, pooler),) = result.rows
     if version < SERVER_MIN:
         raise ConfigError(
             f"the server is PostgreSQL {version // 10_000}, and bothends needs {SERVER_MIN // 10_000} or newer; upgrade it"
@@ -261,16 +264,16 @@ def wrong_settings() -> Steps[tuple[ServerProcess, list[str]]]:
 
 
 def texts(values: Iterable[str]) -> str:
-    """Writes the parameter of a cast such as ``:names::text[]``."""
+    """Formats strings as a PostgreSQL array literal, for a parameter such as ``:names::text[]``."""
     escaped = [value.replace("\\", "\\\\").replace('"', '\\"') if "\\" in value or '"' in value else value for value in values]
     return '{"' + '","'.join(escaped) + '"}' if escaped else "{}"
 
 
 def byteas(values: Iterable[bytes]) -> str:
-    """Writes the parameter of ``:hashes::bytea[]``."""
+    """Formats byte strings as a PostgreSQL array literal, for a parameter such as ``:hashes::bytea[]``."""
     return "{" + ",".join([f'"\\\\x{value.hex()}"' for value in values]) + "}"
 
 
 def booleans(values: Iterable[bool]) -> str:
-    """Writes the parameter of ``:flags::boolean[]``."""
+    """Formats booleans as a PostgreSQL array literal, for a parameter such as ``:flags::boolean[]``."""
     return "{" + ",".join(["t" if value else "f" for value in values]) + "}"

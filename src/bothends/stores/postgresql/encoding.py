@@ -22,7 +22,8 @@ _ESCAPED = re.compile(r"\x7f((?:10|[1-9a-f])[0-9a-f]{4}|[1-9a-f][0-9a-f]{2,3}|[8
 
 
 def codec_of(server_encoding: str) -> str | None:
-    """Returns Python's codec for the characters that such a database takes, or None if it takes all or Python has none."""
+    """Returns the name of the Python codec for a PostgreSQL server encoding; None for UTF8, which takes all characters, or if
+    Python has no such codec."""
     if server_encoding == "UTF8":
         return None
     try:
@@ -32,30 +33,31 @@ def codec_of(server_encoding: str) -> str | None:
 
 
 def fitted(statement: Sql, codec: str | None) -> Sql:
-    """Escapes the characters of the parameters that ``codec`` lacks."""
+    """Returns ``statement`` with those characters in its parameters escaped that the database's encoding (``codec``) lacks."""
     if codec is None:
         return statement
     params = dict(statement.params)
     if "content_type" in params:
-        # Adds events, which relays publish as they are stored. Only their attributes are JSON, with escapes of its own.
+        # This statement adds events. Relays publish them as they are stored, so our escapes must not be used. Only their
+        # attributes are JSON, which has escapes of its own.
         if "attributes" in params:
             params["attributes"] = _each_text(params["attributes"], lambda text: json.dumps(json.loads(text)))
         return statement._replace(params=params)
     for name, value in params.items():
         if f"cast(:{name} as json)" in statement.text:  # the server would turn the escapes of JSON into characters
             params[name] = json.dumps(json.loads(value), ensure_ascii=False)
-    escape = partial(_NOT_ASCII.sub, lambda found: found[0] if found[0].encode(codec, "ignore") else f"\x7f{ord(found[0]):x};")
+    escape = partial(_NOT_ASCII.sub, lambda match: match[0] if match[0].encode(codec, "ignore") else f"\x7f{ord(match[0]):x};")
     return statement._replace(params={name: _each_text(value, escape) for name, value in params.items()})
 
 
 def restored(result: Result, codec: str | None) -> Result:
-    """Reverses ``fitted`` in the rows of a result."""
+    """Returns a query result with the characters unescaped that ``fitted`` escaped for the database's encoding."""
     if codec is None:
         return result
-    return result._replace(rows=_each_text(result.rows, partial(_ESCAPED.sub, lambda found: chr(int(found[1], 16)))))
+    return result._replace(rows=_each_text(result.rows, partial(_ESCAPED.sub, lambda match: chr(int(match[1], 16)))))
 
 
 def _each_text(value: Any, change: Callable[[str], str]) -> Any:
     if type(value) in (list, tuple):
-        return type(value)(_each_text(one, change) for one in value)
+        return type(value)(_each_text(item, change) for item in value)
     return change(value) if isinstance(value, str) else value

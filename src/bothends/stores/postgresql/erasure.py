@@ -1,4 +1,4 @@
-"""Tells on PostgreSQL which rows of the outbox are published, and whether single rows can be deleted."""
+"""Determines on PostgreSQL which outbox rows are published, and whether single rows can be deleted."""
 
 from __future__ import annotations
 
@@ -19,16 +19,17 @@ class PostgresqlErasure(ErasureSteps):
         self._texts = texts
 
     def passed_by_relays(self, seqs: Sequence[int]) -> Steps[set[int]]:
-        """In a database that was moved, the cursors prove nothing until a relay has made them fit."""
+        """Returns those outbox row numbers among ``seqs`` that the relays' cursors have passed. Returns none in a database that
+        was restored or moved, where the cursors prove nothing until a relay has adjusted them."""
         if (yield from is_moved(self._texts)):
             return set()
-        found = yield self._texts.sql(
+        result = yield self._texts.sql(
             f"with cursors as materialized ({CURSORS}) select o.seq from {{s}}.outbox o join cursors c "
             "on c.lane = {s}.lane(o.key, o.seq) where o.seq {any:seqs} and o.seq <= c.hwm "
             "and pg_visible_in_snapshot(o.xid, c.snapshot)",
             seqs=self._texts.values(seqs),
         )
-        return {seq for (seq,) in found.rows}
+        return {seq for (seq,) in result.rows}
 
     def needed_for_deletes(self) -> Steps[list[str]]:
         return list((yield from missing_identities(self._texts)))

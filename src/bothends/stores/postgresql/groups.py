@@ -1,4 +1,4 @@
-"""Has the statements for consumer groups that are PostgreSQL's own."""
+"""The PostgreSQL-specific SQL for consumer groups."""
 
 from __future__ import annotations
 

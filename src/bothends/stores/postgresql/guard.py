@@ -1,8 +1,8 @@
 """Protects the worker's transaction on psycopg's connections, synchronous and asynchronous.
 
-Every statement passes a connection's ``wait``, whether a cursor, a savepoint block or SQLAlchemy sends it. psycopg shows
-no text there, so it is read from the generator that will send it. If a later psycopg hides the text, emitted events are
-written before each statement, which is slower but just as correct.
+Every statement passes through the connection's ``wait`` method, whether a cursor, a savepoint block or SQLAlchemy sends it.
+psycopg does not pass the SQL text to that method, so it is read from the local variables of the generator that will send it. If
+a later psycopg hides the text, emitted events are written before each statement, which is slower but just as correct.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _IDLE = int(TransactionStatus.IDLE)
 _WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
 """Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
 _READ_CHARS = 2_000
-"""Longer statements are neither cached nor pipelined."""
+"""Statements with more characters than this are neither cached nor pipelined."""
 _BEGINNINGS = re.compile(
     r"(?:^|;)(?:\s+|--[^\n]*|/\*.*?(?:\*/|\Z))*+"
     r"(?:(set|reset|discard|do|create\s+(?:or\s+replace\s+)?(?:(?:local|global)\s+)?temp(?:orary)?)\b)?",
@@ -48,9 +48,10 @@ _BEGINNINGS = re.compile(
 that may change a setting."""
 _SETS_WITHIN = re.compile(r"\b(?:set_config\b|into\s+(?:(?:local|global)\s+)?temp|pg_temp\b)", re.I)
 _SETS_IN_BLOCK = re.compile(r"\b(?:set|reset|discard|temp|temporary)\b", re.I)
-"""In a DO block a statement may begin anywhere, even within a string."""
+"""Matches words that may change a setting inside a DO block, where a statement may begin anywhere, even within a string."""
 _COMMIT = re.compile(r"\s*(?:commit|end)\b", re.I)
-"""The database itself refuses a handler's COMMIT only if the transaction has added an inbox row, which a retry has not."""
+"""Matches a COMMIT written as SQL. The database itself refuses a handler's COMMIT only if the transaction has added an inbox
+row, which a retry has not."""
 _LEAVES_SESSION_STATE = re.compile(r"\bpg_(?:try_)?advisory_lock|\b(?:prepare|deallocate)\s|\bwith\s+hold\b|\blisten\s", re.I)
 _OF_THE_TRANSACTION = re.compile(r"(?:^|;)\s*+(?:begin|start|commit|end|rollback|abort|set\s+transaction)\b", re.I)
 _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;\s*\S))", re.I | re.S)
@@ -59,10 +60,12 @@ _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;
 def _read_statement_text(sending: Any) -> str | None:
     """Returns the statement that a generator of psycopg is about to send, or None if it cannot be read."""
     frame = getattr(sending, "gi_frame", None)
-    known: dict[str, Any] = frame.f_locals if frame is not None else {}
-    query: Any = known.get("query")
-    sender = known.get("self")
-    if getattr(sender, "withhold", False):  # a server cursor, which adds these words later
+    # The generator has not started yet, so its local variables are still just its arguments.
+    arguments: dict[str, Any] = frame.f_locals if frame is not None else {}
+    query: Any = arguments.get("query")
+    sender = arguments.get("self")
+    # A server-side cursor adds WITH HOLD to its text later, and then outlives the transaction.
+    if getattr(sender, "withhold", False):
         return f"with hold {_as_text(query) or ''}"
     if isinstance(query, str):
         return query
@@ -91,13 +94,14 @@ def _classify_statement(text: str) -> tuple[bool, bool, bool]:
 
 def _search(text: str) -> tuple[bool, bool, bool]:
     lowered = text.lower()
-    alters = occupies = False
-    if any(word in lowered for word in ("set", "temp", "discard")):  # much faster than the patterns, for bulk inserts
+    changes_setting = leaves_state = False
+    # A substring test is much faster than the patterns, which matters for long bulk inserts.
+    if any(word in lowered for word in ("set", "temp", "discard")):
         words = set(_BEGINNINGS.findall(lowered)) - {""}
-        alters = bool(words - {"do"} or _SETS_WITHIN.search(text) or (words and _SETS_IN_BLOCK.search(text)))
+        changes_setting = bool(words - {"do"} or _SETS_WITHIN.search(text) or (words and _SETS_IN_BLOCK.search(text)))
     if any(word in lowered for word in ("advisory_lock", "prepare", "deallocate", "hold", "listen")):
-        occupies = _LEAVES_SESSION_STATE.search(text) is not None
-    return alters, occupies, _COMMIT.match(text) is not None
+        leaves_state = _LEAVES_SESSION_STATE.search(text) is not None
+    return changes_setting, leaves_state, _COMMIT.match(text) is not None
 
 
 _search_short = lru_cache(maxsize=4096)(_search)
@@ -110,8 +114,8 @@ def _changes_setting(sending: Any) -> bool:
 def _is_repeatable_setting(sending: Any) -> bool:
     """Returns whether a statement may change a setting, and can be sent again in the midst of a transaction."""
     text = _read_statement_text(sending) or ""
-    alters, occupies, _ = _classify_statement(text)
-    return alters and not occupies and _OF_THE_TRANSACTION.search(text) is None
+    changes_setting, leaves_state, _ = _classify_statement(text)
+    return changes_setting and not leaves_state and _OF_THE_TRANSACTION.search(text) is None
 
 
 @lru_cache(maxsize=4096)
@@ -121,7 +125,7 @@ def _is_plain_write(text: str) -> bool:
 
 
 class _Adapters(AdaptersMap):
-    """Notices when a handler registers an adapter."""
+    """A psycopg adapters map that records whether a handler has registered a dumper or loader, so that it can be reset."""
 
     changed = False
 
@@ -135,12 +139,14 @@ class _Adapters(AdaptersMap):
 
 
 class _PsycopgGuard(Guard):
+    """The guard logic that synchronous and asynchronous psycopg connections share."""
+
     _attribute_names = ("row_factory", "cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
     _current_adapters: _Adapters | None = None
     _saved_adapters: _Adapters
     _write_pipeline: Pipeline | None = None
     _setup_statements: list[Bound] | None = None
-    """Is ``setup`` within ``noting_setup``."""
+    """The list to which an ORM's setup statements are added during ``noting_setup``, and None at other times."""
     _raised_is_disconnect = False
     """Whether ``raised`` is the error with which the connection was lost."""
     info: psycopg.ConnectionInfo
@@ -153,7 +159,8 @@ class _PsycopgGuard(Guard):
         return self._current_adapters
 
     def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
-        """Gives handlers an ORM's adapters and cursors. Must be called before ``remember_settings``."""
+        """Makes handlers use an ORM's type adapters and cursor class on this connection. Must be called before
+        ``remember_settings``."""
         self._current_adapters = _Adapters(adapters)
         self.cursor_factory = cursor_factory
 
@@ -177,6 +184,8 @@ class _PsycopgGuard(Guard):
 
     def is_cut(self) -> bool:
         try:
+            # Read twice: a server that ends a session first sends its reason, and only the second read finds the end of the
+            # stream.
             for _ in ("the server's reason", "the end of the stream"):
                 self.pgconn.consume_input()
         except psycopg.OperationalError:
@@ -185,6 +194,7 @@ class _PsycopgGuard(Guard):
 
     def end_run(self) -> None:
         super().end_run()
+        # A handler registered an adapter. Restore the saved ones, or the next handler's values would be converted by it too.
         if self._current_adapters is not None and self._current_adapters.changed:
             self._current_adapters = _Adapters(self._saved_adapters)
 
@@ -194,7 +204,8 @@ class _PsycopgGuard(Guard):
             self._write_pipeline.clear()
 
     def _choose_pipeline(self, query: Any) -> Pipeline | None:
-        """Returns the pipeline, if this statement may wait there. The connection must be as handlers find it."""
+        """Returns the write pipeline if ``query`` may be queued in it, and otherwise None. Only plain writes may, and only
+        while no handler has changed the connection's settings or adapters."""
         if not (
             type(query) is str
             and len(query) <= _READ_CHARS
@@ -205,7 +216,9 @@ class _PsycopgGuard(Guard):
             return None
         self.admit()
         if self._write_pipeline is None:
-            from bothends.stores.postgresql.pipeline import Pipeline  # it relies on psycopg's insides; other handlers must not
+            # Imported late, because it relies on psycopg's internals. Handlers that do not use pipelining must keep working if
+            # those change.
+            from bothends.stores.postgresql.pipeline import Pipeline
 
             self._write_pipeline = Pipeline(self, AdaptersMap(self._saved_adapters))
         return self._write_pipeline
@@ -215,7 +228,9 @@ class _PsycopgGuard(Guard):
         if not self.pipelining and (self._write_pipeline is None or not self._write_pipeline.writes):
             return False
         text = _read_statement_text(sending)
-        if text is None or flushes(text[:_READ_CHARS]):  # within a savepoint a handler expects to see errors
+        # A handler that opens a savepoint expects to catch the errors of the statements inside it. A queued write would fail
+        # only later, so pipelining stops for the rest of the run.
+        if text is None or flushes(text[:_READ_CHARS]):
             self.pipelining = False
         return True
 
@@ -226,57 +241,70 @@ class _PsycopgGuard(Guard):
             yield
         except BaseException as error:
             self.write_error = error
+            # The connection is still up, so one of the queued writes failed. It may be another message's, so do not report it
+            # as this handler's error.
             if isinstance(error, psycopg.Error) and self.info.status == ConnStatus.OK:
                 raise PipelineGivenUp("a pipelined write has failed") from None
             raise
 
     def refuse(self, what: str) -> None:
-        """Lets anybody close a connection that is lost, as SQLAlchemy does when it notices."""
+        """Refuses a handler's commit or close, unless the connection is lost: anybody may close it then, as SQLAlchemy does
+        when it notices."""
         if self.pgconn.status == ConnStatus.OK:
             super().refuse(what)
 
     def defers_rollback(self) -> bool:
-        """Also returns True if the connection is lost, and has nothing to roll back."""
+        """Returns whether a requested rollback must be skipped: because it is left to the worker, or because the connection is
+        lost and has nothing to roll back."""
         return super().defers_rollback() or self.pgconn.status != ConnStatus.OK
 
     def _record_error(self, error: BaseException) -> None:
         if fault_of(error) is StoreFault.CONTENTION:
             self.contended = error
+        # Keep the original error. After it, further statements only fail with "transaction is aborted" or on the lost
+        # connection, which would hide the cause.
         if not (self._raised_is_disconnect or isinstance(error, InFailedSqlTransaction)):
             self.raised = error
             self._raised_is_disconnect = self.pgconn.status != ConnStatus.OK
 
     def _hang_up(self, silence: NoAnswer) -> psycopg.OperationalError:
-        """Closes the connection, and returns the error of one that is lost."""
+        """Closes the connection to a server that has stopped answering, and returns the error of a lost connection."""
         self.pgconn.finish()
         self._record_error(error := psycopg.OperationalError(*silence.args))
         return error
 
     def _record_behind_pooler(self, pooler: Pooler, sending: Any) -> Any:
-        """Watches what users' code leaves in the session while an ORM sets the connection up. Returns the generator to wait
-        for."""
+        """Behind a pooler, wraps the psycopg generator ``sending`` to record the settings that an ORM makes while it sets the
+        connection up. Returns the generator to wait for."""
         if self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
             return recording(self, pooler, sending, alters=_changes_setting(sending))
         return sending
 
     def _must_write_events_first(self, sending: Any) -> bool:
+        """Inspects the statement that ``sending`` is about to send, and returns whether buffered events must be written before
+        it. Also refuses a handler's COMMIT, and records changes to settings and session state."""
         if self.phase is not Phase.HANDLER:
-            if self.phase is Phase.OUTSIDE:  # within ``ctx.reading()``, whose rollback takes back settings, but no lock
+            # The handler is inside ``ctx.reading()``. Its rollback undoes settings, but does not release session locks.
+            if self.phase is Phase.OUTSIDE:
                 self.left_session_state = self.left_session_state or _classify_statement(_read_statement_text(sending) or "")[1]
             return False
+        # The handler has ended the worker's transaction with SQL. This statement would now be committed at once, without the
+        # inbox row.
         if self.pgconn.transaction_status == _IDLE:
             self.refuse_after_the_end()
         text = _read_statement_text(sending)
         if text is not None:
-            alters, occupies, commits = _classify_statement(text)
+            changes_setting, leaves_state, commits = _classify_statement(text)
             if commits:
                 self.refuse("sent COMMIT")
-            self.changed_settings = self.changed_settings or alters
-            self.left_session_state = self.left_session_state or occupies
+            self.changed_settings = self.changed_settings or changes_setting
+            self.left_session_state = self.left_session_state or leaves_state
         if not self.emitted or not self.must_write(text):
             return False
         status = self.info.transaction_status
-        if status == TransactionStatus.INERROR:  # the savepoint in which they were emitted can only be rolled back
+        # A statement has failed, so the savepoint or transaction in which these events were emitted can only be rolled back.
+        # Drop them: writing them after that rollback would publish events of work that was undone.
+        if status == TransactionStatus.INERROR:
             self.emitted.clear()
         # Within a COPY or a stream no statement can be sent, nor a savepoint begin or end.
         return bool(self.emitted) and (status != TransactionStatus.ACTIVE or bool(self.info.pipeline_status))
@@ -287,6 +315,7 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
         if self.pipelining and not options and (pipeline := self._choose_pipeline(query)) is not None:
             with self.lock:
                 unsent = pipeline.add(query, params)
+            # A write that cannot be queued yet is sent with prepare=True, so that its next execution can be queued.
             return unsent or super().execute(query, params, prepare=True)
         return super().execute(query, params, **options)
 
@@ -301,10 +330,13 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
 
     def wait(self, gen: Any, *arguments: Any, **options: Any) -> Any:
         self.admit()
+        # Send queued writes before this statement, so that the database sees all statements in the handler's order.
         if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             self._send_pipelined_writes()
         if self.phase is not Phase.FREE and self._must_write_events_first(gen):
-            self.lock.release()  # the sender of a statement owns the lock, which ``write`` needs too
+            # psycopg holds the connection's lock while it calls ``wait``. ``write`` sends a statement of its own and needs the
+            # same lock, so it would deadlock unless the lock is released first.
+            self.lock.release()
             try:
                 self.write()
             finally:
@@ -333,7 +365,8 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
             super().rollback()
 
     def __exit__(self, *reason: Any) -> None:
-        if reason[0] is None:  # it commits and closes
+        # Without an exception, psycopg would commit and close the connection here.
+        if reason[0] is None:
             self.refuse("left `with connection:`")
         if not self.defers_rollback():
             super().__exit__(*reason)
@@ -359,6 +392,7 @@ class GuardedAsyncPsycopg(_PsycopgGuard, psycopg.AsyncConnection[Any]):
         if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             await self._send_pipelined_writes()
         if self.phase is not Phase.FREE and self._must_write_events_first(gen):
+            # ``write`` needs the lock that psycopg holds here: see ``GuardedPsycopg.wait``.
             self.lock.release()
             try:
                 await self.write()
@@ -375,7 +409,9 @@ class GuardedAsyncPsycopg(_PsycopgGuard, psycopg.AsyncConnection[Any]):
             return await super().wait(gen if self.may_wait is None else limited(gen, self.may_wait), *arguments, **options)
         except (psycopg.Error, CancelledError) as error:
             if is_cancelled_twice(error) and self.pgconn.transaction_status == TransactionStatus.ACTIVE:
-                self.pgconn.finish()  # nobody will read the answer; only newer versions of psycopg close it themselves
+                # The task was cancelled again while psycopg was cancelling the statement, so nobody will read the answer. Close
+                # the connection; only newer versions of psycopg do that themselves.
+                self.pgconn.finish()
             self._record_error(error)
             raise
         except NoAnswer as silence:

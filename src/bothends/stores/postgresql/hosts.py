@@ -1,4 +1,4 @@
-"""Serves all consumers of one process on PostgreSQL, with one statement for each purpose."""
+"""Serves all consumers of one worker process on PostgreSQL, with one statement for each purpose."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ _CHECKED = """
 _LOCK = """
     select name from unnest(:names::text[]) name
     where pg_try_advisory_xact_lock(hashtextextended(cast(:schema as text) || '.' || name, 0))"""
-"""Takes those locks of ``AdminSteps.lock`` that are free."""
+"""SQL that takes those named locks of ``AdminSteps.lock`` that are free, and returns their names."""
 _ADVANCED = """
     update {s}.sources s set number = later.number, gaps = later.gaps, until = later.until, stated = later.stated,
         ended = later.ended, quiet_since = {unix}, checked_at = {unix}
@@ -74,49 +74,52 @@ class PostgresqlHosts(HostSteps):
 
     def report(self, reports: Sequence[Report]) -> Steps[set[int]]:
         done = yield self._texts.sql(
-            _REPORT, reports=json.dumps([one._asdict() for one in reports]), consumers=[one.consumer for one in reports]
+            _REPORT,
+            reports=json.dumps([report._asdict() for report in reports]),
+            consumers=[report.consumer for report in reports],
         )
         return {consumer for (consumer,) in done.rows}
 
     def add_counts(self, counts: Sequence[HourlyCounts], hour: int) -> Steps[set[int]]:
-        """Only changes rows that exist. A new type or hour is left to the caller, which also deletes the old ones."""
+        """Adds to the hourly counts of several consumers, and returns those for which it did. Only updates rows that exist: a
+        new event type or hour is left to the caller, which also deletes the old ones."""
         rows = {
-            seen_row(kind, one.consumer, name): one.consumer
-            for one in counts
-            for kind, names in one.types.items()
+            seen_row(kind, counted.consumer, name): counted.consumer
+            for counted in counts
+            for kind, names in counted.types.items()
             for name in names
         }
         if rows:
             for (row,) in (yield self._texts.sql(_ALIVE, names=texts(rows))).rows:
                 del rows[row]
         left_out = set(rows.values())
-        if not (counts := [one for one in counts if one.consumer not in left_out]):
+        if not (counts := [counted for counted in counts if counted.consumer not in left_out]):
             return set()
         done = yield self._texts.sql(
             _HOURS,
-            counts=json.dumps([{"consumer": one.consumer, **one.numbers} for one in counts]),
-            consumers=texts(str(one.consumer) for one in counts),
+            counts=json.dumps([{"consumer": counted.consumer, **counted.numbers} for counted in counts]),
+            consumers=texts(str(counted.consumer) for counted in counts),
             hour=hour,
         )
         return {consumer for (consumer,) in done.rows}
 
     def works_for(self, applications: Mapping[int, str], worker: str) -> Steps[dict[int, list[str]]]:
         workers = {seen_row("worker", consumer, worker): consumer for consumer in applications}
-        theirs = [seen_row("application", consumer, name) for consumer, name in applications.items()]
-        done = yield self._texts.sql(_ALIVE, names=texts([*workers, *theirs]))
-        found = yield self._texts.sql(
+        application_rows = [seen_row("application", consumer, name) for consumer, name in applications.items()]
+        done = yield self._texts.sql(_ALIVE, names=texts([*workers, *application_rows]))
+        result = yield self._texts.sql(
             f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit {CONSUMERS_MAX}",
             **beginning(seen_prefix("application")),
         )
         live = defaultdict(list)
-        for row, at, now_s in found.rows:
+        for row, at, now_s in result.rows:
             consumer, _, name = row.removeprefix(seen_prefix("application")).partition(":")
             if (at_s := unix_of(at)) is not None and now_s - at_s <= WORKER_GONE_S:
                 live[consumer].append(name)
         return {workers[row]: sorted(live[str(workers[row])]) for (row,) in done.rows if row in workers}
 
     def renew_keys(self, leases: Mapping[int, Sequence[Lease]], *, lease_s: float) -> Steps[None]:
-        rows = [(consumer, lease) for consumer, some in leases.items() for lease in some]
+        rows = [(consumer, lease) for consumer, consumer_leases in leases.items() for lease in consumer_leases]
         yield self._texts.change(
             _KEYS,
             consumers=texts(str(consumer) for consumer, _ in rows),
@@ -130,16 +133,16 @@ class PostgresqlHosts(HostSteps):
     def renew_calls(self, effects: Sequence[EffectKey], *, worker: str, lease_s: float) -> Steps[None]:
         yield self._texts.change(
             _CALLS,
-            consumers=texts(str(one.consumer) for one in effects),
-            sources=texts(one.source for one in effects),
-            ids=texts(one.message_id for one in effects),
-            names=texts(one.name for one in effects),
+            consumers=texts(str(effect.consumer) for effect in effects),
+            sources=texts(effect.source for effect in effects),
+            ids=texts(effect.message_id for effect in effects),
+            names=texts(effect.name for effect in effects),
             worker=worker,
             lease_s=float(lease_s),
         )
 
     def checked(self, topics: Mapping[int, Sequence[str]], *, listens: bool) -> Steps[None]:
-        rows = [(consumer, topic) for consumer, some in topics.items() for topic in some]
+        rows = [(consumer, topic) for consumer, consumer_topics in topics.items() for topic in consumer_topics]
         yield self._texts.change(
             _CHECKED,
             consumers=texts(str(consumer) for consumer, _ in rows),
@@ -151,20 +154,23 @@ class PostgresqlHosts(HostSteps):
     def receive_heartbeats(self, received: Mapping[int, Sequence[Manifest]]) -> Steps[set[int]]:
         names = {received_manifests.lock_of(consumer): consumer for consumer in received}
         locked = yield self._texts.sql(_LOCK, names=texts(names), schema=self._texts.quoted)
-        found = yield self._texts.sql(
+        result = yield self._texts.sql(
             f"select consumer, {', '.join(Source._fields)}, {{unix}} from {{s}}.sources where consumer {{any:consumers}} "
             f"order by id limit {_SOURCES_MAX}",
             consumers=[names[name] for (name,) in locked.rows],
         )
-        if not 0 < len(found.rows) < _SOURCES_MAX:
+        if not 0 < len(result.rows) < _SOURCES_MAX:
             return set()
         known = defaultdict(list)
-        now_s = found.rows[0][-1]
-        for consumer, *row, _ in found.rows:
+        now_s = result.rows[0][-1]
+        for consumer, *row, _ in result.rows:
             known[consumer].append(received_manifests.source_of(Source(*row), now_s))
         later = {
-            consumer: received_manifests.after_heartbeats(some, received[consumer], now_s) for consumer, some in known.items()
+            consumer: received_manifests.after_heartbeats(sources, received[consumer], now_s)
+            for consumer, sources in known.items()
         }
-        if rows := [one._asdict() | {"gaps": json.dumps(one.gaps)} for some in later.values() for one in some or ()]:
+        if rows := [
+            source._asdict() | {"gaps": json.dumps(source.gaps)} for sources in later.values() for source in sources or ()
+        ]:
             yield self._texts.change(_ADVANCED, later=json.dumps(rows))
-        return {consumer for consumer, some in later.items() if some is not None}
+        return {consumer for consumer, sources in later.items() if sources is not None}

@@ -1,4 +1,4 @@
-"""Names the history of a database, so that relays notice a restored backup or a failover."""
+"""Identifies a database and its timeline, so that relays notice a restored backup or a failover."""
 
 from __future__ import annotations
 
@@ -24,22 +24,23 @@ class Identity(NamedTuple):
 
 
 def identity() -> Steps[Identity]:
-    """Alone. Asks the last checkpoint for the timeline only if a primary refuses to tell its position in the log, as Aurora
-    does without logical replication."""
-    found = yield Sql(
+    """Returns the identity of this PostgreSQL database: system identifier, timeline and database number. Takes the timeline
+    from the last checkpoint only if a primary refuses to report its position in the log, as Aurora does without logical
+    replication. Runs outside a transaction."""
+    result = yield Sql(
         "select (select system_identifier from pg_control_system())::text, oid::text, pg_is_in_recovery() "
         "from pg_database where datname = current_database()"
     )
-    [(system, database, is_standby)] = found.rows
+    [(system, database, is_standby)] = result.rows
     current = True
     try:
-        found = yield Sql("select left(pg_walfile_name(pg_current_wal_lsn()), 8)")
+        result = yield Sql("select left(pg_walfile_name(pg_current_wal_lsn()), 8)")
     except Exception as error:
         if is_standby or fault_of(error) is not StoreFault.OTHER:
             raise
         current = False
-        found = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")
-    return Identity(f"{system}/{found.rows[0][0]}/{database}", current)
+        result = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")
+    return Identity(f"{system}/{result.rows[0][0]}/{database}", current)
 
 
 def is_promotion(before: str, now: str) -> bool:
@@ -49,12 +50,13 @@ def is_promotion(before: str, now: str) -> bool:
 
 
 def is_moved(texts: SqlTexts) -> Steps[bool]:
-    """Alone. Returns whether relays have stored their cursors elsewhere, and none has run here since."""
-    found = yield texts.sql(
+    """Returns whether the relays' cursors were stored in another database or timeline, as after a restore, and no relay has
+    adjusted them since. Runs outside a transaction."""
+    result = yield texts.sql(
         f"select exists (select from {{s}}.meta where name = :cluster and value <> :identity or name = :table and "
         f"value <> {TABLE_OID})",
         cluster=meta.IDENTITY,
         identity=(yield from identity()).text,
         table=meta.OUTBOX_TABLE,
     )
-    return bool(found.rows[0][0])
+    return bool(result.rows[0][0])

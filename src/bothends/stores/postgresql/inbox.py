@@ -1,8 +1,8 @@
 """Records on PostgreSQL which messages were handled, and parks messages. One statement serves any number of rows.
 
-READ COMMITTED is required: each statement must see everything that was committed before it began. That is why admission and
-the look-up of blocked keys are two statements, in this order (also within ``inbox_admit``). If the first had to wait for
-another transaction, the second sees the keys that this one has blocked.
+READ COMMITTED is required: each statement must see everything that was committed before it began. That is why inserting the
+inbox rows and looking up blocked keys are two statements, in this order (also within ``inbox_admit``). If the insert had to
+wait for another transaction, the look-up sees the keys that the other transaction has blocked.
 """
 
 from __future__ import annotations
@@ -32,8 +32,10 @@ __all__ = ["WORKER_LIVES", "PostgresqlInbox"]
 WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) else exists (
     select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database()
     and a.backend_start <= r.opened) end"""
-"""Whether the worker of the start marker ``r`` lives. A worker of 0.2.0 or earlier keeps the connection that wrote it."""
+"""SQL for whether the worker of the start marker ``r`` is alive. A worker of 0.2.0 or earlier has no session heartbeats, but
+keeps the connection that wrote the marker."""
 _START_MARKER_GONE = "BE002"
+# A start marker must survive the worker's death, but not a crash of the server. So its commit does not wait for the disk.
 _MARK_START = """
     insert into {s}.runs (consumer, worker, backend_pid, by_sessions, messages, alone, crashes, call)
     values (:consumer, :worker, pg_backend_pid(), true, :messages, :alone, :crashes, :call)
@@ -46,22 +48,23 @@ _MARK_START_AND_CHECK = (
 )
 _DELETE_REPLACED = "with replaced as (delete from {s}.runs where id = any(:replaces::bigint[]))"
 _GIVEN = (
-    f"given as (select * from unnest({', '.join(f':{name}::{kind}[]' for name, kind in MESSAGE.items())}) with ordinality "
+    f"given as (select * from unnest({', '.join(f':{name}::{type_}[]' for name, type_ in MESSAGE.items())}) with ordinality "
     f"as g ({', '.join(MESSAGE)}, number))"
 )
-"""The messages of ``_columns``."""
+"""SQL that defines the table ``given``, with one row for each message in the parameters that ``_columns`` returns."""
 
 
 def _columns(messages: Sequence[StoredMessage]) -> dict[str, str]:
-    """Writes the arrays itself: the driver's general way took a third of a worker's time for parking."""
+    """Returns the messages as one PostgreSQL array literal for each column. They are formatted here because the driver's
+    general conversion took a third of a worker's time for parking."""
     columns = zip(*map(message_values, messages), strict=True)
-    return {name: _write_array(kind, column) for (name, kind), column in zip(MESSAGE.items(), columns, strict=True)}
+    return {name: _write_array(sql_type, column) for (name, sql_type), column in zip(MESSAGE.items(), columns, strict=True)}
 
 
-def _write_array(kind: str, values: Sequence[Any]) -> str:
-    if kind == "text":
+def _write_array(sql_type: str, values: Sequence[Any]) -> str:
+    if sql_type == "text":
         return texts(values)
-    if kind == "bytea":
+    if sql_type == "bytea":
         return "{" + ",".join(["null" if value is None else f'"\\\\x{value.hex()}"' for value in values]) + "}"
     return "{" + ",".join(["null" if value is None else str(value) for value in values]) + "}"
 
@@ -78,14 +81,14 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         self._check_commit = texts.write("select {s}.inbox_commit_check(:run::bigint, :last::boolean, :transaction)")
 
     def database(self) -> Steps[str]:
-        """Returns the server's system identifier, the database's number, and the schema. A stand-by and a physical copy of the
-        whole server have the same, until ``consumers detach`` gives the copy an id. A restored dump, a copy by template and an
-        upgraded server have another one."""
-        found = yield self._texts.sql(
+        """Returns this database's identity: the server's system identifier, the database's number, and the schema. A standby
+        and a physical copy of the whole server have the same identity, until ``consumers detach`` gives the copy an id. A
+        restored dump, a copy by template and an upgraded server have another one."""
+        result = yield self._texts.sql(
             "select (select system_identifier from pg_control_system())::text || '/' || oid || coalesce((select '/' || value "
             f"from {{s}}.meta where name = '{meta.DATABASE_ID}'), '') from pg_database where datname = current_database()"
         )
-        return f"{found.rows[0][0]}/{self._schema}"
+        return f"{result.rows[0][0]}/{self._schema}"
 
     def _lock_registration(self) -> Steps[None]:
         yield Sql("select pg_advisory_xact_lock(hashtextextended(:what, 0))", {"what": f"{self._schema}.consumers"})
@@ -144,7 +147,10 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         return run, may_run
 
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
-        """Writes rows in the order of their key, so that two batches never wait for each other in a circle."""
+        """Inserts inbox rows for the messages that have none, and returns those messages and the blocked keys. See
+        ``InboxSteps.admit``."""
+        # Insert in the order of the primary key. Two batches with the same messages in different orders would each insert one
+        # row and then wait for the other's: a deadlock.
         ordered = sorted(entries, key=attrgetter("id", "source"))
         sources, ids, hashes = zip(*map(astuple, ordered), strict=True) if ordered else ((), (), ())
         result = yield Sql(
@@ -159,24 +165,30 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
             },
         )
         transaction, new_sources, new_ids, topics, keyed, keys = result.rows[0]
+        # The function returns null instead of the ids if every message was new.
         fresh = zip(sources, ids, strict=True) if new_ids is None else zip(new_sources, new_ids, strict=True)
+        # It also returns null instead of the keys if too many are blocked; the caller then looks up those of its batch.
         waiting = frozenset(map(OrderingKey, topics, keyed, keys)) if keys is not None else None
         return Admitted(set(fresh), transaction, waiting)
 
     def settings_back(self, first: Sql | None) -> Steps[bool]:
-        """Resets the session's settings to those at its beginning, and the transaction's to those of ``admit``. Drops
-        temporary tables."""
+        """Resets the session's settings to those at its beginning, and the transaction's to those of ``admit``. Drops temporary
+        tables."""
         if first is None:  # the rollback has undone the settings
             return True
         for statement in AS_NEW:
             _ = yield statement
-        _, corrections = yield from wrong_settings()  # none behind a pooler: the connection makes them after RESET ALL
+        # RESET ALL has also undone our corrections of the role's defaults, so make them again. Behind a pooler none are found
+        # here, because the connection repeats them itself.
+        _, corrections = yield from wrong_settings()
         yield from put_right(corrections)
+        # It has undone the transaction's timeouts too. Admitting no messages sets them again.
         yield Sql(self._admit, {**first.params, "sources": texts(()), "ids": texts(()), "hashes": byteas(())})
         return True
 
     def blocked(self, consumer: int, keys: Sequence[OrderingKey]) -> Steps[dict[OrderingKey, str]]:
-        """Locks key by key, in their order. With IN, a generic plan may read all keys that wait."""
+        """Locks those of ``keys`` that are blocked, and returns their states. Locks them one by one in sorted order; with IN, a
+        generic plan might read all blocked keys."""
         result = yield self._texts.sql(
             """select n.topic, n.keyed, n.key, b.state from (
                 select * from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[]) u (topic, keyed, key)
@@ -192,7 +204,8 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         return {OrderingKey(topic, keyed, bytes(key)): state for topic, keyed, key, state in result.rows}
 
     def check_commit(self, run: int | None, transaction: str, *, last: bool) -> Steps[None]:
-        """Lets a trigger accept the COMMIT. Fails with SQLSTATE BE001 if this is not the transaction that the worker began."""
+        """Checks the start marker right before COMMIT, and allows the deferred trigger to accept that COMMIT. Fails with
+        SQLSTATE BE001 if this is not the transaction that the worker began."""
         try:
             yield Sql(self._check_commit, {"run": run, "last": last, "transaction": transaction})
         except Exception as error:
@@ -212,11 +225,11 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
                      as n (topic, keyed, key, state, delay_s)
                 on conflict do nothing""",
                 consumer=consumer,
-                topics=[b.key.topic for b in blocks],
-                keyed=[b.key.keyed for b in blocks],
-                keys=[b.key.key for b in blocks],
-                states=[b.state for b in blocks],
-                delays=[float(b.delay_s) for b in blocks],
+                topics=[block.key.topic for block in blocks],
+                keyed=[block.key.keyed for block in blocks],
+                keys=[block.key.key for block in blocks],
+                states=[block.state for block in blocks],
+                delays=[float(block.delay_s) for block in blocks],
             )
         if messages:
             yield self._texts.change(
@@ -265,9 +278,9 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
                 using (topic, keyed, key, epoch)
                 where k.consumer = :consumer and k.lease_until is not null for update of k skip locked)""",
             consumer=consumer,
-            topics=[x.key.topic for x in leases],
-            keyed=[x.key.keyed for x in leases],
-            keys=[x.key.key for x in leases],
-            epochs=[x.epoch for x in leases],
+            topics=[lease.key.topic for lease in leases],
+            keyed=[lease.key.keyed for lease in leases],
+            keys=[lease.key.key for lease in leases],
+            epochs=[lease.epoch for lease in leases],
             lease_s=float(lease_s),
         )

@@ -1,4 +1,4 @@
-"""Makes the transaction that takes the slots of limits brief on PostgreSQL, since all workers wait for its locks."""
+"""Keeps the transaction that takes rate limit slots short on PostgreSQL, since all workers wait for its locks."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ from bothends.stores.steps import Sql, Steps
 
 __all__ = ["PostgresqlLimits"]
 
-# A frozen worker loses the locks after seconds. A crash of the server may lose the last slots, and takes longer than they last.
-_BRIEFLY = Sql(
+# If a worker freezes in this transaction, the server ends it after five seconds and frees the locks. The commit does not wait
+# for the disk: a server crash may lose the last slots, but they will have expired by the time it is back.
+_SHORT_TRANSACTION_SETTINGS = Sql(
     "select set_config('idle_in_transaction_session_timeout', '5s', true), set_config('lock_timeout', '10s', true), "
     "set_config('synchronous_commit', 'off', true)"
 )
@@ -18,5 +19,5 @@ _BRIEFLY = Sql(
 
 class PostgresqlLimits(LimitSteps):
     def lock_counters(self, counters: Collection[str]) -> Steps[Slots]:
-        yield _BRIEFLY
+        yield _SHORT_TRANSACTION_SETTINGS
         return (yield from super().lock_counters(counters))

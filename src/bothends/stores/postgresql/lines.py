@@ -1,4 +1,4 @@
-"""Serves any number of keys and lines with one statement on PostgreSQL."""
+"""Puts any number of keys into wait queues, or wakes them, with one statement on PostgreSQL."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ _JOIN = """
     from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :lines::text[], :bands::bigint[])
         n (topic, keyed, key, line, band)
     on conflict do nothing"""
-# The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many. Without the
-# constant limit the planner expects a tenth of the line, and compiles the statement at each execution.
+# The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many. Without the constant
+# limit the planner expects a tenth of the wait queue, and compiles the statement (JIT) at each execution.
 _WAKE = """
     update {s}.blocked_keys set next_at = {now} where ctid = any(array(
         select (select b.ctid from {s}.blocked_keys b where b.ctid = head.place {skip})
@@ -45,9 +45,9 @@ class PostgresqlLines(LineSteps):
         )
 
     def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
-        found = yield self._texts.sql(
+        result = yield self._texts.sql(
             _WAKE % select_end("ctid as place, next_at", "counts.name", WOKEN_MAX, from_end=from_end),
             consumer=consumer,
             counts=json.dumps([{"name": line, "most": most} for line, most in counts.items()]),
         )
-        return [OrderingKey(topic, keyed, bytes(key)) for topic, keyed, key in found.rows]
+        return [OrderingKey(topic, keyed, bytes(key)) for topic, keyed, key in result.rows]

@@ -18,11 +18,11 @@ __all__ = ["OF_A_TOPIC", "Binary", "LogConnection", "Value"]
 
 _CONNECT_S = 3
 OF_A_TOPIC = ("BE001", "BE002")
-"""The topic is missing, or its table is."""
+"""The SQLSTATEs for a missing topic, and for a topic whose table is missing."""
 
 
 class Binary(NamedTuple):
-    """A parameter in PostgreSQL's binary format."""
+    """A query parameter that is already encoded in PostgreSQL's binary format."""
 
     data: bytes
 
@@ -31,13 +31,15 @@ Value = str | int | float | Binary | None
 
 
 def _is_about_standby(notice: psycopg.errors.Diagnostic) -> bool:
-    """That warning has no code of its own, and its text is translated. One that names no source file may be it too."""
+    """Returns whether a server notice is the warning that a commit's wait for a standby was cancelled. That warning has no code
+    of its own and its text is translated, so it is recognised by its source file. A warning without a source file counts
+    too."""
     return notice.severity_nonlocalized == "WARNING" and (notice.source_file or "syncrep").startswith("syncrep")
 
 
 class LogConnection:
-    """Raises the driver's errors, after which it must be closed, unless they are ``OF_A_TOPIC``. Prepares no statement, so that
-    it works behind a pooler."""
+    """A connection to a PostgreSQL database that serves as a broker. It prepares no statements, so that it works behind a
+    pooler. Its methods raise the driver's errors; it must then be closed, unless the SQLSTATE is in ``OF_A_TOPIC``."""
 
     def __init__(self, url: str) -> None:
         if "connect_timeout" not in (query := parts_of(url)[3]):
@@ -47,18 +49,22 @@ class LogConnection:
         self._pgconn = self._driver.pgconn
         self.pooled = is_pooled(connection)
         self.warnings: list[str] = []
-        """What the server has warned of during the latest statement, about its wait for a standby."""
+        """The server's warnings during the latest statement about a cancelled wait for a standby."""
         self.notices: set[str | None] = set()
         """The codes of the latest statement's notices."""
         warnings = self.warnings
         notices = self.notices
-        self._driver.add_notice_handler(
-            lambda notice: warnings.append(notice.message_primary or "") if _is_about_standby(notice) else None
-        )
+
+        def note_standby_warning(notice: psycopg.errors.Diagnostic) -> None:
+            if _is_about_standby(notice):
+                warnings.append(notice.message_primary or "")
+
+        self._driver.add_notice_handler(note_standby_warning)
         self._driver.add_notice_handler(lambda notice: notices.add(notice.sqlstate))
 
     def ask(self, statement: str, values: Sequence[Value], timeout_s: float) -> list[Any]:
-        """Returns the rows of one statement."""
+        """Executes one statement and returns its rows. Raises OperationalError if the answer takes longer than
+        ``timeout_s``."""
         self.warnings.clear()
         self.notices.clear()
         self._pgconn.send_query_params(
@@ -107,15 +113,15 @@ class LogConnection:
         return False
 
     def notifications(self, timeout_s: float) -> list[str]:
-        """Returns the payloads that have arrived. Waits up to ``timeout_s`` if there is none."""
-        found = self._arrived()
-        if not found and self._ready(timeout_s):
+        """Returns the payloads of the NOTIFY messages that have arrived. Waits up to ``timeout_s`` if there is none."""
+        payloads = self._arrived()
+        if not payloads and self._ready(timeout_s):
             self._pgconn.consume_input()
             return self._arrived()
-        return found
+        return payloads
 
     def _arrived(self) -> list[str]:
-        return [one.extra.decode(errors="replace") for one in iter(self._pgconn.notifies, None)]
+        return [notification.extra.decode(errors="replace") for notification in iter(self._pgconn.notifies, None)]
 
     def close(self) -> None:
         self._driver.close()

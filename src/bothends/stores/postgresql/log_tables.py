@@ -27,7 +27,7 @@ _READ_BYTES = 4 * 1024 * 1024
 _BYTEA = 17
 _NULL = struct.pack("!i", -1)
 _NO_TABLES = ("3F000", "42883")
-"""There is no such schema, or it has no such function."""
+"""The SQLSTATEs for a missing schema and a missing function, which mean that the broker's tables do not exist."""
 _MADE_MEANWHILE = ("23505", "42P06", "42P07")
 _UPGRADED_MEANWHILE, _MORE_EXPIRED = "42701", "BE005"
 _UPGRADE = "let its owner, the role that made the schema bothends_broker, run: bothends topics create"
@@ -35,8 +35,9 @@ _OUTDATED = """select pg_has_role(relowner, 'member') and not current_setting('t
     from pg_class c where relname = 'segments' and relnamespace = to_regnamespace('bothends_broker')
     and exists (select from pg_constraint where conrelid = c.oid and contype = 'f')
     and not exists (select from pg_attribute where attrelid = c.oid and attname = 'stored_in')"""
-"""Has a row if the tables lack ``log_tables_2.sql``, unless a restore is still at work: whether this session can run it."""
-_TROUBLES = {
+"""A query that returns a row if ``log_tables_2.sql`` has not been applied and no restore is still at work. Its value says
+whether this session can apply it."""
+_REASONS_BY_SQLSTATE = {
     "42P07": ("refused", f"a restore has left this table; {_UPGRADE}"),
     "42804": ("unavailable", "this goes on by itself if its tables have just been upgraded"),
     "42501": (
@@ -60,13 +61,16 @@ _LEAPS = f"""with recursive walk (number, follows, starts, stops, high) as (
         from walk w, lateral (select * from bothends_broker.read($1, number, w.stops, 0, 0) limit 1) r
         where w.high - w.stops >= {LEAP_MIN} and r.stops > w.stops)
     select number, follows, starts from walk where starts > follows order by 1, 2"""
-"""Goes from segment to segment of each partition, as long as a leap can lie ahead."""
+"""A query for the jumps in a topic's offsets. It walks from segment to segment of each partition, as long as a jump can lie
+ahead."""
 _TOPICS = """select name, t.*, array(select high from bothends_broker.ends(name) where name = any($2::text[]))
     from unnest($1::text[]) name, lateral (select * from bothends_broker.topic(name) limit 1) t"""
-"""The planner expects 1,000 rows of a function. Without the limits, it would compile this and ``_LEAPS`` each time (JIT)."""
+"""A query that describes topics. The planner expects 1,000 rows from a function, so without the LIMITs it would compile this
+and ``_LEAPS`` each time (JIT)."""
 _READ = "select * from bothends_broker.read(case set_config('jit', 'off', true) when 'off' then $1 end, $2, $3, $4, $5)"
-"""The planner takes a page for a share of its partition, and would compile the query for a large one. The setting is made
-before the function runs, and ends with the statement's transaction, so it also works behind a pooler."""
+"""A query that reads one page, with JIT turned off: the planner takes a page for a share of its partition, and would compile
+the query for a large one. The setting is made before the function runs, and ends with the statement's transaction, so it also
+works behind a pooler."""
 _READ_MANY = """select "offset", at_ms, key, value, headers, log, low, high, follows, starts, stops from (
         select r.*, sum(coalesce(length(key), 0) + coalesce(length(value), 0) + length(headers))
             over (rows between unbounded preceding and 1 preceding) as before
@@ -74,8 +78,8 @@ _READ_MANY = """select "offset", at_ms, key, value, headers, log, low, high, fol
         left join bothends_broker.read(
             case set_config('jit', 'off', true) when 'off' then name end, part, wanted, most, $5) r on true) pages
     where coalesce(before, 0) < $6"""
-"""Each page has at least one record, however large, so their sum needs a limit of its own. A page begins with a row that
-describes it and has no size, so this limit never separates that row from the first record."""
+"""A query that reads several pages. Each has at least one record, however large, so their sum needs a limit of its own. A page
+begins with a row that describes it and has no size, so this limit never separates that row from the first record."""
 _FIRST_MARK = """select pg_current_snapshot()::text, '{}'::text[]
     where has_table_privilege(to_regclass('bothends_broker.partitions'), 'select')
     and has_table_privilege(to_regclass('bothends_broker.topics'), 'select')"""
@@ -125,7 +129,8 @@ def _partitions(payloads: Iterable[str]) -> set[tuple[str, int]]:
 
 
 class PostgresqlLogTables:
-    """Implements ``LogTables``. ``time_left`` shortens the seconds for which an answer is awaited."""
+    """Accesses the tables in which PostgreSQL serves as a broker: see ``BrokerTables``. ``time_left`` gets a timeout in seconds
+    and returns it, shortened to the caller's deadline."""
 
     def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
         self._url = url
@@ -143,10 +148,11 @@ class PostgresqlLogTables:
 
     @contextmanager
     def _connected(self) -> Iterator[LogConnection]:
-        """Closes the connection after an error: an answer may be outstanding, or another server be the primary by now. One
-        topic's trouble does not cost the readers of others their connection."""
+        """Yields the connection, opening it if needed, and turns database errors into PublishError. Closes it after an error,
+        since an answer may be outstanding or another server may be the primary by now. An error about a single topic keeps it
+        open for the readers of other topics."""
         try:
-            # A listener gets the error, since it may have missed notifications.
+            # Reconnect silently only if not listening. A listener must get the error, since it may have missed notifications.
             if self._connection is not None and not self.listens and self._connection.was_cut():
                 self.close()
             if self._connection is None:
@@ -161,17 +167,18 @@ class PostgresqlLogTables:
 
     def _explained(self, error: Any) -> PublishError:
         code = sqlstate_of(error) or ""
-        said = str(error).partition("\n")[0]
+        message = str(error).partition("\n")[0]
         if code in OF_A_TOPIC:
             topic = error.diag.message_detail
-            reason, act = (
+            reason, remedy = (
                 ("unknown_topic", "create it")
                 if code == "BE001"
                 else ("storage", f"run `select bothends_broker.delete_topic('{topic}')`, and create it again")
             )
-            return TopicUnusable(topic, f"topic {topic!r}: {said}; {act} with: bothends topics create", reason=reason)
-        reason, act = _TROUBLES.get(code, ("refused" if is_refusal(error) else "unavailable", ""))
-        return PublishError(f"the broker {mask(self._url)}: {said}{act and '; '}{act}", blame=Blame.BROKER, reason=reason)
+            return TopicUnusable(topic, f"topic {topic!r}: {message}; {remedy} with: bothends topics create", reason=reason)
+        reason, remedy = _REASONS_BY_SQLSTATE.get(code, ("refused" if is_refusal(error) else "unavailable", ""))
+        advice = f"; {remedy}" if remedy else ""
+        return PublishError(f"the broker {mask(self._url)}: {message}{advice}", blame=Blame.BROKER, reason=reason)
 
     def _check_format(self, connection: LogConnection) -> None:
         if self._format_known:
@@ -179,10 +186,10 @@ class PostgresqlLogTables:
         rows = connection.ask(f"select format, ({_OUTDATED}) from bothends_broker.about()", (), self._time_left(ANSWER_S))
         if not rows:
             raise StoreUnavailable("its table meta is empty; this goes on by itself when the restore or the copy has ended")
-        [(found, self._can_upgrade)] = rows
-        if found != FORMAT:
+        [(stored_format, self._can_upgrade)] = rows
+        if stored_format != FORMAT:
             raise ConfigError(
-                f"the broker {mask(self._url)} has tables of format {found}, and this version of "
+                f"the broker {mask(self._url)} has tables of format {stored_format}, and this version of "
                 f"bothends knows only format {FORMAT}; upgrade bothends"
             )
         self._format_known = True
@@ -193,7 +200,7 @@ class PostgresqlLogTables:
             return connection.ask(statement, values, self._time_left(timeout_s or ANSWER_S))
 
     def _call_if_made(self, statement: str, *values: Value) -> list[Any]:
-        """Returns no rows if the tables do not exist."""
+        """Executes a statement on the broker's tables and returns its rows, or no rows if the tables do not exist yet."""
         try:
             return self._call(statement, *values)
         except PublishError as error:
@@ -215,8 +222,8 @@ class PostgresqlLogTables:
 
     def risks(self) -> list[Risk]:
         with self._connected() as connection:
-            [found] = connection.ask(_SERVER, (), ANSWER_S)
-        return [risk for risk, applies in zip(_RISKS, found, strict=True) if applies]
+            [flags] = connection.ask(_SERVER, (), ANSWER_S)
+        return [risk for risk, applies in zip(_RISKS, flags, strict=True) if applies]
 
     def topic(self, name: str) -> tuple[str, int, float | None] | None:
         return next(iter(self._call_if_made("select * from bothends_broker.topic($1)", name)), None)
@@ -249,9 +256,11 @@ class PostgresqlLogTables:
                     self._can_upgrade = False
         except PublishError as error:
             if error.reason == "denied" and began:  # the role may use the broker, so no grant of USAGE helps
-                said = f"the broker {mask(self._url)} cannot be upgraded: {error.__cause__}; {_UPGRADE}"
-                raise PublishError(said, blame=Blame.BROKER, reason="refused") from error
-            if began:  # the earlier tables work, and their expiry makes room on a full disk
+                message = f"the broker {mask(self._url)} cannot be upgraded: {error.__cause__}; {_UPGRADE}"
+                raise PublishError(message, blame=Blame.BROKER, reason="refused") from error
+            # The old tables still work, and expiring their records frees space on a full disk, so carry on after a transient
+            # error.
+            if began:
                 if error.lasts and sqlstate_of(error.__cause__ or error) != _UPGRADED_MEANWHILE:
                     raise
             elif error.reason not in ("no_tables", "locked"):
@@ -293,15 +302,15 @@ class PostgresqlLogTables:
             return [self.read(*wanted[0])]
         topics, *numbers = zip(*wanted, strict=True)
         rows = self._call_if_made(_READ_MANY, texts(topics), *map(_integers, numbers), _READ_BYTES // len(wanted), _READ_BYTES)
-        found: list[LogPage | None] = []
+        pages: list[LogPage | None] = []
         records: list[Any] = []
         for row in rows:
             if row[0] is not None:
                 records.append(row[:5])
             else:
                 records = []
-                found.append(None if row[5] is None else LogPage._make((*row[5:], records)))
-        return found or [None] * len(wanted)
+                pages.append(None if row[5] is None else LogPage._make((*row[5:], records)))
+        return pages or [None] * len(wanted)
 
     def listen(self) -> bool:
         with self._connected() as connection:
@@ -319,7 +328,7 @@ class PostgresqlLogTables:
         if mark is None:
             rows = self._call_if_made(_FIRST_MARK)
         else:  # a snapshot is written as oldest:next:running, with ids of 64 bits
-            _, following, *running = [int(one) % 2**32 for one in mark.replace(":", ",").split(",") if one]
+            _, following, *running = [int(xid) % 2**32 for xid in mark.replace(":", ",").split(",") if xid]
             rows = self._call(_NEWS, following, _integers(running))
         return (rows[0][0], _partitions(rows[0][1])) if rows else None
 

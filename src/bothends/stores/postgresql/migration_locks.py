@@ -48,8 +48,8 @@ end $$"""
 
 
 def lock_tables(migrations: str, schema: str) -> Steps[None]:
-    """Inside, with a limit on waits for locks. Locks the existing tables which that SQL alters or indexes, if it has two or
-    more. ``schema`` is quoted."""
+    """Locks the existing tables that the SQL in ``migrations`` alters or indexes, if there are two or more. ``schema`` is
+    quoted. Runs in the caller's transaction, which must have a lock timeout."""
     altered = set(_ALTERED.findall(migrations))
     wanted = altered.union(_INDEXED.findall(migrations))
     if len(wanted) < 2:

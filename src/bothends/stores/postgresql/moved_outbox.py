@@ -1,6 +1,6 @@
-"""Makes the relays' cursors fit an outbox that was restored or copied, so that a published row stays published (ADR 57).
+"""Adjusts the relays' cursors to an outbox that was restored or copied, so that a published row stays published (ADR 57).
 
-A cursor compares sequence numbers and transaction ids. Both go on after a promotion, after ``pg_upgrade``, and after a dump
+A cursor compares sequence numbers and transaction ids. Both continue after a promotion, after ``pg_upgrade``, and after a dump
 into the same cluster. Logical replication leaves the sequence behind, and another cluster has other transaction ids.
 
 A row is *native* if it was added here, and not copied. Its column ``xid`` then names the transaction that wrote it. A copied
@@ -50,17 +50,21 @@ _FUTURE = "o.xid >= pg_snapshot_xmax(pg_current_snapshot()) and o.xid <> pg_curr
 
 
 class _Numbers(NamedTuple):
+    """The row numbers of a restored outbox that show whether its sequence has fallen behind, or has given out a number
+    twice."""
+
     copied: int
-    """The highest that the original has given out, as far as the rows show it."""
+    """The highest number that the original database has given out, as far as the rows show it."""
     given: int
     """The sequence's last value."""
     highest: int
-    """Of all rows."""
+    """The highest number of any row in the outbox."""
     reused: bool
 
 
 def repair(texts: PostgresqlAdmin) -> Steps[int]:
-    """Inside, while no relay is registered. Changes only what does not fit. Returns the highest number of a copied row."""
+    """Adjusts a restored or copied outbox so that the relays' cursors are valid for it, changing only what is inconsistent.
+    Returns the highest number of a copied row. Runs in the caller's transaction, while no relay is registered."""
     yield from sequences.catch_up(texts)
     numbers = yield from _numbers(texts)
     if numbers.reused or numbers.given < max(numbers.copied, numbers.highest):
@@ -71,12 +75,12 @@ def repair(texts: PostgresqlAdmin) -> Steps[int]:
 
 
 def last_copied(texts: PostgresqlAdmin) -> Steps[int]:
-    """Returns the highest number of a row that may have been copied."""
+    """Returns the highest number of an outbox row that may have been copied from another database."""
     return (yield from _numbers(texts)).copied
 
 
 def _numbers(texts: PostgresqlAdmin) -> Steps[_Numbers]:
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"""with {_ROWS}
         select greatest(0, (select max(hwm) from arrived), (select max(seq) from {{s}}.held where seq < :messages),
                 (select max(seq) from {{s}}.delayed where seq < :messages),
@@ -85,41 +89,42 @@ def _numbers(texts: PostgresqlAdmin) -> Steps[_Numbers]:
             {_LAST}, (select coalesce(max(seq), 0) from stored), exists (select from native where reused)""",
         messages=MESSAGE_SEQ,
     )
-    return _Numbers(*found.rows[0])
+    return _Numbers(*result.rows[0])
 
 
 def _has_other_ids(texts: PostgresqlAdmin) -> Steps[bool]:
     """Returns whether transaction ids of the original could be taken for those of open or future transactions."""
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select exists (select from ({CURSORS}) c where pg_snapshot_xmax(snapshot) > pg_snapshot_xmin(pg_current_snapshot())) "
         f"or exists (select from {{s}}.outbox o where {_FUTURE})"
     )
-    return bool(found.rows[0][0])
+    return bool(result.rows[0][0])
 
 
 def _renumber(texts: PostgresqlAdmin, copied: int) -> Steps[None]:
-    """Moves the native rows behind all copied ones, and the sequence behind those.
+    """Renumbers the rows that were added after the copy to follow all copied rows, and moves the sequence past them.
 
-    No rollback takes the sequence back. So it moves only under the lock, when every transaction that has taken a low number
-    has ended, and only as far as the rows need. The lock is given up at once."""
+    No rollback takes the sequence back. So it moves only under the table lock, when every transaction that has taken a low
+    number has ended, and only as far as the rows need. The lock is released at once.
+    """
     yield texts.change("savepoint waiting")
     yield texts.change("lock table {s}.outbox in share mode")
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"select last, setval('{{s}}.outbox_seq', last + rows + 1) from "
         f"(select greatest(:copied::bigint, {_LAST}, max(seq)) as last, count(*) as rows from {{s}}.outbox) numbers",
         copied=copied,
     )
     yield texts.change("rollback to savepoint waiting")
     yield texts.change("release waiting")
-    found = yield texts.sql(
+    result = yield texts.sql(
         f"""with {_ROWS} select child::int8, array_agg(place::text), array_agg(number) from (
             select child, place, :last::bigint + row_number() over (order by seq) as number
             from native where seq <= :last::bigint) numbered group by child""",
-        last=found.rows[0][0],
+        last=result.rows[0][0],
     )
-    if found.rows:
+    if result.rows:
         yield from _allow_changes(texts)
-    for child, places, numbers in found.rows:
+    for child, places, numbers in result.rows:
         yield texts.change(
             f"""with moved as (
                 delete from {{s}}.outbox o using unnest(:places::text[]::tid[], :numbers::bigint[]) given (place, number)
@@ -133,8 +138,8 @@ def _renumber(texts: PostgresqlAdmin, copied: int) -> Steps[None]:
 
 
 def _start_over(texts: PostgresqlAdmin) -> Steps[None]:
-    """Deletes the rows that are done, and begins before the first of the others. Those with an id from the future get that of
-    this transaction, or they would look uncommitted for years."""
+    """Deletes the published outbox rows, and resets all cursors to before the first remaining row. Rows whose transaction id
+    lies in this server's future get the id of this transaction, or they would look uncommitted for years."""
     if (yield texts.sql("select exists (select from {s}.outbox)")).rows[0][0]:
         yield from _allow_changes(texts)
         yield texts.change(
@@ -149,10 +154,13 @@ def _start_over(texts: PostgresqlAdmin) -> Steps[None]:
 
 
 def missing_identities(texts: PostgresqlAdmin) -> Steps[dict[str, bool]]:
-    """If a publication has the outbox's updates or deletes, as one FOR ALL TABLES does, PostgreSQL refuses both until the
-    tables have a replica identity. Returns the statements that give them one, each with whether this role may run it.
+    """Returns the statements that give the outbox's tables a replica identity where they need one, each with whether this role
+    may run it. If a publication covers the outbox's updates or deletes, as one FOR ALL TABLES does, PostgreSQL refuses both
+    without a replica identity.
 
-    With ``publish_via_partition_root`` the parent needs one too. Else the change passes here, and stops each subscriber."""
+    With ``publish_via_partition_root`` the parent table needs one too. Otherwise the change succeeds here, and stops each
+    subscriber.
+    """
     lacking = yield texts.sql(
         "select c.oid::regclass::text, pg_has_role(c.relowner, 'usage') from pg_class c where c.oid in ("
         "select :outbox::text::regclass::oid union all select inhrelid from pg_inherits where inhparent = "
@@ -166,7 +174,8 @@ def missing_identities(texts: PostgresqlAdmin) -> Steps[dict[str, bool]]:
 
 
 def _allow_changes(texts: PostgresqlAdmin) -> Steps[None]:
-    """Raises ConfigError if the tables need a replica identity, and this role cannot give them one."""
+    """Gives the outbox's tables a replica identity if they need one for updates and deletes. Raises ConfigError if this role
+    may not."""
     changes = yield from missing_identities(texts)
     if not all(changes.values()):
         raise ConfigError(

@@ -1,8 +1,9 @@
 """Records the settings that an ORM makes on a new connection, such as Django's time zone and those of the project's
-``connection_created`` receivers or ``connect`` listeners.
+``connection_created`` receivers or ``connect`` listeners, so that they can be repeated.
 
-Behind a pooler they would stay with one server process and its next clients. Without one, the reset after a handler would
-take them back too."""
+Behind a pooler they would otherwise stay with one server process and its next clients. Without a pooler, the reset after a
+handler would undo them.
+"""
 
 from __future__ import annotations
 
@@ -21,19 +22,21 @@ __all__ = ["noting", "recording"]
 
 _OURS = (psycopg.RawCursor, psycopg.AsyncRawCursor)
 _MERGING = (psycopg.ClientCursor, psycopg.AsyncClientCursor)
-"""These write the parameters into the text."""
+"""The cursor classes that merge the parameters into the SQL text."""
 
 
 def recording(driver: Any, pooler: Pooler, sending: Any, *, alters: bool) -> Any:
-    """Returns what to wait for in place of ``sending``, a generator of psycopg that is about to run outside a transaction.
-    ``alters`` says whether its statement may change a setting."""
+    """Wraps ``sending``, a psycopg generator that is about to run an ORM's statement outside a transaction and behind a pooler,
+    so that any setting that it makes is recorded and then undone. ``alters`` says whether the statement may change a setting.
+    Returns ``sending`` itself if no wrapping is needed."""
     if not (alters or pooler.setup) or (cursor := _foreign_cursor(sending)) is None:
         return sending
     return _in_a_transaction(driver, pooler, sending, cursor if alters else None)
 
 
 def noting(setup: list[Bound], sending: Any) -> Generator[Any, Any, Any]:
-    """Runs ``sending``, which may change a setting of a direct connection, and adds its statement to ``setup``."""
+    """Runs the psycopg generator ``sending``, which may change a setting on a connection without a pooler, and appends its
+    statement to ``setup`` so that it can be repeated."""
     cursor = _foreign_cursor(sending)
     result = yield from sending
     if cursor is not None:
@@ -42,7 +45,8 @@ def noting(setup: list[Bound], sending: Any) -> Generator[Any, Any, Any]:
 
 
 def _foreign_cursor(sending: Any) -> Any:
-    """Returns the cursor whose ``execute`` has made the generator, unless it is one of bothends."""
+    """Returns the cursor whose ``execute`` created the psycopg generator ``sending``; None if there is none, or it is one of
+    bothends's own."""
     frame = getattr(sending, "gi_frame", None)
     if frame is None or frame.f_code.co_name != "_execute_gen":
         return None
@@ -51,7 +55,8 @@ def _foreign_cursor(sending: Any) -> Any:
 
 
 def _in_a_transaction(driver: Any, pooler: Pooler, sending: Any, altering: Any) -> Generator[Any, Any, None]:
-    """Runs the statement under the settings so far, and takes all back. Records what the cursor ``altering`` has sent."""
+    """Runs the statement of ``sending`` in a transaction with the settings recorded so far, and then resets the session.
+    Records the statement as a new setting if ``altering``, its cursor, is given."""
     try:
         yield from _run(driver, BEGIN, *pooler.corrections, *pooler.setup)
         yield from sending

@@ -1,4 +1,4 @@
-"""Adds events on PostgreSQL."""
+"""Adds events to the outbox on PostgreSQL."""
 
 from __future__ import annotations
 
@@ -45,9 +45,11 @@ _VERSION = 1
 
 
 def lock_keys(s: str, rows_added: Sequence[OutboxRow]) -> Steps[None]:
-    """Locks the keys of ``strict`` events, with the same lock as ``outbox_add``. The keys are sorted, so that two batches do
-    not wait for each other in a circle."""
+    """Takes a transaction lock on the topic and key of each ``strict`` event, the same lock as the SQL function ``outbox_add``.
+    The keys are sorted, so that two batches cannot deadlock. ``s`` is the quoted schema."""
     strict = [row for row in rows_added if row.strict and row.key is not None]
+    # A second transaction that adds an event for one of these keys waits here until this one ends. So it gets its row number
+    # later, and events of the key are numbered in the order of their commits.
     if strict:
         yield Sql(
             f"""
@@ -74,41 +76,48 @@ def statements(rows_added: Sequence[OutboxRow]) -> Iterator[Sequence[OutboxRow]]
 
 
 class PostgresqlOutbox:
-    """Implements ``OutboxSteps`` for one schema."""
+    """Adds events to the outbox in one PostgreSQL schema: see ``OutboxSteps``."""
 
     def __init__(self, schema: str) -> None:
         self._s = s = quoted_schema(schema)
         plain = ", ".join(f":{name}" for name in _PLAIN.split(", "))
-        typed = ", ".join(f":{name}::{kind}" for name, kind in list(_TYPES.items())[:-2])
+        # The last two fields, ``deliver_at`` and ``delay_s``, are combined into one value: ``due``.
+        typed = ", ".join(f":{name}::{sql_type}" for name, sql_type in list(_TYPES.items())[:-2])
         due = "coalesce(:deliver_at::timestamptz, clock_timestamp() + make_interval(secs => :delay_s::float8))"
-        self._insert_plain = f"insert into {s}.outbox ({_PLAIN}) values ({plain})"  # each parameter costs a microsecond
+        # An event without options gets a shorter INSERT, because each parameter costs a microsecond.
+        self._insert_plain = f"insert into {s}.outbox ({_PLAIN}) values ({plain})"
         self._insert = f"insert into {s}.outbox ({_COLUMNS}) values ({plain}, :version, :attributes, :headers, {due})"
         self._call = f"select {s}.outbox_add(:strict::bool, :given_id::bool, {typed}, {due})"
         self._insert_many = f"""
             insert into {s}.outbox ({_COLUMNS})
             select {_COLUMNS.removesuffix("deliver_at")}
                 coalesce(deliver_at, clock_timestamp() + make_interval(secs => delay_s))
-            from unnest({", ".join(f":{name}::{kind}[]" for name, kind in _TYPES.items())}) with ordinality
+            from unnest({", ".join(f":{name}::{sql_type}[]" for name, sql_type in _TYPES.items())}) with ordinality
                 as rows ({", ".join(_TYPES)}, number)
             order by number"""
 
     def add(self, rows_added: Sequence[OutboxRow], *, again: bool = False) -> Steps[None]:
-        """Adds events. For a row with a fresh id and without ``strict`` that is one INSERT, whose result is not waited for."""
+        """Inserts events into the outbox. A row with a generated id and without ``strict`` needs one INSERT, whose result is
+        not waited for."""
+        # A row whose id the application chose needs its own answer, to learn whether the id is a duplicate. Other rows can
+        # share a statement.
         if len(rows_added) > 1 and not any(row.given_id for row in rows_added):
-            for some in statements(rows_added):
-                yield from self._add_many(some, _IF_NEW if again else "")
+            for batch in statements(rows_added):
+                yield from self._add_many(batch, _IF_NEW if again else "")
             return
         for row in rows_added:
             if (statement := self.plain(row)) is not None:
                 yield statement._replace(text=statement.text + _IF_NEW) if again else statement
                 continue
+            # The SQL function locks the key of a ``strict`` event and checks a given id. It returns false for a duplicate
+            # instead of failing, so that the caller's transaction stays usable.
             added = yield Sql(self._call, columns(row), rows=row.given_id)
             if row.given_id and not added.rows[0][0]:
                 raise duplicate(row)
 
     def plain(self, row: OutboxRow) -> Sql | None:
-        """Returns the one statement that adds an ordinary event, without a result to wait for. Returns None if the event needs
-        more."""
+        """Returns the single INSERT that adds an ordinary event, without a result to wait for. Returns None for an event with a
+        given id or ``strict``, which needs the SQL function ``outbox_add``."""
         if row.given_id or row.strict:
             return None
         if row.attributes or row.headers or row.deliver_at or row.delay_s or row.version != _VERSION:
@@ -117,6 +126,8 @@ class PostgresqlOutbox:
 
     def _add_many(self, rows_added: Sequence[OutboxRow], end: str) -> Steps[None]:
         yield from lock_keys(self._s, rows_added)
+        # Transpose the rows into one list for each column. ``OutboxRow`` has further fields after those in ``_TYPES``, which
+        # ``strict=False`` drops.
         lists: dict[str, Any] = dict(zip(_TYPES, map(list, zip(*map(astuple, rows_added), strict=True)), strict=False))
         lists["attributes"] = [pack_attributes(row.attributes) for row in rows_added]
         lists["headers"] = [pack_headers(row.headers) for row in rows_added]

@@ -29,12 +29,13 @@ from bothends.telemetry import logs
 __all__ = ["BYTES_MAX", "WRITES_MAX", "Pipeline", "UnsentCursor"]
 
 WRITES_MAX, BYTES_MAX = 1_000, 1024 * 1024
-"""Most writes that wait, and most bytes of their parameters. They are sent when the next would exceed a limit."""
+"""The most writes that may be queued, and the most bytes of their parameters. The queue is sent when the next write would
+exceed a limit."""
 _PIECE_BYTES, _WRITE_BYTES, _VALUE_BYTES = 8_000, 48, 6
 """Bytes between two syncs, and the most that the protocol adds to a write and to a value. libpq sends by itself from 8 kB
 on, but the server's idle timeout only starts at a sync. Without one, a process that freezes there would keep its locks."""
 _PARSE_BYTES, _TYPE_BYTES = 9, 4
-"""What the protocol adds to a write and to a value if the statement is not prepared."""
+"""The bytes that the protocol adds to a write and to a value if the statement is not prepared."""
 _TEXTS_MAX = 1_000
 """Most SQL texts in each of a pipeline's two caches."""
 _PREPARED, _FAILED, _OPEN = Prepare.YES, ExecStatus.FATAL_ERROR, TransactionStatus.INTRANS
@@ -42,11 +43,11 @@ _log = logs.get("pipeline")
 
 
 class Pipeline:
-    """The writes that wait on one guarded connection."""
+    """A queue of a handler's write statements on one guarded connection, which are sent to PostgreSQL together."""
 
     def __init__(self, connection: Any, adapters: AdaptersMap) -> None:
         self.writes: deque[tuple[tuple[Any, ...], int]] = deque()
-        """Of each: the arguments with which libpq sends it, and its bytes."""
+        """For each queued write: the arguments with which libpq sends it, and its size in bytes."""
         self._pooled = pooler_of(connection) is not None
         self._connection, self._transformer = connection, Transformer(SimpleNamespace(adapters=adapters, connection=connection))
         self._bytes = 0
@@ -55,8 +56,8 @@ class Pipeline:
         """Statements whose result a handler has asked for."""
 
     def add(self, text: str, params: Any) -> UnsentCursor | None:
-        """Lets a write wait. Returns None if it must be sent now. Raises psycopg's errors for wrong parameters. Only one
-        thread at a time may call this."""
+        """Queues a write statement, and returns a placeholder for its cursor. Returns None if it must be sent now instead.
+        Raises psycopg's errors for wrong parameters. Only one thread at a time may call this."""
         pgconn = self._connection.pgconn
         is_ready = pgconn.transaction_status == _OPEN and not pgconn.pipeline_status
         if not is_ready or text in self._needed or len(self.writes) >= WRITES_MAX:
@@ -92,7 +93,8 @@ class Pipeline:
         self._bytes = 0
 
     def result_needed(self, text: str) -> NoReturn:
-        """Fails the run, and never lets this statement wait again."""
+        """Fails the handler's run because it has read the result of the queued statement ``text``, and remembers never to queue
+        that statement again."""
         if len(self._needed) >= _TEXTS_MAX:
             self._needed.clear()
         self._needed.add(text)
@@ -100,7 +102,7 @@ class Pipeline:
         raise error
 
     def sending(self) -> Generator[Any, Any, None]:
-        """Sends the writes, and raises the error of the first that fails. A generator for the driver's ``wait``."""
+        """Sends the queued writes, and raises the error of the first that fails. This is a generator for psycopg's ``wait``."""
         pgconn = self._connection.pgconn
         failed = None
         syncs = 1
@@ -133,7 +135,8 @@ class Pipeline:
 
 
 class UnsentCursor:
-    """Stands for the cursor of a write that waits. Any use of it gives up the pipeline, so no handler sees a wrong result."""
+    """A placeholder for the cursor of a write that is queued and not yet sent. Any use of it makes the message run again
+    without pipelining, so no handler sees a wrong result."""
 
     __slots__ = ("_pipeline", "_text")
 
@@ -145,7 +148,7 @@ class UnsentCursor:
         self._pipeline.result_needed(self._text)
 
     def __getattr__(self, name: str) -> NoReturn:
-        if not hasattr(psycopg.Cursor, name):  # such as ``inspect`` asks of what a handler returns
+        if not hasattr(psycopg.Cursor, name):  # ``inspect`` probes other attributes of what a handler returns
             raise AttributeError(name)
         self._needed()
 

@@ -4,7 +4,8 @@ What a direct connection sets once is set at each BEGIN here, and nothing stays 
 lends a server process until the server says that it is ready, which is after the last statement of a query or a pipeline. So
 statements that follow a COMMIT or ROLLBACK in the same round trip still reach the same process.
 
-A pooler in session mode cannot be told from one in transaction mode, and is treated the same. No driver is imported here.
+A pooler in session mode cannot be distinguished from one in transaction mode, and is treated the same. No driver is imported
+here.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ AS_NEW = (
     Sql("discard temp", rows=False),
     RESET_ALL,
 )
-"""Takes back a session's settings, and drops its temporary tables. RESET ALL comes last, since an ORM's setup follows it."""
+"""Statements that reset a session's settings, and drop its temporary tables. RESET ALL comes last, since an ORM's setup follows
+it."""
 KEPT_FOR_CLIENTS = ("client_encoding", "DateStyle", "TimeZone", "standard_conforming_strings", "application_name")
 """The settings that PgBouncer keeps for each client. It sets them with SET, so RESET ALL loses them."""
 
@@ -41,11 +43,12 @@ _HOLD_UNTIL_THE_END = """
                 when mode = 'ShareLock' then pg_advisory_xact_lock_shared(classid::int4, objid::int4)
                 else pg_advisory_xact_lock(classid::int4, objid::int4) end
     from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()"""
-"""Takes the session's advisory locks for the transaction too, so that they protect its writes until these are committed."""
+"""SQL that takes the session's advisory locks for the transaction too, so that they protect its writes until these are
+committed."""
 _TIME_LIMIT = """
     select set_config('statement_timeout', least(
         :ms::int, nullif(1000 * extract(epoch from current_setting('statement_timeout')::interval), 0))::int::text, true)"""
-"""Limits the later statements of a transaction, unless they have a shorter limit already."""
+"""SQL that sets a timeout for the later statements of a transaction, unless they have a shorter one already."""
 _TIME_LIMIT_MAX_MS = 2**31 - 1
 _CLEAR_SESSION = (
     "select pg_advisory_unlock_all()",
@@ -67,7 +70,8 @@ class Bound(NamedTuple):
     result_format: int = 0
 
     def as_one(self) -> Bound:
-        """Returns the same as a single statement, since a pipeline takes one at a time."""
+        """Returns this SQL as a single statement, by wrapping it in a DO block if it may contain several. libpq's pipeline mode
+        accepts only one at a time."""
         if b";" not in self.text or self.values:
             return self
         body = f"begin execute {_quoted(self.text.decode())}; end"
@@ -75,15 +79,15 @@ class Bound(NamedTuple):
 
 
 def is_made_up(driver: Any, server_pid: int) -> bool:
-    """Returns whether a pooler stands between psycopg's connection and the server process that has answered it. A pooler makes
-    up the process id that it announces at login."""
+    """Returns whether a psycopg connection goes through a pooler. A pooler announces a fake process id at login, which differs
+    from ``server_pid``, that of the server process that has answered."""
     return bool(driver.pgconn.backend_pid != server_pid)
 
 
 def pooler_of(driver: object) -> Pooler | None:
-    """Returns the state of a driver's connection that bothends has opened, or None if it leads directly to the server."""
-    found: Pooler | None = getattr(driver, _ATTRIBUTE, None)
-    return found
+    """Returns the pooler state of a driver connection that bothends has opened, or None if it leads directly to the server."""
+    pooler: Pooler | None = getattr(driver, _ATTRIBUTE, None)
+    return pooler
 
 
 class Pooler:
@@ -93,9 +97,9 @@ class Pooler:
     has the values of ``KEPT_FOR_CLIENTS``."""
 
     def __init__(self, driver: Any, corrections: Sequence[str], kept: Mapping[str, str]) -> None:
-        self.corrections = [Sql(f"set local {one}", rows=False) for one in corrections]
+        self.corrections = [Sql(f"set local {correction}", rows=False) for correction in corrections]
         self.setup: list[Bound] = []
-        """The settings that an ORM has made when it took the connection."""
+        """The statements with which an ORM set the connection up."""
         self.ends_at: float | None = None
         """The time of the monotonic clock at which the server must cancel any statement of this connection."""
         calls = ", ".join(f"set_config('{name}', :v{number}, false)" for number, name in enumerate(kept))
@@ -105,15 +109,18 @@ class Pooler:
         setattr(driver, _ATTRIBUTE, self)
 
     def take_name(self) -> str:
-        """Returns a new name for the session: ``lock KEY``. Each later transaction holds the advisory lock KEY.
+        """Gives the session a new name, ``lock KEY``, and returns it. Each later transaction holds the advisory lock KEY, by
+        which others can find its server process.
 
-        KEY + 1 is its gate. Each transaction passes the gate before the server process goes back to the pooler. So whoever
-        locks the gate, and then finds KEY held, can end that process without ever ending another client's transaction."""
+        Each transaction also takes a shared lock on KEY + 1 before the server process goes back to the pooler. So whoever locks
+        KEY + 1, and then finds KEY held, can terminate that process without ever ending another client's transaction.
+        """
         self._key = 2 * secrets.randbits(_KEY_BITS)
         return f"lock {self._key}"
 
     def add_setup(self, statement: Bound) -> None:
-        """Repeats a statement at each BEGIN, and takes its settings back at each COMMIT. Raises ConfigError for too many."""
+        """Records an ORM's setup statement, to be repeated at each BEGIN and undone at each COMMIT. Raises ConfigError if there
+        are too many."""
         if statement in self.setup:
             return
         if len(self.setup) >= _SETUP_MAX:
@@ -128,27 +135,31 @@ class Pooler:
         return [*named, *self.corrections, *self.setup, *self.time_limit()]
 
     def time_limit(self) -> list[Sql]:
-        """Returns what must precede a statement in its transaction, so that it ends by ``ends_at``."""
+        """Returns the statements to send before another one in the same transaction, so that the server cancels it at
+        ``ends_at``. Empty if there is no deadline."""
         if self.ends_at is None:
             return []
         left_ms = min(1000 * (self.ends_at - time.monotonic()), _TIME_LIMIT_MAX_MS)
         return [Sql(_TIME_LIMIT, {"ms": max(1, math.ceil(left_ms))})]
 
     def after_reset(self) -> list[Sql | Bound]:
-        """Returns what must follow RESET ALL in a transaction."""
+        """Returns the statements that restore this connection's settings after RESET ALL in a transaction."""
         return [self._keep, *self.corrections, *self.setup]
 
     def before_commit(self, *, left_session_state: bool) -> list[Sql]:
-        """``left_session_state`` is the guard's. What a rollback would not undo is undone here: the COMMIT may fail."""
+        """Returns the statements to send before COMMIT. If a handler has ``left_session_state``, they clear it. That must
+        happen first, because the COMMIT may fail and a rollback would not clear it."""
         texts = [_HOLD_UNTIL_THE_END, *_CLEAR_SESSION] if left_session_state else []
         return [Sql(text, rows=False) for text in (*texts, *self._gate())]
 
     def after_commit(self) -> list[Sql]:
-        """The ORM's settings last through the COMMIT, for deferred triggers. If it fails, they are rolled back."""
+        """Returns the statements to send after COMMIT, which undo the ORM's settings. These must last through the COMMIT, for
+        deferred triggers; if it fails, they are rolled back."""
         return [*AS_NEW, self._keep] if self.setup else []
 
     def rollback(self, *, left_session_state: bool) -> str:
-        """Returns one query of several statements. A transaction that has failed accepts none before its ROLLBACK."""
+        """Returns the SQL that rolls back and then clears the session, as one query. ROLLBACK comes first, because a failed
+        transaction accepts no other statement."""
         return "; ".join(["rollback", *self._gate(), *(_CLEAR_SESSION if left_session_state else ())])
 
     def _gate(self) -> list[str]:

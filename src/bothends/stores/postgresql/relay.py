@@ -51,7 +51,8 @@ _SURVEY = f"""
 
 
 class PostgresqlLeases(LeaseSteps):
-    """``me`` is the id of a relay's registration, and serves as its epoch."""
+    """Registers relays and shares the lanes among them on PostgreSQL. ``me`` is the id of a relay's registration, and serves as
+    its fencing token."""
 
     _renewed = " returning set_config('synchronous_commit', 'off', true)"  # a lease need not outlive a crash of the server
 
@@ -105,7 +106,7 @@ class PostgresqlLeases(LeaseSteps):
         yield Sql(f"delete from {self._s}.relays where id = :me", {"me": me}, rows=False)
 
     def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
-        found: dict[int, Cursor] = {}
+        cursors: dict[int, Cursor] = {}
         missing = lanes
         before = 1 << 62
         while missing:
@@ -116,27 +117,27 @@ class PostgresqlLeases(LeaseSteps):
             )
             for _, mask, hwm, snapshot in page.rows:
                 for lane in lanes_of(mask & missing):
-                    found[lane] = Cursor(hwm, snapshot)
+                    cursors[lane] = Cursor(hwm, snapshot)
                 missing &= ~mask
             if len(page.rows) < _PAGE:
                 break
             before = page.rows[-1][0]
         if missing:
             now = yield Sql("select pg_current_snapshot()::text")
-            found.update((lane, Cursor(0, now.rows[0][0])) for lane in lanes_of(missing))
-        return found
+            cursors.update((lane, Cursor(0, now.rows[0][0])) for lane in lanes_of(missing))
+        return cursors
 
     def identity(self) -> Steps[str]:
         return (yield from identity()).text
 
     def is_current(self, identity: str) -> Steps[bool]:
-        found = yield self._admin.sql(
+        result = yield self._admin.sql(
             f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {TABLE_OID}))",
             cluster=meta.IDENTITY,
             identity=identity,
             table=meta.OUTBOX_TABLE,
         )
-        return bool(found.rows[0][0] == 2)
+        return bool(result.rows[0][0] == 2)
 
     def rewind_all(self, name: str, identity: str) -> Steps[bool]:
         admin = self._admin
@@ -166,22 +167,23 @@ class PostgresqlLeases(LeaseSteps):
 
 
 class PostgresqlHeld(HeldSteps):
-    """The table itself keeps track of which row of a key is due (``held_heads``, see ADR 18): a statement changes its own rows,
-    and a trigger makes the next row of the key due."""
+    """Manages held and delayed events on PostgreSQL. The table itself keeps track of which row of a key is due (``held_heads``,
+    see ADR 18): a statement changes its own rows, and a trigger makes the next row of the key due."""
 
     _fence = FENCE
     _unflushed = " returning set_config('synchronous_commit', 'off', true)"
 
     def _fenced(self, me: int, changes: Sequence[Sql]) -> Steps[bool]:
-        """Joins the changes into one statement."""
+        """Executes the changes as one statement that first locks the relay's registration ``me``, and returns whether that
+        still exists."""
         parts = "".join(f", change_{number} as ({change.text})" for number, change in enumerate(changes))
         params = {name: value for change in changes for name, value in change.params.items()}
-        found = yield self._texts.sql(f"with {ME}{parts} select exists (select from me)", me=me, **params)
-        return bool(found.rows[0][0])
+        result = yield self._texts.sql(f"with {ME}{parts} select exists (select from me)", me=me, **params)
+        return bool(result.rows[0][0])
 
     def blocked(self, keys: Sequence[tuple[int, str, bytes]]) -> Steps[set[tuple[str, bytes]]]:
         # Not EXISTS: for many keys PostgreSQL would hash all held keys, again for each page.
-        found = yield self._texts.sql(
+        result = yield self._texts.sql(
             "select k.topic, k.key from unnest(:lanes::smallint[], :topics::text[], :keys::bytea[]) k (lane, topic, key) where "
             "(select true from {s}.held h where h.lane = k.lane and h.topic = k.topic and h.key = k.key and not h.passed "
             "limit 1)",
@@ -189,7 +191,7 @@ class PostgresqlHeld(HeldSteps):
             topics=[k[1] for k in keys],
             keys=[k[2] for k in keys],
         )
-        return {(row[0], row[1]) for row in found.rows}
+        return {(row[0], row[1]) for row in result.rows}
 
 
 class PostgresqlRelay(RelaySteps):

@@ -23,8 +23,8 @@ __all__ = ["RelayConnection", "RelayExecutor"]
 
 
 class RelayConnection(psycopg.Connection[Any]):
-    """Returns binary results, and varchar as bytes. No statement is prepared: a pooler may change servers between statements,
-    and a plan made for an empty table would be kept for a full one."""
+    """A relay's psycopg connection, which returns binary results, and varchar as bytes. No statement is prepared: a pooler may
+    change servers between statements, and a plan made for an empty table would be kept for a full one."""
 
     results = Format.BINARY
     """The format of results on a ``PostgresqlConnection``: bytes arrive unchanged, not as hexadecimal text."""
@@ -39,13 +39,15 @@ class RelayConnection(psycopg.Connection[Any]):
 
 
 class _Question:
-    """A statement that was sent ahead. The server works on it, and fills the socket's buffers, while the relay publishes."""
+    """A statement that was sent ahead, and its result once that is received. The server works on it, and fills the socket's
+    buffers, while the relay publishes."""
 
     result: Any = None
 
 
 class RelayExecutor:
-    """Executes one statement at a time, after those that were sent ahead. Each is a transaction of its own."""
+    """Executes a relay's statements on PostgreSQL, and can send one ahead and fetch its result later. Statements run in the
+    order in which they are given, each in a transaction of its own."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -60,7 +62,8 @@ class RelayExecutor:
 
     def ask(self, statement: Sql, /) -> Callable[[], Result]:
         if self.pooler is not None:
-            # It may give the server to another client at the first answer, amid the next statement.
+            # A pooler may give the server to another client after the first answer, in the middle of our next statement. So
+            # never have two statements outstanding.
             self._receive_all()
             if self.pooler.corrections:
                 return self._run_now(statement)
@@ -77,7 +80,7 @@ class RelayExecutor:
         return partial(self._answer, question)
 
     def _run_now(self, statement: Sql) -> Callable[[], Result]:
-        """Runs a statement that cannot be sent ahead. Its error too is kept for the answer."""
+        """Runs a statement that cannot be sent ahead, and returns a function that returns its result or raises its error."""
         answer: Future[Result] = Future()
         try:
             answer.set_result(self._connection.execute(statement))
@@ -95,7 +98,8 @@ class RelayExecutor:
         return result_of(self._driver, question.result)
 
     def _receive(self) -> None:
-        """Waits for the oldest statement to end. If its commit fails, that error follows its result."""
+        """Waits for the result of the oldest statement that was sent ahead. If its commit fails, that error follows its result
+        and replaces it."""
         driver = self._driver
         results: list[Any] = []
         try:

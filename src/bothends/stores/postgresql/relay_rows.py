@@ -1,4 +1,8 @@
-"""Reads the outbox from a cursor, and stores how far it is done. A page takes a few statements at most."""
+"""Reads the outbox on PostgreSQL from a relay's cursor, and stores the new cursor. A page takes a few statements at most.
+
+A cursor is the highest row number that was read (``hwm``), and the snapshot in which it was read. A *late* row has a number at
+or below ``hwm``, but its transaction committed after that snapshot.
+"""
 
 from __future__ import annotations
 
@@ -29,10 +33,11 @@ from bothends.stores.steps import Sql, Steps
 __all__ = ["CHILD_ROWS", "FENCE", "ME", "PostgresqlRows"]
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"
-"""Begins a fenced statement: locks the relay's own registration. ``me`` is empty if that has ended."""
+"""A common table expression that begins a fenced statement: it locks the relay's own registration. ``me`` is empty if that has
+ended."""
 FENCE = " and exists (select from me)"
 _LANE = "{s}.lane(o.key, o.seq)"
-"""The lane of the row ``o``. It is computed when needed, see ADR 5."""
+"""SQL for the lane of the row ``o``. It is computed when needed, see ADR 5."""
 UNREAD_MS = 10_000
 """Milliseconds that the server waits for a relay that does not read its page; then it ends the connection. Must be longer than
 a live relay waits before it reads, which is one second."""
@@ -41,7 +46,8 @@ _NO_XID = 2**63 - 1
 
 
 class _Shape(NamedTuple):
-    """What the text of a fetch depends on, for one stream: which rows it looks for, and under which conditions."""
+    """The options that determine the SQL of an outbox fetch for one stream: whether it looks for late rows, filters by lane, is
+    catching up to a target snapshot, and reads new rows."""
 
     late: bool
     some_lanes: bool
@@ -50,43 +56,51 @@ class _Shape(NamedTuple):
 
 
 class PostgresqlRows:
-    """Implements ``RowSteps``."""
+    """Reads the outbox for a relay and stores its cursors on PostgreSQL: see ``OutboxReaderSteps``."""
 
     def __init__(self, texts: PostgresqlAdmin) -> None:
         self._texts = texts
 
     def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
-        """Reads all streams in one statement. It has one snapshot, so no row is missed between the streams."""
+        """Reads the next page of the outbox for all streams with one statement. They share its snapshot, so no row is missed
+        between them."""
         params: dict[str, Any] = {"rows": limit, "bytes": PAGE_BYTES}
         streams = list(streams)
         shapes = []
         until: dict[int, int] = {}
         """For each stream with late rows beyond this page: the number up to which the page has looked for them."""
         for n, stream in enumerate(streams):
-            own: dict[str, Any] = {"lanes": signed(stream.lanes), "hwm": stream.hwm}
+            stream_params: dict[str, Any] = {"lanes": signed(stream.lanes), "hwm": stream.hwm}
+            # An earlier page found more late rows than it could hold. Until they are all read, the stream keeps to that page's
+            # snapshot (``target``), and walks through them by row number.
             if stream.target is not None:
                 spans = stream.spans
                 if spans is None or not spans.reach(stream.after):
                     spans = yield from self._spans(stream, stream.target)
                     streams[n] = stream._replace(spans=spans)
                 ranges, to_the_end = spans.page(stream.after, limit)
-                own |= {"snapshot": stream.snapshot, "target": stream.target} | _bounds(ranges)
+                stream_params |= {"snapshot": stream.snapshot, "target": stream.target} | _bounds(ranges)
+                # More late rows follow this page, so it reads no new rows: those would overtake them.
                 if not to_the_end:
                     until[n] = ranges[-1][1]
             elif stream.hwm:
+                # Late rows can only come from transactions that were running at the last snapshot, or that began after it.
                 _, xmax, running = stream.snapshot.split(":")
-                own |= {"xmax": xmax, "running": "{" + running + "}"}
-            params |= {f"{name}_{n}": value for name, value in own.items()}
+                stream_params |= {"xmax": xmax, "running": "{" + running + "}"}
+            params |= {f"{name}_{n}": value for name, value in stream_params.items()}
             shapes.append(_Shape(stream.hwm > 0, stream.lanes != EVERY_LANE, stream.target is not None, n not in until))
-        found = (yield Sql(_fetch_text(self._texts, tuple(shapes)), params)).rows
-        head = found[0]
-        rows = found[1:]
+        fetched = (yield Sql(_fetch_text(self._texts, tuple(shapes)), params)).rows
+        # The first row is no event. It carries the sequence's last value and the snapshot of this statement.
+        head = fetched[0]
+        rows = fetched[1:]
         last = head[1]
         now = head[4]
-        if len(streams) == 1 and not until and (not rows or rows[0][0] == 1):  # no late rows: nearly always
+        # The usual case: one stream without late rows. Late rows would come first, with part number 0.
+        if len(streams) == 1 and not until and (not rows or rows[0][0] == 1):
             cut = is_full(rows, limit, _BODY)
             after, _ = advance(streams[0], (), rows, late_full=False, new_full=cut, now=now, last=last, seq=_SEQ)
             return Page(rows, [after], cut or streams[0].target is not None)
+        # Each row's first column names its part: 2n for the late rows of stream n, and 2n + 1 for its new rows.
         parts: list[list[tuple[Any, ...]]] = [[] for _ in range(2 * len(streams))]
         for row in rows:
             parts[row[0]].append(row)
@@ -99,7 +113,9 @@ class PostgresqlRows:
             late_full = is_full(late, limit, _BODY)
             new_full = is_full(new, limit, _BODY)
             after, with_new = advance(stream, late, new, late_full=late_full, new_full=new_full, now=now, last=last, seq=_SEQ)
-            if n in until and not late_full:  # the spans had rows of lanes that were given up since
+            # The page is not full although more late rows follow, because the spans included lanes that the relay has given up
+            # since. Move past the range that was searched, or the next page would search it again.
+            if n in until and not late_full:
                 after = stream._replace(after=until[n])
             moved.append(after)
             kept += late
@@ -109,14 +125,15 @@ class PostgresqlRows:
         return Page(kept, moved, full)
 
     def _spans(self, stream: Stream, target: str) -> Steps[Spans]:
-        """Looks up where the stream's remaining late rows lie. The index on xid cannot give them in their order, so each page
-        that used it would read all of them."""
+        """Looks up the ranges of row numbers that contain the stream's remaining late rows. The index on xid cannot return them
+        in order, so each page that used it would read all of them."""
         ended = Snapshot.parse(target).ended_since(Snapshot.parse(stream.snapshot))
         params = {"lanes": signed(stream.lanes), "hwm": stream.hwm, "after": stream.after, "most": SPANS_MAX} | _bounds(ended)
         return Spans((yield Sql(_spans_text(self._texts), params)).rows)
 
     def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
-        """Stores cursors. Rows behind a cursor are done, and their table is emptied later."""
+        """Stores the cursors of ``segments``, and copies ``holds`` and ``delays`` to their tables, with one fenced statement.
+        Published rows are not deleted here; their child table is truncated later."""
         text = _settle_text(self._texts, bool(holds), bool(delays))
         params: dict[str, Any] = {
             "me": me,
@@ -129,15 +146,15 @@ class PostgresqlRows:
             params |= holding(self._texts, holds)
         if delays:
             params["delays"] = list(delays)
-        found = yield Sql(text, params)
-        return bool(found.rows[0][0])
+        result = yield Sql(text, params)
+        return bool(result.rows[0][0])
 
     def free(self) -> Steps[list[str]]:
         return rotation.free(self._texts)
 
 
 def _bounds(ranges: Sequence[tuple[int, int]]) -> dict[str, str]:
-    return {name: "{" + ",".join(str(one[end]) for one in ranges) + "}" for end, name in enumerate(("firsts", "lasts"))}
+    return {name: "{" + ",".join(str(bounds[end]) for bounds in ranges) + "}" for end, name in enumerate(("firsts", "lasts"))}
 
 
 @lru_cache(maxsize=16)
@@ -187,15 +204,17 @@ def _fetch_text(texts: PostgresqlAdmin, shapes: tuple[_Shape, ...]) -> str:
 
 
 def _first_late(s: str, n: int) -> str:
-    """Asks only for transactions that have ended: each poll would read the rows of an open one, and find them invisible. While
-    xmax stands still, none from xmax on has ended. Once it has passed an open one, that is among the running ones."""
+    """Returns the SQL for the first page of late rows of stream ``n``. It asks only for transactions that have ended, because
+    each poll would read the rows of an open one and find them invisible. While the snapshot's xmax is unchanged, no transaction
+    from xmax on has ended. Once xmax has passed an open one, that is listed among the running ones."""
     ended = f"array(select x from unnest(:running_{n}::text::xid8[]) x where pg_visible_in_snapshot(x, pg_current_snapshot()))"
     xmax = f"coalesce(nullif(:xmax_{n}::text::xid8, pg_snapshot_xmax(pg_current_snapshot())), '{_NO_XID}')"
     return f"select * from {s}.outbox_late(:lanes_{n}::bigint, {ended}, {xmax}, null, :hwm_{n}::bigint, 0, :rows::int)"
 
 
 def _late_in_spans(s: str, n: int, conditions: str) -> str:
-    """The planner cannot count ranges that come from a query. It would take hundreds for costly, and compile the page."""
+    """Returns the SQL for the late rows of stream ``n`` within given ranges of row numbers. The ranges are wrapped in
+    subqueries so that the planner cannot count them: it would take hundreds for costly, and compile the page (JIT)."""
     return (
         f"select o.* from unnest((select :firsts_{n}::text::bigint[]), (select :lasts_{n}::text::bigint[])) r (first, last) "
         f"cross join lateral (select * from {s}.outbox o where o.seq >= r.first and o.seq <= r.last{conditions} and not "
@@ -205,8 +224,8 @@ def _late_in_spans(s: str, n: int, conditions: str) -> str:
 
 
 def _cut(select: str, rows: str) -> str:
-    """Returns the SQL for the late rows of a page. It ends with the row with which their bodies go beyond the
-    limit of bytes."""
+    """Returns SQL that limits a page's late ``rows`` by the total size of their bodies. The row that exceeds the limit is the
+    last."""
     return (
         f"({select} from (select r.*, sum(octet_length(r.body)) over (order by r.seq rows unbounded preceding) as upto "
         f"from ({rows}) r) o where coalesce(o.upto, 0) - coalesce(octet_length(o.body), 0) < :bytes::bigint order by o.seq)"

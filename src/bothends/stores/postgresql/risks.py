@@ -1,4 +1,5 @@
-"""Finds settings of a PostgreSQL server that can break a promise, and lists the objects of our schema. Any role may ask."""
+"""Finds settings of a PostgreSQL server that can break a delivery guarantee, and lists the objects of our schema. Needs no
+special privileges."""
 
 from __future__ import annotations
 
@@ -17,7 +18,7 @@ _SETTINGS = """select name, reset_val from pg_settings where name in (
 _SERVER = """select pg_is_in_recovery(), exists (
     select from pg_stat_replication r join pg_stat_activity a using (pid) where a.datid is null),
     coalesce(current_setting('neon.timeline_id', true), '') <> ''"""
-_HASTY_ROLES = """
+_ROLES_WITH_ASYNC_COMMIT = """
     select distinct r.rolname from pg_db_role_setting s join pg_roles r on r.oid = s.setrole, unnest(s.setconfig) setting
     where s.setdatabase in (0, (select oid from pg_database where datname = current_database()))
         and setting ~* '^synchronous_commit=(off|false|no|0)$' order by 1 limit 10"""
@@ -54,12 +55,13 @@ def objects(schema: str) -> Sql:
 
 
 def risks(*, pooled: bool) -> Steps[list[Risk]]:
-    """Returns the server's risks, and with ``pooled`` those of a pooler in front of it."""
+    """Returns the PostgreSQL settings that can break a delivery guarantee, and with ``pooled`` a warning about the pooler in
+    front of the server."""
     settings: dict[str, str] = dict((yield Sql(_SETTINGS)).rows)
     [(is_standby, has_standby, is_neon)] = (yield Sql(_SERVER)).rows
     if is_neon:  # its commits wait for its storage service, and the server's own disk is only a cache
         settings |= {"fsync": "on", "full_page_writes": "on"}
-    found = [
+    detected = [
         Risk("error", name.replace("_", "-"), f"{name} is off, so a crash of the server {effect}", f"set {name} = on")
         for name, effect in (
             ("fsync", "can corrupt the database"),
@@ -68,17 +70,17 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
         if settings[name] == "off"
     ]
     if settings["synchronous_commit"] != "off":
-        found += [
+        detected += [
             Risk(
                 "warning",
                 "synchronous-commit",
                 f"role {role} has synchronous_commit off, so a crash can undo its commits",
                 "if it adds or handles events, run `alter role ... reset synchronous_commit`",
             )
-            for (role,) in (yield Sql(_HASTY_ROLES)).rows
+            for (role,) in (yield Sql(_ROLES_WITH_ASYNC_COMMIT)).rows
         ]
     if settings["full_page_writes"] == "off":
-        found.append(
+        detected.append(
             Risk(
                 "warning",
                 "full-page-writes",
@@ -87,9 +89,11 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
             )
         )
     if is_standby:
-        found.append(Risk("error", "standby", "this server is a standby, and accepts no writes", "use the URL of the primary"))
+        detected.append(
+            Risk("error", "standby", "this server is a standby, and accepts no writes", "use the URL of the primary")
+        )
     elif has_standby and (not settings["synchronous_standby_names"] or settings["synchronous_commit"] == "local"):
-        found.append(
+        detected.append(
             Risk(
                 "warning",
                 "asynchronous-standby",
@@ -98,9 +102,9 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
             )
         )
     if pooled:
-        found.append(_POOLER)
+        detected.append(_POOLER)
     if (isolation := settings["default_transaction_isolation"]) in ("repeatable read", "serializable"):
-        found.append(
+        detected.append(
             Risk(
                 "warning",
                 "isolation",
@@ -110,7 +114,7 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
             )
         )
     if (encoding := settings["server_encoding"]) != "UTF8":
-        found.append(
+        detected.append(
             Risk(
                 "warning",
                 "encoding",
@@ -119,23 +123,24 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
                 "move the data to a database with the encoding UTF8",
             )
         )
-    return found if is_standby else found + (yield from _of_identity())
+    return detected if is_standby else detected + (yield from _of_identity())
 
 
 def _of_identity() -> Steps[list[Risk]]:
-    """Asks what each relay asks when it starts."""
+    """Reads the database's identity, as each relay does when it starts, and returns a risk if that fails or may be out of
+    date."""
     try:
         if (yield from identity()).current:
             return []
     except Exception as error:
         if fault_of(error) is not StoreFault.OTHER:
             raise
-        said = str(error).partition("\n")[0]
+        message = str(error).partition("\n")[0]
         return [
             Risk(
                 "error",
                 "timeline",
-                f"no relay can start, since the server does not tell which one it is ({said})",
+                f"no relay can start, since the server does not tell which one it is ({message})",
                 "let the role execute pg_control_system, pg_current_wal_lsn and pg_walfile_name (on Aurora, set "
                 "rds.logical_replication = 1)",
             )

@@ -1,8 +1,9 @@
-"""Truncates the child tables of the outbox and of the cursors in turn, so that storage does not grow and needs no vacuum.
+"""Truncates the child tables of the outbox and of the cursors in rotation, so that storage does not grow and needs no vacuum.
 
-The sequence decides which of three children gets a row. It comes to the outbox's next child after ``CHILD_ROWS`` events, or is
-moved there after a week. The child before stays, to refuse the ids that it has, until its oldest row may be two weeks old.
-Relays never delete single rows: these have no replica identity, so a publication of all tables would refuse that.
+The sequence decides which of three children gets a row. It reaches the outbox's next child after ``CHILD_ROWS`` events, or is
+moved there after a week. The previous child is kept, so that it still refuses duplicates of its ids, until its oldest row may
+be two weeks old. Relays never delete single rows: these have no replica identity, so a publication of all tables would refuse
+that.
 """
 
 from __future__ import annotations
@@ -18,9 +19,9 @@ from bothends.stores.steps import Sql, Steps
 __all__ = ["CHILD_ROWS", "CURSORS", "TURN_S", "free", "free_beside_relays"]
 
 CHILD_ROWS = 1_048_576
-"""Sequence numbers that go to one child table of the outbox, before the next of the three has its turn."""
+"""How many sequence numbers go to one child table of the outbox, before the next of the three is used."""
 TURN_S = 7 * 86_400.0
-"""Seconds for which a child gets rows at most, by the server's clock."""
+"""The most seconds for which one child table gets new rows, by the server's clock."""
 CURSORS = (
     "select l.lane, c.hwm, c.snapshot from {s}.relay_lanes l cross join lateral (select p.hwm, p.snapshot from "
     "{s}.relay_progress p where ((p.lanes >> l.lane) & 1) <> 0 order by p.id desc limit 1) c"
@@ -36,7 +37,8 @@ _STATE = (
 
 
 class _Turn(NamedTuple):
-    """What ``meta`` records of the child that gets the outbox's rows. Times are Unix seconds."""
+    """Which child table currently gets the outbox's rows, and when it and the previous one began to, as stored in ``meta``.
+    Times are Unix seconds."""
 
     number: int
     """The sequence's value, divided by ``CHILD_ROWS``."""
@@ -45,35 +47,39 @@ class _Turn(NamedTuple):
 
 
 def free(texts: SqlTexts) -> Steps[list[str]]:
-    """Truncates the children that are due and whose rows are all done. Returns the names of those that it has tried."""
+    """Truncates those child tables of the outbox and of the cursors that are due and no longer needed. Returns the names of
+    those that it has tried to truncate."""
     number, progress_number, now_s, recorded, *has_rows = (yield texts.sql(_STATE)).rows[0]
     turn = yield from _turn(texts, number, now_s, recorded)
     due = {f"outbox_{(turn.number + 1) % 3}", *(f"relay_progress_{(progress_number + ahead) % 3}" for ahead in (1, 2))}
     if now_s - turn.former_began >= 2 * TURN_S:
         due.add(f"outbox_{(turn.number - 1) % 3}")
     tried = []
-    for child, has in zip(_CHILDREN, has_rows, strict=True):
-        if has and child in due and (yield texts.sql(_is_done(child))).rows[0][0]:  # without a lock first, which mostly decides
+    for child, is_filled in zip(_CHILDREN, has_rows, strict=True):
+        # Check without a lock first, which usually rules the table out.
+        if is_filled and child in due and (yield texts.sql(_is_done(child))).rows[0][0]:
             tried.append(child)
             yield from _truncate(texts, child)
     return tried
 
 
 def free_beside_relays(texts: SqlTexts) -> Steps[list[str]]:
-    """Does the same for a purge, unless its role may not, or a relay must first make the cursors fit a restored database."""
+    """Truncates finished child tables like ``free``, for a purge. Does nothing if this role lacks the privilege, or if a relay
+    must first adjust the cursors to a restored database."""
     allowed = yield texts.sql("select has_table_privilege('{s}.outbox_0', 'truncate')")
     return (yield from free(texts)) if allowed.rows[0][0] and not (yield from is_moved(texts)) else []
 
 
 def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> Steps[_Turn]:
-    """Moves the sequence on if that is due, and records when it has come to a child."""
+    """Returns the outbox's current rotation state. Advances the sequence to the next child table if that is due, and records in
+    ``meta`` when a new child is reached."""
     if recorded is None:  # the rows are at least as old as the oldest cursor
         oldest = yield texts.sql("select {age:at} from {s}.relay_progress order by id limit 1")
         began = now_s - (oldest.rows[0][0] if oldest.rows else 0.0)
-        was = _Turn(number, began, began)
+        previous = _Turn(number, began, began)
     else:
-        was = _Turn(*map(int, recorded.split()[:3]))
-    if number == was.number and now_s - was.began >= TURN_S:
+        previous = _Turn(*map(int, recorded.split()[:3]))
+    if number == previous.number and now_s - previous.began >= TURN_S:
         number += 1
         # Not setval, which could set it back behind a number that is being given out.
         yield texts.sql(
@@ -81,10 +87,10 @@ def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> S
             "where nextval('{s}.outbox_seq') >= :first::bigint limit 1",
             first=number * CHILD_ROWS,
         )
-    turn = was
-    if number != was.number or was.began > now_s + TURN_S:  # the latter was written by a clock that was far ahead
-        turn = _Turn(number, now_s, min(was.began, now_s))
-    if turn != was or recorded is None:
+    turn = previous
+    if number != previous.number or previous.began > now_s + TURN_S:  # the latter was written by a clock that was far ahead
+        turn = _Turn(number, now_s, min(previous.began, now_s))
+    if turn != previous or recorded is None:
         yield texts.change(
             "insert into {s}.meta as m (name, value) values (:name, :value) on conflict (name) do update "
             "set value = excluded.value where m.value = :recorded",
@@ -96,11 +102,13 @@ def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> S
 
 
 def _truncate(texts: SqlTexts, child: str) -> Steps[None]:
-    """If ACCESS EXCLUSIVE is granted, no open or prepared transaction has rows in the child. If it is refused, a later call
-    tries again: a waiting TRUNCATE would hold up every query behind it.
+    """Truncates a child table if it can be locked without waiting and is still no longer needed. If ACCESS EXCLUSIVE is
+    granted, no open or prepared transaction has rows in the child. If it is refused, a later call tries again: a waiting
+    TRUNCATE would hold up every query behind it.
 
     It is one statement, so that a process that freezes holds no lock. Each statement inside has its own snapshot, taken after
-    the lock was granted."""
+    the lock was granted.
+    """
     table = texts.table(child)
     quote = dollar_quote(table)
     try:
@@ -116,8 +124,8 @@ def _truncate(texts: SqlTexts, child: str) -> Steps[None]:
 
 
 def _is_done(child: str) -> str:
-    """Returns a query for one boolean. It reads indexes and never the rows. Reading the rows of a child that is full of waiting
-    events could take longer than a lease lasts."""
+    """Returns a query for whether no row of a child table is needed any more. It reads only indexes: reading the rows of a
+    child that is full of unpublished events could take longer than a lease lasts."""
     if child.startswith("relay_progress"):
         # A child is needed as long as it has the newest cursor of a lane.
         return (

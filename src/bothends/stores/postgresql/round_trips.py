@@ -30,7 +30,8 @@ _AUTO = (PyFormat.AUTO,)
 
 
 class _Context(NamedTuple):
-    """Converts values with the adapters of the time when the connection was opened, whatever a handler registers later."""
+    """A psycopg adaptation context with the adapters that the connection had when it was opened, so that those a handler
+    registers later do not affect bothends's own statements."""
 
     adapters: AdaptersMap
     connection: Any
@@ -43,20 +44,21 @@ class _Query(NamedTuple):
     types: Sequence[int] | None
 
 
-def result_of(context: AdaptContext, found: Any) -> Result:
-    """Converts a result of libpq. Raises the database's error."""
-    if found.status not in _GOOD:
-        raise psycopg.errors.error_from_result(found)
-    tag = (found.command_status or b"").decode()
-    if found.status == ExecStatus.COMMAND_OK:
-        return Result([], found.command_tuples if found.command_tuples is not None else -1, tag)
+def result_of(context: AdaptContext, pgresult: Any) -> Result:
+    """Converts a libpq result to a ``Result``. Raises the database's error if the statement failed."""
+    if pgresult.status not in _GOOD:
+        raise psycopg.errors.error_from_result(pgresult)
+    tag = (pgresult.command_status or b"").decode()
+    if pgresult.status == ExecStatus.COMMAND_OK:
+        return Result([], pgresult.command_tuples if pgresult.command_tuples is not None else -1, tag)
     transformer = Transformer.from_context(context)
-    transformer.set_pgresult(found)
-    return Result(transformer.load_rows(0, found.ntuples, tuple), found.ntuples, tag)
+    transformer.set_pgresult(pgresult)
+    return Result(transformer.load_rows(0, pgresult.ntuples, tuple), pgresult.ntuples, tag)
 
 
 class RoundTrips:
-    """Sends statements on one psycopg connection. The caller must own the connection's lock."""
+    """Sends one or several statements in a single round trip on a psycopg connection. The caller must hold the connection's
+    lock."""
 
     def __init__(self, driver: Any) -> None:
         self._driver = driver
@@ -66,10 +68,12 @@ class RoundTrips:
         self.codec = codec_of(driver.info.parameter_status("server_encoding") or "UTF8")
 
     def replaces_cursor(self, statement: Sql) -> bool:
-        """Returns whether ``send`` gives a single statement the same result as a cursor, on one of a worker's connections.
+        """Returns whether a single statement can go through ``send`` instead of a slower psycopg cursor, with the same result.
+        That is only so on a worker's connection.
 
-        A text without parameters may have several statements, or be one after which psycopg must clear its cache. A handler
-        may have opened psycopg's own pipeline, or changed the encoding."""
+        A text without parameters may have several statements, or be one after which psycopg must clear its cache. A handler may
+        have opened psycopg's own pipeline, or changed the encoding.
+        """
         guard = self._guard
         return (
             guard is not None and bool(statement.params) and not (guard.changed_settings or self._driver.pgconn.pipeline_status)
@@ -78,11 +82,12 @@ class RoundTrips:
     def send(
         self, statements: Sequence[Sql | Bound], place: int = -1, *, prepare: bool = False, query: str | None = None
     ) -> Generator[Any, Any, Result]:
-        """Sends the statements, and returns the result of the one at ``place``. If a statement fails, its error is raised; the
-        later ones have not run. This is a generator for the driver's ``wait``.
+        """Sends the statements in one round trip, and returns the result of the one at index ``place``. If a statement fails,
+        its error is raised; the later ones have not run. This is a generator for the driver's ``wait``.
 
-        With ``prepare``, recurring statements that have parameters are prepared. ``query`` is the text that the guard sees,
-        which reads a variable of this name in every generator."""
+        With ``prepare``, recurring statements that have parameters are prepared. ``query`` is the text that the connection
+        guard sees: it reads the local variable of this name from every generator.
+        """
         pgconn = self._driver.pgconn
         names = self._driver._prepared._names
         requests: list[tuple[Any, Sequence[Any]]] = []
@@ -112,7 +117,9 @@ class RoundTrips:
         one to a handler's savepoint."""
         driver = self._driver
         cache = driver._prepared
-        yield from cache.maintain_gen(driver)  # a deallocation that is still due must not hit the new name
+        # psycopg may still have a DEALLOCATE ALL to send. Send it first, or it would later remove the statement that is
+        # prepared here while its name stays in the cache.
+        yield from cache.maintain_gen(driver)
         state, name = cache.get(query)
         if state is Prepare.SHOULD:
             yield from self._exchange([(driver.pgconn.send_prepare, (name, *query))])
@@ -121,12 +128,14 @@ class RoundTrips:
         return name  # type: ignore[no-any-return]
 
     def _exchange(self, requests: Sequence[tuple[Any, Sequence[Any]]]) -> Generator[Any, Any, list[Any]]:
-        """Calls libpq's functions with their arguments, and returns the result of each. Raises the first error."""
+        """Calls each libpq send function in ``requests`` with its arguments, in one pipeline, and returns the result of each.
+        Raises the first error."""
         pgconn = self._driver.pgconn
         meanwhile = self._guard.work_while_waiting if self._guard is not None and len(requests) > 1 else None
         answers: list[Any] = []
         failed = None
-        if pgconn.pipeline_status:  # its results would be taken for ours
+        # The results of the handler's queued statements would arrive first, and be taken for ours.
+        if pgconn.pipeline_status:
             raise psycopg.ProgrammingError("a handler's pipeline is open on this connection: leave its block first")
         pgconn.enter_pipeline_mode()
         try:
@@ -136,19 +145,24 @@ class RoundTrips:
             yield from generators.send(pgconn)
             while True:
                 while pgconn.is_busy():
+                    # While the server works, do the owner's other work and poll the socket. Block on it only once there is no
+                    # such work.
                     if (meanwhile is not None and meanwhile()) or (yield _READABLE):
                         pgconn.consume_input()
                 if (answer := pgconn.get_result()) is None:
                     raise psycopg.OperationalError("the connection was lost before the server's answer")
                 if (status := answer.status) == _SYNC:
                     break
-                # Outside a transaction the commit follows the last answer, and adds one if it fails.
+                # Outside a transaction, the implicit commit follows the last statement. If it fails, there is one more answer
+                # than there were requests, so read up to the sync instead of counting.
                 answers.append(answer)
+                # Raise the error only after the sync. Unread answers would otherwise be taken for those of the next statements.
                 if status not in _GOOD and failed is None:
                     failed = answer
                 pgconn.get_result()  # returns at once, with the None that ends each statement's results
         except psycopg.OperationalError:
-            if failed is None:  # else the server has said why it ends the connection
+            # If the server sent an error before it closed the connection, raise that error below: it says why.
+            if failed is None:
                 raise
         finally:
             if pgconn.status == ConnStatus.OK:

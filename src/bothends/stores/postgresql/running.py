@@ -1,4 +1,4 @@
-"""Tells on PostgreSQL whose handlers run now, and notes a long call in the heartbeat of its session."""
+"""Determines on PostgreSQL which handlers are running, and records a slow call in the heartbeat row of its session."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ __all__ = ["PostgresqlRunning"]
 
 _MAY_BE_CONNECTED = """
     not r.by_sessions and r.backend_pid in (select pid from pg_stat_activity where backend_start is null)"""
-"""Whether the marker ``r`` of a worker of 0.2.0 or earlier names a connection whose start this role may not see."""
-# A connection may outlast its process: behind a pooler, and when a host is lost. Workers of earlier releases renew no time.
+"""SQL for whether the start marker ``r`` of a worker of 0.2.0 or earlier names a connection whose start time this role may not
+see."""
+# A connection may outlast its process, behind a pooler or when a machine is lost, so the heartbeat's age is checked too.
+# Workers of earlier releases do not renew that time.
 _ALIVE = f"""
     with beats as materialized (
         select worker, bool_or({{age:renewed}} <= lease_s) as is_fresh from {{s}}.sessions group by worker)
@@ -38,24 +40,27 @@ class PostgresqlRunning(RunningSteps):
         first = yield Sql("select pg_is_in_recovery(), pg_stat_clear_snapshot()::text")
         if first.rows[0][0]:  # a standby has neither the sessions nor their table
             return list(markers)
-        found = yield self._texts.sql(_ALIVE, runs=[one.id for one in markers])
-        known = {id: facts for id, *facts in found.rows}
+        result = yield self._texts.sql(_ALIVE, runs=[marker.id for marker in markers])
+        known = {id: facts for id, *facts in result.rows}
         completed = []
-        for one in markers:
-            connected, is_fresh, call = known.get(one.id, (False, None, None))
-            lives = is_fresh if one.worker_lives is None else one.worker_lives
+        for marker in markers:
+            connected, is_fresh, call = known.get(marker.id, (False, None, None))
+            lives = is_fresh if marker.worker_lives is None else marker.worker_lives
             completed.append(
-                one._replace(worker_lives=lives if connected else False, call=Call.decoded(call or "") or one.call)
+                marker._replace(worker_lives=lives if connected else False, call=Call.decoded(call or "") or marker.call)
             )
         return completed
 
     def note(self, notes: Sequence[Note]) -> Steps[bool]:
-        """A session's next call replaces the one that has ended."""
-        latest = {one.session: one for one in sorted(notes, key=lambda one: one.call is not None) if one.session is not None}
+        """Stores in each session's heartbeat row which handler call it is running, and returns False if a row was locked. If a
+        session has both an ended call and a new one, the new one is stored."""
+        latest = {
+            note.session: note for note in sorted(notes, key=lambda note: note.call is not None) if note.session is not None
+        }
         locked = yield self._texts.sql(
             _NOTE,
             names=texts(latest),
-            runs=texts(str(one.run) for one in latest.values()),
-            calls=texts("" if one.call is None else one.call.encoded() for one in latest.values()),
+            runs=texts(str(note.run) for note in latest.values()),
+            calls=texts("" if note.call is None else note.call.encoded() for note in latest.values()),
         )
         return not locked.rows

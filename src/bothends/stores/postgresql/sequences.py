@@ -1,4 +1,4 @@
-"""Puts the sequences of our tables behind their rows, which logical replication and a dump of data alone do not."""
+"""Advances the sequences of our tables past their rows, which logical replication and a data-only dump do not do."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from bothends.stores.steps import Sql, Steps
 __all__ = ["catch_up"]
 
 _MARGIN = 10_000
-"""Numbers that others may take while a sequence is being set. Without it, that could set it back."""
+"""A margin for numbers that others may take while a sequence is being set. Without it, setting the sequence could move it
+back."""
 _COLUMNS = """
     select s.oid::regclass::text, t.oid::regclass::text, quote_ident(a.attname)
     from pg_class t join pg_attribute a on a.attrelid = t.oid and a.attnum > 0 and not a.attisdropped
@@ -21,7 +22,8 @@ _COLUMNS = """
 
 
 def catch_up(texts: SqlTexts) -> Steps[None]:
-    """Leaves out the outbox's sequence, whose rows need more: see ``moved_outbox.py``."""
+    """Advances each sequence of our tables past the highest number in its column. Leaves out the outbox's sequence, whose rows
+    need more: see ``moved_outbox.py``."""
     for sequence, table, column in (yield texts.sql(_COLUMNS)).rows:
         yield Sql(
             f"select setval(cast(cast(:sequence as text) as regclass), top + {_MARGIN}) "

@@ -1,10 +1,11 @@
 """Keeps the heartbeats of handlers' connections on PostgreSQL, and ends sessions with ``pg_terminate_backend``.
 
-A session is named ``<pid>@<start>``, since the server uses a pid again. Behind a pooler that server process may serve a
-stranger next, so the session is named after an advisory lock that each of its transactions holds (``Pooler.take_name``).
+A session is named ``<pid>@<start>``, since the server reuses pids. Behind a pooler that server process may serve another client
+next, so the session is named after an advisory lock that each of its transactions holds (``PooledSessionState.take_name``).
 
-A session that cannot see its own start has a random ``application_name`` instead, and so has a worker of 0.2.0 behind a
-pooler. PgBouncer leaves that in place for a client without one, so it counts only together with the locks of an admission.
+A session that cannot see its own start time has a random ``application_name`` instead, and so has a worker of 0.2.0 behind a
+pooler. PgBouncer leaves that name in place for a client without one, so it counts only together with the table locks that a
+handler transaction takes when it inserts its inbox rows.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ __all__ = ["LIVE_WORKERS", "PostgresqlSessions"]
 
 _NOT_ALLOWED = "42501"
 _NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"
-"""The name of the session ``a`` of pg_stat_activity. Null if this role may not see its start."""
+"""SQL for the name of the session ``a`` of pg_stat_activity. Null if this role may not see its start time."""
 _AS_LOGIN = "(select pg_has_role(session_user, 'usage') or set_config('role', 'none', true) is not null)"
 """A condition that is always true, and is tested before any row is read. A session belongs to the role that logged in. If a
 setting has switched to a role that may not see it, this switches back for the rest of the statement."""
@@ -41,11 +42,13 @@ _ADMITTED = """2 = (
     select count(distinct relation) from pg_locks
     where pid = a.pid and relation in ('{s}.inbox'::regclass, '{s}.blocked_keys'::regclass))"""
 _IS_FREE = "pg_try_advisory_xact_lock(substring(name from '^lock ([0-9]+)$')::bigint + 1) is not false"
-"""Locks the gate of a session behind a pooler. False if its transaction is ending, or somebody else is ending it."""
+"""SQL that takes the lock KEY + 1 of a session behind a pooler, which keeps its server process from going to another client.
+False if its transaction is ending, or somebody else is terminating it."""
 _HOLDERS = """
     select 'lock ' || (classid::bigint << 32 | objid::bigint) as name, pid from pg_locks
     where locktype = 'advisory' and objsubid = 1 and granted and (select count(*) from due where name like 'lock %') > 0"""
-"""The last condition reads all of ``due`` before pg_locks, so the gates are locked first."""
+"""A query for the server processes that hold sessions' advisory locks. Its last condition reads all of ``due`` before pg_locks,
+so the locks of ``_IS_FREE`` are taken first."""
 _SESSIONS = f"""
     with holders as materialized ({_HOLDERS})
     select d.name, a.pid, a.usesysid, a.backend_start is null as hidden, {_MAY_END} as may_end,
@@ -54,12 +57,12 @@ _SESSIONS = f"""
         d.name = {_NAME} or a.backend_start is null and d.name like a.pid || '@%'
         or (d.name, a.pid) in (select * from holders) or d.name = a.application_name and {_ADMITTED})
     where {_AS_LOGIN}"""
-"""The server processes that the names in ``due`` stand for, or may stand for if they are hidden from this role."""
+"""A query for the server processes that the names in ``due`` stand for, or may stand for if they are hidden from this role."""
 LIVE_WORKERS = f"""
     select s.worker from {{s}}.sessions s where s.name not like '%@%' or s.name in (select {_NAME} from pg_stat_activity a)
     or split_part(s.name, '@', 1) in (select pid::text from pg_stat_activity where backend_start is null)"""
-"""The workers that have a heartbeat on an open connection. Behind a pooler the server cannot tell whether a connection is
-open, so there a worker lives until its heartbeats have expired."""
+"""A query for the workers that have a heartbeat on an open connection. Behind a pooler the server cannot know whether a
+connection is open, so there a worker counts as alive until its heartbeats have expired."""
 _END = f"""
     with due as materialized (select name, {_IS_FREE} as is_free from cast(:name as text) name),
     found as materialized ({_SESSIONS}),
@@ -76,7 +79,8 @@ _EXPIRE = f"""
     deleted as (delete from {{s}}.sessions where name in (select name from due except select name from stays) returning name),
     frozen as materialized (select pid from found join deleted using (name) where in_transaction)
     select count(*) filter (where TERMINATE) from frozen"""
-# A heartbeat begins at random, so that one that was deleted and started again does not look as if it had stood still.
+# A heartbeat's counter starts at a random value. Otherwise one that was deleted and created again could have its old value, and
+# look as if it had stood still.
 _RENEW = """
     with quick as materialized (select set_config('synchronous_commit', 'off', true))
     insert into {s}.sessions as s (name, beat, lease_s, worker, renewed)
@@ -94,7 +98,8 @@ _RIGHTS = """
     where n.nspname = :schema and s.relname = 'sessions' and not pg_is_in_recovery() and has_schema_privilege(n.oid, 'usage')
     and exists (select from pg_class t where t.relnamespace = n.oid and t.relname in ('runs', 'relays')
                 and has_table_privilege(t.oid, 'insert'))"""
-"""No row for a role that can be neither a worker nor a relay, and none on a standby, which cannot read an unlogged table."""
+"""A query for this role's privileges to terminate sessions. It has no row for a role that can be neither a worker nor a relay,
+and none on a standby, which cannot read an unlogged table."""
 _OUT_OF_REACH = f"""
     with due as (select name from {{s}}.sessions limit {HEARTBEATS_MAX}), found as materialized ({_SESSIONS})
     select distinct quote_ident(current_user), r.rolname::text, r.rolsuper, hidden, may_end
@@ -114,8 +119,8 @@ class PostgresqlSessions(SessionSteps):
         if (pooler := pooler_of(driver)) is not None:
             name = pooler.take_name()
         else:
-            found = yield Sql(f"select {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid() and {_AS_LOGIN}")
-            [(name,)] = found.rows
+            result = yield Sql(f"select {_NAME} from pg_stat_activity a where a.pid = pg_backend_pid() and {_AS_LOGIN}")
+            [(name,)] = result.rows
         if name is None:
             name = f"bothends session {secrets.token_hex(12)}"
             yield Sql(f"set application_name = '{name}'", rows=False)
@@ -137,23 +142,26 @@ class PostgresqlSessions(SessionSteps):
         yield self._texts.sql(_RENEW_ALL, worker=worker)
 
     def heartbeats(self) -> Steps[list[Heartbeat]]:
-        found = yield self._texts.sql(f"select name, beat, lease_s from {{s}}.sessions order by name limit {HEARTBEATS_MAX}")
-        return [Heartbeat(*row) for row in found.rows]
+        result = yield self._texts.sql(f"select name, beat, lease_s from {{s}}.sessions order by name limit {HEARTBEATS_MAX}")
+        return [Heartbeat(*row) for row in result.rows]
 
     def expire(self, heartbeats: Sequence[Heartbeat]) -> Steps[int]:
         return (
             yield from self._terminating(
-                _EXPIRE, names=texts(one.session for one in heartbeats), beats=texts(str(one.beat) for one in heartbeats)
+                _EXPIRE,
+                names=texts(heartbeat.session for heartbeat in heartbeats),
+                beats=texts(str(heartbeat.beat) for heartbeat in heartbeats),
             )
         )
 
     def risks(self) -> Steps[list[Risk]]:
-        """Returns what keeps this role from ending the sessions of workers. Other roles are seen only while they run."""
+        """Returns warnings about missing privileges that keep this role from terminating workers' sessions. Sessions of other
+        roles are only considered while they exist."""
         rights = yield Sql(_RIGHTS, {"schema": self._texts.schema})
         if not rights.rows:
             return []
         [(me, may_call, may_write)] = rights.rows
-        found = (
+        detected = (
             []
             if may_call
             else [
@@ -164,7 +172,7 @@ class PostgresqlSessions(SessionSteps):
         )
         if not may_write:
             return [
-                *found,
+                *detected,
                 _cannot_end(
                     me,
                     "it lacks rights on the table sessions",
@@ -172,8 +180,11 @@ class PostgresqlSessions(SessionSteps):
                 ),
             ]
         for me, other, is_superuser, hidden, may_end in (yield self._texts.sql(_OUT_OF_REACH)).rows:
-            lacks = ", ".join(["pg_signal_backend"] * (not may_end) + ["pg_read_all_stats"] * hidden)
-            found.append(
+            missing_roles = [] if may_end else ["pg_signal_backend"]
+            if hidden:
+                missing_roles.append("pg_read_all_stats")
+            lacks = ", ".join(missing_roles)
+            detected.append(
                 _cannot_end(
                     me,
                     f"some belong to role {other}",
@@ -184,17 +195,19 @@ class PostgresqlSessions(SessionSteps):
                     ),
                 )
             )
-        return found
+        return detected
 
     def _terminating(self, text: str, **params: str) -> Steps[int]:
-        """Runs a statement that ends sessions. A role that may not call the function cannot even name it: it only cleans up."""
+        """Runs a statement that terminates sessions, and returns how many it terminated. A role that may not call
+        ``pg_terminate_backend`` cannot even mention it, so the statement is then repeated without the call, only to delete
+        stale heartbeats."""
         try:
-            found = yield self._texts.sql(text.replace("TERMINATE", "pg_terminate_backend(pid)"), allowed=True, **params)
+            result = yield self._texts.sql(text.replace("TERMINATE", "pg_terminate_backend(pid)"), allowed=True, **params)
         except Exception as error:
             if sqlstate_of(error) != _NOT_ALLOWED:
                 raise
-            found = yield self._texts.sql(text.replace("TERMINATE", "false"), allowed=False, **params)
-        return int(found.rows[0][0])
+            result = yield self._texts.sql(text.replace("TERMINATE", "false"), allowed=False, **params)
+        return int(result.rows[0][0])
 
 
 def _cannot_end(role: str, why: str, fix: str) -> Risk:

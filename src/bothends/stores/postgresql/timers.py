@@ -1,4 +1,4 @@
-"""Cancels and fires timers on PostgreSQL. Firing is one statement, so that no process can freeze while it has their locks."""
+"""Cancels and fires timers on PostgreSQL. Firing is one statement, so that no process can freeze while it holds their locks."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ class PostgresqlTimers(TimerSteps):
     _due_unix = "extract(epoch from due_at)::float8"
 
     def cancel(self, source: str, name: str) -> Steps[bool]:
-        """A DELETE that waits for another transaction does not see the row that this one has inserted in place of the old one.
-        So it is repeated if it has seen a row and deleted none."""
+        """Deletes a timer, and returns whether it was pending. If the DELETE has waited for a transaction that replaced the
+        timer's row, it does not see the new row. So it is repeated whenever it has seen a row and deleted none."""
         for _ in range(_CANCELS_MAX):
             done = yield self._texts.sql(_CANCEL, source=source, name=name)
             was_deleted, was_seen = done.rows[0]
@@ -51,7 +51,8 @@ class PostgresqlTimers(TimerSteps):
 def _fire_text(quoted: str, is_named: bool) -> str:
     # One process fires at a time, or the batches of two would overtake each other.
     my_turn = f"(select pg_try_advisory_xact_lock(hashtextextended('{quoted}.timers', 0)))"
-    # The lock of ``outbox_add``. To wait for it would deadlock with a caller that adds an event and then cancels the timer.
+    # The same key lock as in ``outbox_add``. Only try it: waiting would deadlock with a caller that adds an event and then
+    # cancels the timer.
     key_is_free = (
         f"pg_try_advisory_xact_lock(hashtextextended('{quoted}.outbox key ' || topic || ' ' || encode(key, 'hex'), 0))"
     )

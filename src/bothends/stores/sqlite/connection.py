@@ -43,7 +43,8 @@ def location(url: str) -> str:
 
 
 class SqliteConnection:
-    """Takes ``turns`` with the file's other writers, if they are given."""
+    """A synchronous connection to SQLite. With ``turns``, it pauses between transactions now and then so that the file's other
+    writers get the write lock."""
 
     def __init__(self, driver: sqlite3.Connection, turns: Turns | None = None) -> None:
         self.driver = driver
@@ -182,12 +183,13 @@ def connect(url: str, factory: type[sqlite3.Connection] | None = None) -> Sqlite
 
 
 def _turns(uri: str) -> Turns | None:
-    """Returns None where nobody waits for the lock, as in memory."""
+    """Returns the object that shares out a file's write lock, or None if nobody waits for that lock, as with an in-memory
+    database."""
     return turns_of(uri, BUSY_TIMEOUT_MS / 1e3) if BUSY_TIMEOUT_MS and "mode=memory" not in uri else None
 
 
 async def connect_async(url: str, factory: type[sqlite3.Connection] | None = None) -> SqliteAsyncConnection:
-    """Does the same as ``connect`` for coroutines, in the thread of aiosqlite."""
+    """Opens an asynchronous SQLite connection, by running ``connect`` in aiosqlite's thread."""
     try:
         import aiosqlite
     except ImportError as error:  # pragma: no cover - the extras are installed in our tests

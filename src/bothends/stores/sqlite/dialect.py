@@ -57,7 +57,8 @@ class SqliteAdmin(AdminSteps):
         return f"bothends_{name}"
 
     def lease_clock(self) -> dict[str, Any]:
-        """Returns the time and the identity of this boot of the machine: leases from before a restart have ended."""
+        """Returns the SQL parameters of the lease clock: the time since the machine booted, and the id of this boot. Leases
+        from before a reboot count as expired."""
         return {"boot_s": boot_clock(), "boot": boot_id()}
 
     def rows(self, param: str, columns: str) -> str:
@@ -81,7 +82,8 @@ class SqliteAdmin(AdminSteps):
             union all select tbl_name, type || ' ' || name from ours where type in ('trigger', 'view')""")
 
     def waiting(self, rows_max: int, scan_max: int) -> Sql:
-        """Published rows are deleted, so all rows left in the outbox are waiting."""
+        """Returns a query for the unpublished events by topic. Published rows are deleted on SQLite, so it counts all rows of
+        the outbox."""
         return self.sql(
             """select topic, count(*), min(time), 1
                from (select topic, time from {s}.outbox order by seq limit :rows_max) group by topic""",

@@ -13,6 +13,7 @@ class SqliteErasure(ErasureSteps):
         yield Sql("pragma secure_delete = on")
 
     def empty_log(self) -> Steps[bool]:
-        """Waits for readers and writers as long as the connection's busy timeout."""
+        """Checkpoints and truncates SQLite's write-ahead log, and returns whether it could. Waits for readers and writers up to
+        the connection's busy timeout."""
         [(is_busy, _, _)] = (yield Sql("pragma wal_checkpoint(truncate)")).rows
         return not is_busy

@@ -21,7 +21,7 @@ __all__ = ["GuardedSqlite"]
 _INTERRUPTED_S = 1.0
 """Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
 _INTERRUPT_EVERY_S = 0.05
-"""An interruption misses a statement that has not begun yet, so it is repeated."""
+"""Seconds between repeated interruptions, which are needed because one misses a statement that has not begun yet."""
 _READ_ONLY_PRAGMAS = frozenset(
     {
         "foreign_key_check",
@@ -40,8 +40,8 @@ _READ_ONLY_PRAGMAS = frozenset(
 
 
 def _read_only(name: str) -> property:
-    """Makes an attribute of SQLite's connections read-only, because changing it commits, or begins transactions that are
-    never ended."""
+    """Returns a property that makes an attribute of SQLite's connections read-only, because changing it would commit, or begin
+    transactions that are never ended."""
     plain: Any = getattr(sqlite3.Connection, name)
 
     def change(connection: GuardedSqlite, value: Any) -> None:
@@ -53,7 +53,7 @@ def _read_only(name: str) -> property:
 
 
 class GuardedSqlite(Guard, sqlite3.Connection):
-    """A guarded ``sqlite3.Connection``. aiosqlite's connections wrap one."""
+    """A ``sqlite3.Connection`` that keeps handlers from ending the worker's transaction. aiosqlite's connections wrap one."""
 
     _attribute_names = ("row_factory", "text_factory")
     isolation_level = _read_only("isolation_level")
@@ -68,7 +68,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         self.statement_lock = threading.RLock()
         """Locked from the check of a statement until it has run, and while rows are read."""
         self._cut_lock = threading.RLock()
-        """Stops the owner from closing the connection while another thread cuts it."""
+        """Stops the owner from closing the connection while another thread aborts it with ``cut``."""
         self._cut = False
         self._wrapper: Any = None
         """aiosqlite's connection, if handlers get that."""
@@ -78,8 +78,11 @@ class GuardedSqlite(Guard, sqlite3.Connection):
 
     @property
     def in_transaction(self) -> bool:
-        """While another thread runs a statement, returns the state before it. SQLite 3.54 answers only when that has ended, and
-        Python waits with the interpreter's lock: no timeout could interrupt the statement, and one that calls Python hangs."""
+        """Whether a transaction is open. While another thread runs a statement, this is the state from before that statement.
+
+        SQLite 3.54 answers only when the statement has ended, and Python waits for that with the GIL held. No timeout could
+        then interrupt the statement, and one that calls Python would hang.
+        """
         if self.statement_lock.acquire(blocking=False):
             try:
                 self._was_open = super().in_transaction
@@ -88,7 +91,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         return self._was_open
 
     def remember_settings(self, driver: Any, *arguments: Any, **options: Any) -> None:
-        """Also checks each call of aiosqlite's connection in the caller's task, which aiosqlite's thread cannot see."""
+        """Remembers the connection's settings. If ``driver`` is an aiosqlite connection, also wraps it to check each call in
+        the calling task, whose context aiosqlite's thread cannot see."""
         super().remember_settings(driver, *arguments, **options)
         if driver is self:
             return
@@ -110,13 +114,14 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         driver._execute = checked
 
     def is_busy(self) -> bool:
-        """Setting an authorizer waits for the running statement with the interpreter's lock. If the statement calls Python,
-        the process hangs."""
+        """Returns whether aiosqlite's thread has unfinished calls. The phase must not change then: setting an authorizer waits
+        for the running statement with the GIL held, so the process would hang if that statement calls Python."""
         return self._wrapper_calls > 0
 
     async def wait_until_idle(self) -> None:
-        """aiosqlite's thread goes on with a statement whose caller was cancelled or left behind. An interruption can roll
-        the transaction back, so the statement gets one only when the run is ``overdue``."""
+        """Waits until aiosqlite's thread has finished its statements, which it continues even if their caller was cancelled or
+        left behind. An interruption can roll the transaction back, so a statement is only interrupted once the run is
+        ``overdue``."""
         execute = self._execute_unchecked
         ended = asyncio.ensure_future(execute(lambda: None))
         interrupted = False
@@ -145,12 +150,14 @@ class GuardedSqlite(Guard, sqlite3.Connection):
             self.close()
 
     def write(self) -> None:
-        """Writes at once, since aiosqlite's thread, which calls this, cannot await a coroutine."""
+        """Writes the buffered emitted events synchronously, since aiosqlite's thread, which calls this, cannot await a
+        coroutine."""
         run(self._write_emitted_events(), SqliteExecutor(self))
 
     def cut(self) -> None:
-        """Rolls back and closes, from another thread than the owner's: there is no server that could do it. All further
-        statements are refused first, since a write after the rollback would be committed at once."""
+        """Aborts a stuck handler's transaction from another thread, by rolling back and closing the connection; SQLite has no
+        server that could do it. All further statements are refused first, since a write after the rollback would be committed
+        at once."""
         with self._cut_lock, suppress(sqlite3.ProgrammingError):  # the owner has closed it
             self._cut = True
             self.interrupt()
@@ -198,8 +205,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         return sqlite3.SQLITE_OK
 
     def refuse_if_cut(self) -> None:
-        """Raises what a server's guard raises, in place of the driver's error about a closed database. The caller must have
-        the ``statement_lock``."""
+        """Raises StoreUnavailable if ``cut`` has aborted this connection, as other stores' guards do, instead of the driver's
+        error about a closed database. The caller must hold the ``statement_lock``."""
         if self._cut:
             raise StoreUnavailable("the connection was given up")
 
@@ -237,7 +244,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
 
 @lru_cache(maxsize=64)
 def _create_checked_cursor_class(base: Any) -> type[sqlite3.Cursor]:
-    """Returns a class of cursors whose statements the connection checks first."""
+    """Returns a subclass of the cursor class ``base`` whose statements the guarded connection checks first."""
 
     class Watched(base):  # type: ignore[misc]
         def _checked(self, send: Any, sql: str, *arguments: Any) -> Any:

@@ -17,7 +17,7 @@ class SqliteHosts(HostSteps):
         yield self._texts.change(
             "update {s}.effects set lease_until = {lease:lease_s} where worker = :worker and state = 'in_progress' and "
             "(consumer, source, message_id, name) in (select * from {rows:calls consumer, source, message_id, name})",
-            calls=json.dumps([one._asdict() for one in effects]),
+            calls=json.dumps([effect._asdict() for effect in effects]),
             worker=worker,
             lease_s=lease_s,
             **self._texts.lease_clock(),

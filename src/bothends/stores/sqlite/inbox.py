@@ -1,7 +1,7 @@
 """Records on SQLite which messages were handled, and parks messages row by row: a statement costs no more than a function call.
 
-A handler transaction begins with BEGIN IMMEDIATE, so no other transaction can write between admission and the look-up of
-blocked keys, and no lock needs a timeout of its own.
+A handler transaction begins with BEGIN IMMEDIATE, so no other transaction can write between the insert of the inbox rows and
+the look-up of blocked keys, and no lock needs a timeout of its own.
 """
 
 from __future__ import annotations
@@ -51,15 +51,16 @@ def _unless_locked(steps: Steps[T]) -> Steps[T | None]:
 
 class SqliteInbox(InboxSteps):
     def database(self) -> Steps[str]:
-        """Returns a random id with the file's inode. A copy of the file has the same id and another inode."""
+        """Returns the database's identity: a stored random id, and the file's inode. A copy of the file has the same id and
+        another inode."""
         yield Sql(
             "insert into bothends_meta (name, value) values ('id', lower(hex(randomblob(8)))) on conflict (name) do nothing",
             rows=False,
         )
-        found = yield Sql(
+        result = yield Sql(
             "select value, (select file from pragma_database_list where name = 'main') from bothends_meta where name = 'id'"
         )
-        id, file = found.rows[0]
+        id, file = result.rows[0]
         return f"{id}/{os.stat(file).st_ino if file else 0}"
 
     def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[Consumed]:
@@ -98,7 +99,8 @@ class SqliteInbox(InboxSteps):
         replaces: Sequence[int] = (),
         call: str = "",
     ) -> Steps[int]:
-        """Writes the marker without a flush to disk, since it must survive only the process and not the machine."""
+        """Writes a start marker without a flush to disk, since it must survive only the death of the process and not of the
+        machine."""
         yield Sql("pragma synchronous = normal", rows=False)
         try:
             result = yield Sql(
@@ -123,7 +125,8 @@ class SqliteInbox(InboxSteps):
         return int(result.rows[0][0])
 
     def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
-        """Writes the inbox rows. The transaction has the file's write lock already, so no wait needs a limit."""
+        """Inserts inbox rows for the messages that have none, and returns those messages and the blocked keys. The transaction
+        has the file's write lock already, so the timeouts are not needed."""
         fresh: set[tuple[str, str]] = set()
         ordered = sorted(entries, key=lambda e: (e.id, e.source))
         for begin in range(0, len(ordered), _CHUNK):
@@ -146,12 +149,13 @@ class SqliteInbox(InboxSteps):
         return Admitted(fresh, "", waiting if len(result.rows) <= WAITING_MAX else None)
 
     def settings_back(self, first: Sql | None) -> Steps[bool]:
-        """Returns False: pragmas end only with the connection."""
+        """Returns False, because settings that a handler has changed cannot be reset on SQLite: pragmas end only with the
+        connection."""
         yield from ()
         return False
 
     def blocked(self, consumer: int, keys: Sequence[OrderingKey]) -> Steps[dict[OrderingKey, str]]:
-        found: dict[OrderingKey, str] = {}
+        states: dict[OrderingKey, str] = {}
         for begin in range(0, len(keys), _CHUNK):
             part = keys[begin : begin + _CHUNK]
             params: dict[str, Any] = {"consumer": consumer}
@@ -164,8 +168,8 @@ class SqliteInbox(InboxSteps):
                 "on b.consumer = :consumer and b.topic = n.topic and b.keyed = n.keyed and b.key = n.key",
                 params,
             )
-            found.update((OrderingKey(topic, bool(keyed), key), state) for topic, keyed, key, state in result.rows)
-        return found
+            states.update((OrderingKey(topic, bool(keyed), key), state) for topic, keyed, key, state in result.rows)
+        return states
 
     def check_commit(self, run: int | None, transaction: str, *, last: bool) -> Steps[None]:
         if run is None:
@@ -228,13 +232,13 @@ class SqliteInbox(InboxSteps):
                 if again.rows:
                     continue
             if message.reason == "conflict":
-                there = yield Sql(
+                existing = yield Sql(
                     "select 1 from bothends_dead_letters where consumer = :consumer and message_id = :id and "
                     "reason = 'conflict' and topic = :topic and record_log = :record_log and "
                     "record_partition = :record_partition and record_offset = :record_offset",
                     params,
                 )
-                if there.rows:
+                if existing.rows:
                     continue
             yield from self._insert(
                 f"insert into bothends_dead_letters (consumer, owner, message_id, {LETTER}, position) "
@@ -244,15 +248,16 @@ class SqliteInbox(InboxSteps):
             )
 
     def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0) -> Steps[list[Lease]]:
-        """Reads first, since an update takes the file's write lock even if it finds no row."""
-        found = yield self._texts.sql(
+        """Leases blocked keys that are due for a retry. Checks with a read first, since an update takes the file's write lock
+        even if it finds no row."""
+        result = yield self._texts.sql(
             f"select 1 from {{s}}.blocked_keys where {self._due} limit 1",
             consumer=consumer,
             twice_s=2 * lease_s,
             **self._texts.lease_clock(),
         )
         return (
-            (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)) if found.rows else []
+            (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)) if result.rows else []
         )
 
     def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:

@@ -1,5 +1,5 @@
-"""Adds events on SQLite. A transaction that writes has the file's only write lock until it commits, so ``strict`` needs no
-other lock."""
+"""Adds events to the outbox on SQLite. A transaction that writes has the file's only write lock until it commits, so ``strict``
+needs no other lock."""
 
 from __future__ import annotations
 
@@ -46,25 +46,25 @@ def _parameters(row: OutboxRow) -> dict[str, Any]:
 
 
 @lru_cache(maxsize=ROWS_MAX)
-def _insert(*signs: str) -> str:
-    """Returns the insert of several rows. The names of a row's parameters end with its sign."""
+def _insert(*suffixes: str) -> str:
+    """Returns an INSERT of one outbox row for each given suffix, which is appended to the names of that row's parameters."""
     rows = (
-        f"({', '.join(f':{name}{sign}' for name in _NAMES)}, coalesce(:deliver_at{sign}, {NOW} + :delay_s{sign}))"
-        for sign in signs
+        f"({', '.join(f':{name}{suffix}' for name in _NAMES)}, coalesce(:deliver_at{suffix}, {NOW} + :delay_s{suffix}))"
+        for suffix in suffixes
     )
     return f"insert into bothends_outbox ({', '.join(_NAMES)}, deliver_at) values {', '.join(rows)}"
 
 
 class SqliteOutbox:
-    """Implements ``OutboxSteps``."""
+    """Adds events to the outbox on SQLite: see ``OutboxSteps``."""
 
     def add(self, rows_added: Sequence[OutboxRow], *, again: bool = False) -> Steps[None]:
         end = _IF_NEW if again else ""
         if len(rows_added) > 1 and not any(row.given_id for row in rows_added):
             for begin in range(0, len(rows_added), ROWS_MAX):
-                some = rows_added[begin : begin + ROWS_MAX]
-                parameters = {f"{name}_{n}": value for n, row in enumerate(some) for name, value in _parameters(row).items()}
-                yield Sql(_insert(*(f"_{n}" for n in range(len(some)))) + end, parameters, rows=False)
+                batch = rows_added[begin : begin + ROWS_MAX]
+                parameters = {f"{name}_{n}": value for n, row in enumerate(batch) for name, value in _parameters(row).items()}
+                yield Sql(_insert(*(f"_{n}" for n in range(len(batch)))) + end, parameters, rows=False)
             return
         for row in rows_added:
             if row.given_id and not (yield Sql(_GIVE, {"id": row.id, "source": row.source})).rows:

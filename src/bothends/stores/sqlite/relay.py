@@ -1,4 +1,4 @@
-"""Has the steps of relays on SQLite. Rows that are done are deleted, so there are no cursors.
+"""The step functions of relays on SQLite. Published rows are deleted, so there are no cursors.
 
 A fenced step takes the write lock (BEGIN IMMEDIATE) and checks that the relay's own row exists before it changes anything.
 """
@@ -62,7 +62,7 @@ class PatientExecutor:
 
 
 def fenced(me: int, changes: Sequence[Sql]) -> Steps[bool]:
-    """Carries out the changes in one transaction if the registration ``me`` still exists. Returns whether it does."""
+    """Executes the changes in one transaction if the relay's registration ``me`` still exists. Returns whether it does."""
     yield Sql("begin immediate", rows=False)
     try:
         mine = yield Sql("select 1 from bothends_relays where id = :me", {"me": me})
@@ -78,7 +78,8 @@ def fenced(me: int, changes: Sequence[Sql]) -> Steps[bool]:
 
 
 class SqliteLeases(LeaseSteps):
-    """Leases are judged by the boot clock. ``lease_until`` is by the wall clock, for people."""
+    """Registers relays and shares the lanes among them on SQLite. Leases expire by the clock since boot; ``lease_until`` has
+    the wall clock time only for people to read."""
 
     _until: ClassVar[Mapping[str, str]] = {"lease_until": "{in:lease_s}", "boot_until": "{lease:lease_s}", "boot": ":boot"}
 
@@ -97,10 +98,10 @@ class SqliteLeases(LeaseSteps):
                     ),
                 ],
             )
-        found = yield Sql(
+        result = yield Sql(
             "select (select count(*) from bothends_relays), (select count(*) from bothends_relay_lanes where relay is null)"
         )
-        live, free = found.rows[0]
+        live, free = result.rows[0]
         return live, free
 
     def take(self, me: int, lanes: int) -> Steps[list[int]]:
@@ -122,12 +123,13 @@ class SqliteLeases(LeaseSteps):
         )
 
     def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
-        """Returns the beginning for every lane, since only rows that are not done are left in the outbox."""
+        """Returns a cursor at the start of the outbox for every lane, since published rows are deleted on SQLite."""
         yield from ()
         return dict.fromkeys(lanes_of(lanes), Cursor(0, ""))
 
     def identity(self) -> Steps[str]:
-        """Returns a constant: a restored file has no sequences or transaction ids that could differ."""
+        """Returns a constant as the database's identity: a restored SQLite file has no sequences or transaction ids that could
+        differ."""
         yield from ()
         return "sqlite"
 
@@ -139,7 +141,7 @@ class SqliteLeases(LeaseSteps):
 
 
 class SqliteRows:
-    """Implements ``RowSteps``."""
+    """Reads the outbox for a relay and deletes published rows on SQLite: see ``OutboxReaderSteps``."""
 
     def __init__(self, texts: SqlTexts) -> None:
         self._texts = texts
@@ -147,19 +149,19 @@ class SqliteRows:
         self._columns = f"o.seq, {flag}, {texts.write(columns_of('o'))}"
 
     def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
-        """Returns the next page by number alone. Writers commit one after the other, in the order of their numbers, so no
-        lower number can appear later."""
+        """Returns the next page of outbox rows, by row number only. Writers commit one after the other, in the order of their
+        numbers, so no lower number can appear later."""
         top = (yield Sql("select coalesce(max(seq), 0) from bothends_outbox")).rows[0][0]
         kept: list[tuple[Any, ...]] = []
         moved: list[Stream] = []
         full = False
         for n, stream in enumerate(streams):
-            some = "" if stream.lanes == EVERY_LANE else "and ((:lanes >> o.lane) & 1) <> 0"
+            lane_filter = "" if stream.lanes == EVERY_LANE else "and ((:lanes >> o.lane) & 1) <> 0"
             params = {"hwm": stream.hwm, "lanes": signed(stream.lanes), "rows": limit, "bytes": PAGE_BYTES}
             rows = (
                 yield Sql(
                     f"select {n}, {self._columns} from (select r.*, sum(length(r.body)) over (order by r.seq rows "
-                    f"unbounded preceding) as upto from (select * from bothends_outbox o where o.seq > :hwm {some} "
+                    f"unbounded preceding) as upto from (select * from bothends_outbox o where o.seq > :hwm {lane_filter} "
                     "order by o.seq limit :rows) r) o where coalesce(o.upto, 0) - coalesce(length(o.body), 0) < :bytes "
                     "order by o.seq",
                     params,
@@ -175,7 +177,8 @@ class SqliteRows:
         return Page(kept, moved, full)
 
     def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
-        """Deletes the rows, since only rows that are not done may stay in the outbox."""
+        """Deletes the outbox rows of ``segments``, after copying ``holds`` and ``delays`` to their tables, and records the
+        progress. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""
         changes = []
         if holds:
             changes.append(self._texts.change(held_rows(self._texts, "outbox"), **holding(self._texts, holds)))
@@ -217,12 +220,12 @@ class SqliteHeld(HeldSteps):
         return fenced(me, changes)
 
     def blocked(self, keys: Sequence[tuple[int, str, bytes]]) -> Steps[set[tuple[str, bytes]]]:
-        found: set[tuple[str, bytes]] = set()
+        blocked_keys: set[tuple[str, bytes]] = set()
         for begin in range(0, len(keys), _KEYS):
-            some = keys[begin : begin + _KEYS]
-            names = ", ".join(f"(:lane_{n}, :topic_{n}, :key_{n})" for n in range(len(some)))
+            batch = keys[begin : begin + _KEYS]
+            names = ", ".join(f"(:lane_{n}, :topic_{n}, :key_{n})" for n in range(len(batch)))
             values: dict[str, Any] = {}
-            for n, (lane, topic, key) in enumerate(some):
+            for n, (lane, topic, key) in enumerate(batch):
                 values |= {f"lane_{n}": lane, f"topic_{n}": topic, f"key_{n}": key}
             rows = (
                 yield Sql(
@@ -231,8 +234,8 @@ class SqliteHeld(HeldSteps):
                     values,
                 )
             ).rows
-            found |= {(topic, bytes(key)) for topic, key in rows}
-        return found
+            blocked_keys |= {(topic, bytes(key)) for topic, key in rows}
+        return blocked_keys
 
 
 class SqliteRelay(RelaySteps):

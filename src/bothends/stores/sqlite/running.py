@@ -1,4 +1,4 @@
-"""Notes a long call in a file beside an SQLite database, since that call's transaction has the only write lock.
+"""Records a slow handler call in a file beside an SQLite database, since that call's transaction has the only write lock.
 
 For the same reason one file serves all workers. It counts only while the start marker that it names is open, so the file of a
 killed worker does no harm.
@@ -24,10 +24,11 @@ _SUFFIX = "-running"
 class SqliteRunning(RunningSteps):
     def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
         noted = _read((yield from _database()))
-        return [one._replace(call=noted.get((one.worker, one.id)) or one.call) for one in markers]
+        return [marker._replace(call=noted.get((marker.worker, marker.id)) or marker.call) for marker in markers]
 
     def note(self, notes: Sequence[Note]) -> Steps[bool]:
-        """Raises OSError."""
+        """Writes the running handler calls to the file beside the database, or deletes that file when its call has ended.
+        Raises OSError."""
         database = yield from _database()
         if not database:  # it is in memory
             return True
@@ -40,7 +41,7 @@ class SqliteRunning(RunningSteps):
                 draft.replace(database + _SUFFIX)
             finally:
                 draft.unlink(missing_ok=True)
-        elif _read(database).keys() & {(one.worker, one.run) for one in notes}:
+        elif _read(database).keys() & {(note.worker, note.run) for note in notes}:
             Path(database + _SUFFIX).unlink(missing_ok=True)
         return True
 
@@ -50,7 +51,8 @@ def _database() -> Steps[str]:
 
 
 def _read(database: str) -> dict[tuple[str, int], Call | None]:
-    """Without a readable file, the markers show that it is not known which of their messages runs."""
+    """Returns the handler calls recorded in the file beside ``database``, by (worker, start marker). Empty if the file cannot
+    be read; it is then not known which message of a batch is running."""
     try:
         noted = json.loads(Path(database + _SUFFIX).read_bytes()) if database else []
         return {(worker, run): Call.decoded(call) for worker, run, call in noted}

@@ -13,14 +13,16 @@ __all__ = ["SqliteSessions"]
 
 
 class SqliteSessions(SessionSteps):
-    """Has no heartbeats: another process cannot end a frozen one's transaction."""
+    """Lets a worker abort its own stuck handlers' SQLite connections. There are no heartbeats, because another process cannot
+    end a frozen one's transaction."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count()
         self._open: WeakValueDictionary[Session, GuardedSqlite] = WeakValueDictionary()
 
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
-        """Returns None for aiosqlite's connection: a coroutine is cancelled, and rolls back by itself."""
+        """Registers a handler's SQLite connection so that it can be aborted, and returns its session name. Returns None for an
+        aiosqlite connection: a coroutine is cancelled instead, and rolls back by itself."""
         yield from ()
         if not isinstance(driver, GuardedSqlite):
             return None

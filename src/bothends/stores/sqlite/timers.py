@@ -26,7 +26,7 @@ class SqliteTimers(TimerSteps):
     _due_unix = "due_at"
 
     def fire_inside(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:
-        found = yield self._texts.sql(
+        result = yield self._texts.sql(
             "select rowid, key, coalesce(length(body), 0) + coalesce(length(headers), 0) from {s}.timers "
             f"where {DUE}{'' if only is None else f' and {NAMED}'} order by due_at limit {BATCH_MAX}",
             back_s=float(back_s),
@@ -34,14 +34,14 @@ class SqliteTimers(TimerSteps):
         )
         chosen = []
         total = 0
-        for place, key, size in found.rows:
+        for place, key, size in result.rows:
             if total >= BYTES_MAX:
                 break
             chosen.append({"place": place, "lane": None if key is None else lane(key)})
             total += size
         if chosen:
             yield self._texts.change(_ADD, chosen=json.dumps(chosen))
-            places = self._texts.values(one["place"] for one in chosen)
+            places = self._texts.values(timer["place"] for timer in chosen)
             yield self._texts.change("delete from {s}.timers where rowid {any:places}", places=places)
         return len(chosen)
 

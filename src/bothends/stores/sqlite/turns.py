@@ -20,16 +20,21 @@ __all__ = ["GAP_S", "HELD_MAX_S", "Turns", "turns_of"]
 
 GAP_S = 0.12
 HELD_MAX_S = 2.0
-"""Seconds for which transactions may hold the lock between two gaps. A writer that waits for Python's usual 5 s gets two."""
+"""Seconds for which transactions may hold the lock between two gaps. A writer that waits for Python's usual 5 s sees two
+gaps."""
 
 
 class Turns:
-    """Counts for how long this process holds one file's write lock. Handlers' connections wait for the end of a gap, and so
-    does one that would take the lock twice in a row. Any other is a writer for which the gap is left."""
+    """Tracks for how long this process holds an SQLite file's write lock, and pauses now and then (a *gap*) so that other
+    writers get it.
+
+    Handlers' connections wait for the end of a gap, and so does a connection that would take the lock twice in a row. Any other
+    connection counts as one of the writers for which the gap is left.
+    """
 
     def __init__(self, patience_s: float) -> None:
         self._patience_s = patience_s
-        """Seconds after which a connection that always comes too late gives up, as it would in SQLite's own wait."""
+        """Seconds after which a connection that keeps missing the lock gives up, as it would in SQLite's own wait."""
         self._lock = threading.Lock()
         self._holder = 0
         """The ``id`` of the connection that has the write lock, or had it last."""
@@ -38,14 +43,16 @@ class Turns:
         self._held_s = 0.0
 
     def begin(self, driver: sqlite3.Connection) -> None:
-        """Begins a transaction with the write lock. Raises the driver's errors."""
+        """Begins a transaction with the write lock (BEGIN IMMEDIATE), after waiting for any gap that is left for other writers.
+        Raises the driver's errors."""
         until_s = time.monotonic() + self._patience_s
         while True:
             self._sit_out_gap(driver)
             driver.execute("begin immediate")
             if self._keeps(driver):
                 return
-            driver.execute("rollback")  # it has waited for the transaction after which the gap begins
+            # A gap began while this connection waited for the lock, so give the lock back.
+            driver.execute("rollback")
             if time.monotonic() > until_s:
                 error = sqlite3.OperationalError("database is locked")
                 error.sqlite_errorcode = sqlite3.SQLITE_BUSY
@@ -53,13 +60,14 @@ class Turns:
                 raise error
 
     def ended(self, driver: sqlite3.Connection) -> None:
-        """Notes that this connection has no transaction any more."""
+        """Records that this connection's transaction has ended, and so has released the write lock."""
         with self._lock:
             if self._holder == id(driver):
                 self._count(time.monotonic())
 
     def _sit_out_gap(self, driver: sqlite3.Connection) -> None:
-        """The gap ends with this pause, even if a test has frozen the clock or set it back."""
+        """Sleeps until the current gap for other writers is over, if this connection must respect it. The gap ends with this
+        sleep, even if a test has frozen the clock or set it back."""
         ends_s = self._gap_ends_s
         if gap_s := self._gap_left_s(driver, time.monotonic()):
             time.sleep(gap_s)
@@ -70,7 +78,7 @@ class Turns:
     def _keeps(self, driver: sqlite3.Connection) -> bool:
         with self._lock:
             now_s = time.monotonic()
-            self._count(now_s)  # the last holder may not have come to say that it has ended
+            self._count(now_s)  # the last holder may not have called ``ended`` yet
             if self._gap_left_s(driver, now_s):
                 return False
             if now_s - self._freed_s >= GAP_S:
@@ -80,7 +88,8 @@ class Turns:
             return True
 
     def _count(self, now_s: float) -> None:
-        """Begins a gap if one more transaction like the last would be too much."""
+        """Adds the transaction that has ended to the time for which the write lock was held, and begins a gap if another like
+        it would exceed ``HELD_MAX_S``."""
         if self._taken_s is None:
             return
         took_s, self._taken_s, self._freed_s = now_s - self._taken_s, None, now_s
@@ -98,5 +107,5 @@ _files: WeakValueDictionary[tuple[int, str], Turns] = WeakValueDictionary()
 
 
 def turns_of(uri: str, patience_s: float) -> Turns:
-    """Returns what the connections of this process to that file share."""
+    """Returns the ``SqliteWriteLockThrottle`` that all connections of this process to the file ``uri`` share."""
     return _files.setdefault((os.getpid(), uri), Turns(patience_s))

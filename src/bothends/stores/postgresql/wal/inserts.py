@@ -1,4 +1,4 @@
-"""Decodes inserts in the log to rows of the outbox. A relay that reads the log runs this for every event.
+"""Decodes INSERT messages of the write-ahead log to outbox rows. A relay that reads the log runs this for every event.
 
 Source: PostgreSQL documentation, 55.9 (message formats: Insert, TupleData). Neighbouring rows are often alike. So parts that
 repeat from row to row are compared as bytes and not decoded again, and the fixed fields between them are unpacked at once.
@@ -31,7 +31,7 @@ COLUMNS = (
     "deliver_at",
 )
 HEADER = 25
-"""Bytes of XLogData in front of its message."""
+"""The size in bytes of the XLogData header that precedes each message."""
 
 Row = tuple[Any, ...]
 
@@ -46,7 +46,7 @@ _TIME_BYTES = 27
 
 
 class LogUnreadable(Exception):
-    """Raised when the stream has another format than this package reads. The text says what is wrong."""
+    """Raised when the replication stream has another format than this package reads. The text says what is wrong."""
 
 
 @lru_cache(256)
@@ -57,8 +57,9 @@ def _head(id: int, names: int) -> Callable[[bytes, int], tuple[Any, ...]]:
 
 
 def inserts(relation: int) -> Callable[[bytes], Row | None]:
-    """Returns a function that decodes an insert to its row, as ``relay.records`` has it, or to None if it belongs to another
-    relation. The row's first value is its xid. That function raises LogUnreadable."""
+    """Returns a decoder for pgoutput INSERT messages of the table with the OID ``relation``. The decoder returns an outbox row
+    as ``relay.records`` has it, with the xid as its first value, or None for another table. It raises LogUnreadable for an
+    unexpected format."""
     names = kind = rest = b""
     source = type = topic = ""
     content_type: str | None = None
@@ -84,17 +85,17 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
     def insert(data: bytes) -> Row | None:
         nonlocal kind, content_type, rest, version, attributes, headers, deliver_at
         try:
-            known, seq, xid, length, id, here, given, size = head(data, _RELATION)
+            row_relation, seq, xid, length, id, row_names, key_format, size = head(data, _RELATION)
         except StructError:  # this row is shorter than the beginning of the last one
-            known = int.from_bytes(data[_RELATION : _RELATION + 4], "big")
+            row_relation = int.from_bytes(data[_RELATION : _RELATION + 4], "big")
             length = -2
-            here = b""
-        if known != relation:
+            row_names = b""
+        if row_relation != relation:
             return None
-        if here != names or length != id_length:
+        if row_names != names or length != id_length:
             learn(data)
-            _, seq, xid, _, id, _, given, size = head(data, _RELATION)
-        if given == _BINARY:
+            _, seq, xid, _, id, _, key_format, size = head(data, _RELATION)
+        if key_format == _BINARY:
             at = key_at + size
             key: bytes | None = data[key_at:at]
         else:
@@ -128,7 +129,8 @@ def inserts(relation: int) -> Callable[[bytes], Row | None]:
 
 
 def _value(data: bytes, at: int) -> tuple[bytes | None, int]:
-    """Returns one column of a row, and the offset of the next one."""
+    """Returns the binary value of the column at offset ``at`` of a pgoutput message, or None for null, and the offset of the
+    next column."""
     if data[at] == _NULL:
         return None, at + 1
     if data[at] != _BINARY:

@@ -45,20 +45,20 @@ longer values, which only another program could write, fit into no index, and su
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Content]).decode
 EVENTS_MAX = 10_000
-"""Events that are accepted in one message: twenty times as many as ``add_many`` puts into one. A message is handed over as a
-whole."""
+"""The most events that are accepted in one log message: twenty times as many as ``add_many`` puts into one. A message is handed
+over as a whole."""
 _HEAD = 3
-"""Bytes of an array's length, at most. They may contain zeros."""
+"""The most bytes that the header of the MessagePack array takes. They may contain zeros, unlike the texts after them."""
 _TEXTS: tuple[Literal[1, 2, 3, 6, 9], ...] = (1, 2, 3, 6, 9)
 
 
 def prefix(schema: str) -> str:
-    """Returns the prefix of the log's messages that belong to the outbox in ``schema``."""
+    """Returns the prefix that marks logical decoding messages as belonging to the outbox in ``schema``."""
     return f"bothends.{schema}"
 
 
 def pack(rows_added: Sequence[OutboxRow]) -> bytes:
-    """Returns the content of a message for these events, in their order."""
+    """Encodes events, in order, as the content of one logical decoding message."""
     return _encode(
         [
             (
@@ -80,8 +80,8 @@ def pack(rows_added: Sequence[OutboxRow]) -> bytes:
 
 
 def unpack(content: bytes) -> list[Content]:
-    """Returns the rows that ``pack`` wrote. Raises ValueError for values that a row of the outbox could not hold: another
-    program wrote that message."""
+    """Decodes the events that ``pack`` wrote into a logical decoding message. Raises ValueError for values that an outbox row
+    could not hold, which means that another program wrote the message."""
     rows = _decode(content)
     if not rows or len(rows) > EVENTS_MAX:
         raise ValueError(f"a message of {len(rows)} events")
@@ -96,7 +96,8 @@ def unpack(content: bytes) -> list[Content]:
 
 
 def check(row: OutboxRow) -> None:
-    """Raises InvalidEvent for an event that needs the outbox table."""
+    """Raises InvalidEvent for an event that cannot go through the write-ahead log alone, because it has a given id or a
+    delay."""
     if row.given_id:
         raise InvalidEvent(
             f"id={row.id!r}: with relay_source message no event is stored, so it is not known whether this id was there "
@@ -111,15 +112,16 @@ def check(row: OutboxRow) -> None:
 
 
 class PostgresqlMessages:
-    """Implements ``OutboxSteps`` for one schema, in place of ``PostgresqlOutbox``."""
+    """Adds events as logical decoding messages in the write-ahead log instead of outbox rows, for one schema: see
+    ``OutboxSteps``."""
 
     def __init__(self, schema: str) -> None:
         self._s = quoted_schema(schema)  # refuses a name with quotes, so the prefix has none
         self._emit = f"select pg_logical_emit_message(true, '{prefix(schema)}', :content::bytea)"
 
     def plain(self, row: OutboxRow) -> Sql | None:
-        """Returns the one statement that adds an ordinary event, without a result to wait for. Returns None if the event needs
-        more. Raises InvalidEvent for events that ``check`` refuses."""
+        """Returns the single statement that emits an ordinary event, without a result to wait for. Returns None for a
+        ``strict`` event, whose key must be locked first. Raises InvalidEvent for events that ``check`` refuses."""
         check(row)
         return None if row.strict else Sql(self._emit, {"content": pack([row])}, rows=False)
 
@@ -133,5 +135,5 @@ class PostgresqlMessages:
         for row in rows_added:
             check(row)
         yield from lock_keys(self._s, rows_added)
-        for some in statements(rows_added):
-            yield Sql(self._emit, {"content": pack(some)}, rows=False)
+        for batch in statements(rows_added):
+            yield Sql(self._emit, {"content": pack(batch)}, rows=False)

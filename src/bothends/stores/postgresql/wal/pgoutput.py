@@ -17,7 +17,7 @@ __all__ = ["LogEnded", "LogPage", "PgOutput"]
 
 
 Covers = Callable[[int, int, bytes | None], bool]
-"""Returns whether the cursor covers the row (seq, xid, key), which is then done."""
+"""A function that returns whether the relay's cursor covers the row (seq, xid, key), which is then published already."""
 
 _WAL, _KEEPALIVE = ord("w"), ord("k")
 _BEGIN, _COMMIT, _INSERT, _MESSAGE, _RELATION = (ord(c) for c in "BCIMR")
@@ -25,12 +25,12 @@ _LONG = Struct(">q").unpack_from
 
 
 class LogEnded(Exception):
-    """Raised when the server has ended the stream."""
+    """Raised when the server has ended the replication stream."""
 
 
 class LogPage(NamedTuple):
-    """Rows in commit order, as ``relay.records`` has them. When they and all earlier rows are done, so is everything before
-    ``position`` (0: nothing new) and before ``cursor``."""
+    """Outbox rows read from the write-ahead log, in commit order and as ``relay.records`` has them. When they and all earlier
+    rows are published, so is everything before the log ``position`` (0: no progress) and before ``cursor``."""
 
     rows: list[Row]
     position: int
@@ -38,8 +38,12 @@ class LogPage(NamedTuple):
 
 
 class PgOutput:
-    """Decodes one stream. ``markers`` has the cursor of each marker that was sent and has not come back, by the marker's text.
-    ``covers`` is asked about each row until the first marker comes back."""
+    """Decodes one logical replication stream to pages of outbox rows.
+
+    A marker is a message that the relay writes to the log to tie a cursor to a log position. ``markers`` has the cursor of each
+    marker that was sent and has not come back, by the marker's text. Until the first one comes back, ``covers`` is called for
+    each row to skip those that are published already.
+    """
 
     def __init__(self, prefix: str, *, messages: bool, covers: Covers | None) -> None:
         self._events = prefix.encode() + b"\0" if messages else None
@@ -56,8 +60,8 @@ class PgOutput:
         """True if the server has asked for an answer."""
 
     def page(self, receive: Callable[[int], tuple[int, memoryview]], consume: Callable[[], None], limit: int) -> LogPage:
-        """Reads what has arrived, up to ``limit`` rows or PAGE_BYTES. The events of one message stay together. Raises
-        LogEnded, LogUnreadable, and the driver's errors."""
+        """Decodes the replication messages that have arrived, up to ``limit`` rows or PAGE_BYTES. The events of one message
+        stay together. Raises ``WalStreamEnded``, LogUnreadable, and the driver's errors."""
         rows: list[Row] = []
         before = self.position
         cursor: Cursor | None = None
@@ -108,7 +112,8 @@ class PgOutput:
         return LogPage(rows, moved, cursor)
 
     def _message(self, data: bytes, rows: list[Row]) -> Cursor | None:
-        """Returns a marker's cursor, or adds a message's events to ``rows``. Ignores messages of other programs."""
+        """Handles a logical decoding message: returns the cursor if it is one of the relay's markers, or appends its events to
+        ``rows``. Ignores messages of other programs."""
         position = _LONG(data, HEADER + 2)[0]
         begin = HEADER + 10
         if self._events is not None and data.startswith(self._events, begin):
@@ -129,8 +134,8 @@ class PgOutput:
         return None
 
     def _describe(self, data: bytes) -> None:
-        """Learns the number of the outbox's relation. Raises LogUnreadable if its columns are not those that this package
-        reads."""
+        """Handles a Relation message: if it describes the outbox table, sets up the decoder for its inserts. Raises
+        LogUnreadable if the columns are not those that this package reads."""
         at = data.index(b"\0", data.index(b"\0", HEADER + 5) + 1) + 2
         names: list[str] = []
         columns = int.from_bytes(data[at : at + 2], "big")

@@ -1,4 +1,4 @@
-"""Records which relay reads the log and how far it is done, and keeps rows that cannot be published yet."""
+"""Records which relay reads the write-ahead log and how far it has published, and stores rows that cannot be published yet."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ _DURABLE = (
     "set_config('synchronous_commit', case current_setting('synchronous_commit') when 'off' then 'local' else "
     "current_setting('synchronous_commit') end, true)"
 )
-"""Makes the commit wait for the disk, even if the role is told not to: these rows may exist nowhere else but in the log, which
-the server may remove afterwards."""
+"""SQL that makes the commit wait for the disk, even if the role is told not to: these rows may exist nowhere else but in the
+log, which the server may remove afterwards."""
 _DUE = (  # the log has microseconds since 2000; too many for one interval, so days are added separately
     "case when r.due = 9223372036854775807 then 'infinity' else (timestamp '2000-01-01' + r.due / 86400000000 * interval "
     "'1 day' + r.due % 86400000000 * interval '1 microsecond') at time zone 'UTC' end"
@@ -34,21 +34,23 @@ _TYPES = {"key": "bytea", "body": "bytea", "headers": "bytea", "version": "int"}
 
 
 class LogReader(NamedTuple):
-    """Tells which relay reads the log."""
+    """Which relay currently reads the write-ahead log, and whether it is ready."""
 
     relay: int | None
     ready: bool
-    """True if it has a slot. Other relays that were told to read the log then stand by."""
+    """True if that relay has a replication slot. Other relays that were told to read the log then stand by."""
     slot: str
     pollers: int
     """Number of live relays of this outbox that were told to read another source; they keep their lanes."""
 
 
 class Stored(NamedTuple):
+    """The result of storing a relay's position in the write-ahead log."""
+
     mine: bool
-    """False: the relay's registration has ended, and nothing was stored."""
+    """False if the relay's registration has ended; nothing was stored then."""
     done: bool
-    """False although ``mine`` is True: the publication was changed, and nothing was stored."""
+    """False although ``mine`` is True if the publication was changed; nothing was stored then."""
     cursor: Cursor
     """The cursor that belongs to the marker."""
 
@@ -63,16 +65,17 @@ class LogSteps:
         self._me = f"me as materialized (select id from {self._s}.relays where id = :me for key share)"
 
     def reader(self, family: Sequence[str]) -> Steps[LogReader]:
-        """Returns the relay that reads the log. ``family`` has the values of ``wants`` with which relays read the same log."""
-        found = yield Sql(
+        """Returns which relay reads the write-ahead log. ``family`` has the values of ``wants`` with which relays read the same
+        log."""
+        result = yield Sql(
             "select relay, ready, slot, (select count(*) from "
             f"{self._s}.relays where wants <> all(:family))::int from {self._log}",
             {"family": list(family)},
         )
-        return LogReader(*found.rows[0])
+        return LogReader(*result.rows[0])
 
     def take(self, me: int) -> Steps[bool]:
-        """Makes this relay the reader if there is none. Returns whether it did."""
+        """Makes relay ``me`` the one that reads the write-ahead log, if no other does. Returns whether it did."""
         done = yield Sql(
             f"with {self._me} update {self._s}.relay_log l set relay = me.id from me where l.relay is null and "
             "l.messages = :messages",
@@ -81,7 +84,8 @@ class LogSteps:
         return done.count == 1
 
     def announce(self, me: int, ready: bool, slot: str) -> Steps[bool]:
-        """Records the reader's state for other relays. Returns False if this relay is not the reader."""
+        """Records for other relays whether the relay that reads the write-ahead log is ``ready``, and its slot. Returns False
+        if ``me`` is not that relay."""
         done = yield Sql(
             f"update {self._s}.relay_log set ready = :ready, slot = :slot where relay = :me and messages = :messages",
             {"me": me, "ready": ready, "slot": slot, "messages": self.messages},
@@ -92,19 +96,19 @@ class LogSteps:
         yield Sql(f"update {self._s}.relay_log set relay = null where relay = :me", {"me": me}, rows=False)
 
     def unwanted(self) -> Steps[tuple[str, int]]:
-        """Returns the recorded slot of relays that read rows from the log (``wal``), and the bytes of log that it keeps, if no
-        live relay uses it; else ("", 0). Relays with ``auto`` have slots of their own. If the record was copied together with
-        its database, the slot belongs to the original, and counts as 0 bytes."""
-        found = yield Sql(
+        """Returns the replication slot of ``relay_source=wal`` if no live relay wants it, and the bytes of log that it retains;
+        else ("", 0). Relays with ``auto`` have slots of their own. If the record was copied together with its database, the
+        slot belongs to the original, and counts as 0 bytes."""
+        result = yield Sql(
             "select l.slot, (select pg_wal_lsn_diff(pg_current_wal_insert_lsn(), s.restart_lsn)::bigint from "
             "pg_replication_slots s where s.slot_name = l.slot and s.database = current_database()) "
             f"from {self._s}.relay_log l where not l.messages and l.slot <> '' and not pg_is_in_recovery() and not exists ("
             f"select from {self._s}.relays where wants = 'wal' and lease_until > clock_timestamp())"
         )
-        return (str(found.rows[0][0]), int(found.rows[0][1] or 0)) if found.rows else ("", 0)
+        return (str(result.rows[0][0]), int(result.rows[0][1] or 0)) if result.rows else ("", 0)
 
     def forget(self, slot: str) -> Steps[None]:
-        """Deletes the record of a dropped slot, unless another relay has created it again."""
+        """Deletes the record of a dropped replication slot, unless another relay has created the slot again."""
         yield Sql(
             f"update {self._s}.relay_log set ready = ready and relay is not null, slot = '' where slot = :slot and not exists ("
             f"select from {self._s}.relays where wants = 'wal' and lease_until > clock_timestamp())",
@@ -115,8 +119,8 @@ class LogSteps:
     def store(
         self, me: int, position: int, cursor: Cursor | None, published: int, marker: str | None, *, under: str
     ) -> Steps[Stored]:
-        """Stores how far the log is done, and emits ``marker`` if there is one. Changes nothing if the publication is no
-        longer the one that the log was read ``under``.
+        """Stores the ``position`` up to which the write-ahead log is published, and emits ``marker`` into the log if there is
+        one. Changes nothing if the publication's version is no longer ``under``, with which the log was read.
 
         Position 0 leaves the stored one as it is. A stored position beyond the log's end belongs to another log, and is
         replaced. The commit waits for the disk, whatever the role says, since the server may remove the log afterwards.
@@ -175,33 +179,33 @@ class LogSteps:
                 f"{self._s}.lane(r.key, r.seq), {_listed('r')}, {_DUE} from me, unnest({_arrays('d')}, :dues::bigint[]) "
                 f"r (seq, {FIELDS}, due) on conflict (seq) do nothing)"
             )
-        found = yield Sql(f"with {', '.join(ctes)} select exists (select from me), {_DURABLE}", params)
-        return bool(found.rows[0][0])
+        result = yield Sql(f"with {', '.join(ctes)} select exists (select from me), {_DURABLE}", params)
+        return bool(result.rows[0][0])
 
     def spill(self, me: int, rows: Sequence[Row]) -> Steps[bool]:
-        """Writes messages into the outbox table, where polling finds them. Rows that are there already stay. Returns False if
-        the relay's registration has ended."""
-        found = yield Sql(
+        """Copies events that came as log messages into the outbox table, where a polling relay finds them. Rows that exist
+        already are kept. Returns False if the relay's registration has ended."""
+        result = yield Sql(
             f"with {self._me}, spilled as (insert into {self._s}.outbox ({FIELDS}) select {_listed('r')} from me, "
             f"unnest({_arrays('h')}) with ordinality r (seq, {FIELDS}, number) order by r.number on conflict do nothing) "
             f"select exists (select from me), {_DURABLE}",
             {"me": me} | _columns("h", rows),
         )
-        return bool(found.rows[0][0])
+        return bool(result.rows[0][0])
 
     def forget_positions(self) -> Steps[None]:
-        """Inside. Forgets how far another cluster's log was read. Its unread messages stay there, and those that were added
-        here have no slot yet, so this is recorded as a loss."""
-        found = yield Sql(
+        """Clears the stored log positions after the database has moved to another cluster. Unread log messages stay in the old
+        cluster, and those added here have no slot yet, so this is recorded as a loss. Runs in the caller's transaction."""
+        result = yield Sql(
             f"select slot, (position - '0/0')::bigint from {self._s}.relay_log where messages and position is not null "
             "and slot <> ''"
         )
-        for slot, position in found.rows:
+        for slot, position in result.rows:
             yield from self.record_loss(slot, position, None, "the database has moved to another cluster")
         yield Sql(f"update {self._s}.relay_log set position = null", rows=False)
 
     def record_loss(self, slot: str, after: int, until: int | None, why: str) -> Steps[None]:
-        """Records in the audit that messages between two positions of the log may be lost."""
+        """Records in the audit log that events between two positions of the write-ahead log may be lost."""
         yield Sql(
             f"insert into {self._s}.audit (by, reason, verb, target, detail) values ('relay', :why, 'lost the slot', :slot, "
             "json_build_object('after', :after::text, 'until', :until::text)::text)",
@@ -214,17 +218,17 @@ def _listed(table: str) -> str:
     return ", ".join(f"{table}.{name}" for name in _FIELDS)
 
 
-def _arrays(sign: str) -> str:
-    named = ", ".join(f":{sign}_{name}::{_TYPES.get(name, 'text')}[]" for name in _FIELDS)
-    return f":{sign}_seqs::bigint[], {named}"
+def _arrays(param_prefix: str) -> str:
+    named = ", ".join(f":{param_prefix}_{name}::{_TYPES.get(name, 'text')}[]" for name in _FIELDS)
+    return f":{param_prefix}_seqs::bigint[], {named}"
 
 
-def _columns(sign: str, rows: Sequence[Row]) -> dict[str, Any]:
+def _columns(param_prefix: str, rows: Sequence[Row]) -> dict[str, Any]:
     """Returns the parameters of ``_arrays``: one list per column."""
-    columns: dict[str, Any] = {f"{sign}_seqs": [row[1] for row in rows]}
+    columns: dict[str, Any] = {f"{param_prefix}_seqs": [row[1] for row in rows]}
     for index, name in enumerate(_FIELDS, _FIRST):
         values = [row[index] for row in rows]
         if name in ("id", "time"):
             values = [value.decode() for value in values]
-        columns[f"{sign}_{name}"] = values
+        columns[f"{param_prefix}_{name}"] = values
     return columns

@@ -24,7 +24,8 @@ SENDER_TIMEOUT = "3s"
 OPTIONS_MIN = 150_000
 """First server version whose replication commands take options in parentheses."""
 _CANCEL_S, _CANCEL_AGAIN_S = 2.0, 0.05
-"""Seconds for which a command is cancelled, and between two requests: one that arrives before the command has begun is lost."""
+"""Seconds for which to keep trying to cancel a command, and between two requests: one that arrives before the command has begun
+is lost."""
 _STATUS = Struct(">cqqqqB").pack
 _GOOD = (pq.ExecStatus.COMMAND_OK, pq.ExecStatus.TUPLES_OK, pq.ExecStatus.COPY_BOTH, pq.ExecStatus.SINGLE_TUPLE)
 
@@ -38,18 +39,19 @@ class ReplicationFailed(Exception):
 
 
 class Replication:
-    """Reads the log of the database behind ``url``. Opening and closing block for some seconds at most."""
+    """A logical replication connection that reads the write-ahead log of the database at ``url``. Only opening and closing
+    block, for some seconds at most."""
 
     def __init__(self, url: str, name: str) -> None:
-        given = conninfo_to_dict(dsn(url))
-        options = f"{given.get('options', '')} -c wal_sender_timeout={SENDER_TIMEOUT}".strip()
+        url_options = conninfo_to_dict(dsn(url))
+        options = f"{url_options.get('options', '')} -c wal_sender_timeout={SENDER_TIMEOUT}".strip()
         info = make_conninfo(
             dsn(url),
             replication="database",
             application_name=name[:63],
             options=options,
             client_encoding="UTF8",
-            connect_timeout=given.get("connect_timeout", CONNECT_TIMEOUT_S),
+            connect_timeout=url_options.get("connect_timeout", CONNECT_TIMEOUT_S),
             keepalives_idle=10,
             keepalives_interval=5,
             keepalives_count=3,
@@ -89,7 +91,8 @@ class Replication:
             raise ReplicationFailed(str(error)) from error
 
     def answer(self) -> list[tuple[str | None, ...]] | None:
-        """Returns the rows of all commands, as text, or None while some are still running. Raises ReplicationFailed."""
+        """Returns the rows of all replication commands given to ``send``, as text, or None while some are still running. Does
+        not block. Raises ReplicationFailed."""
         connection = self._connection
         try:
             connection.flush()
@@ -115,8 +118,9 @@ class Replication:
         return None
 
     def create(self, slot: str, *, keeps: bool) -> None:
-        """Creates a slot and reads its snapshot; ``answer`` ends with ((slot, consistent point, ...), (snapshot,)). The server
-        first waits for all its open transactions that have written. With ``keeps`` the slot outlives this connection."""
+        """Starts to create a replication slot and read its snapshot; the rows of ``answer`` end with ((slot, consistent point,
+        ...), (snapshot,)). The server first waits for all its open transactions that have written. With ``keeps`` the slot
+        outlives this connection."""
         kind = "" if keeps else "TEMPORARY "
         options = "SNAPSHOT 'use'" + (", FAILOVER" if keeps and self._connection.server_version >= FAILOVER_MIN else "")
         plain = self._connection.server_version < OPTIONS_MIN
@@ -141,7 +145,8 @@ class Replication:
     # The stream
 
     def page(self, limit: int) -> LogPage:
-        """Returns what has arrived, up to ``limit`` rows. Raises ReplicationFailed and LogUnreadable."""
+        """Returns the outbox rows that have arrived on the replication stream, up to ``limit``. Raises ReplicationFailed and
+        LogUnreadable."""
         assert self._decoder is not None
         connection = self._connection
         try:
@@ -162,7 +167,8 @@ class Replication:
         return _refused(result)
 
     def feed(self, position: int) -> None:
-        """Tells the server that everything before ``position`` is done, and that this relay lives. Raises ReplicationFailed."""
+        """Sends a status update to the server: everything before the log ``position`` is published, and this relay is alive.
+        Raises ReplicationFailed."""
         try:
             self._connection.put_copy_data(_STATUS(b"r", position, position, position, 0, 0))
             self._connection.flush()
@@ -170,7 +176,8 @@ class Replication:
             raise ReplicationFailed(str(error)) from error
 
     def close(self) -> None:
-        """Gives up a slot that is not ready. The server would go on making it, since it does not read while it waits."""
+        """Closes the replication connection. If a slot is still being created, cancels that first: the server would otherwise
+        go on, since it does not read the socket while it waits."""
         try:
             if self._creating:
                 with suppress(psycopg.Error):  # the server cannot be reached, and is left to notice the closed connection

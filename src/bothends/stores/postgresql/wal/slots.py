@@ -20,26 +20,27 @@ FAILOVER_MIN = 170_000
 FREE_MS = 1000
 _NAME_MAX = 40
 _WAITING_BYTES = 256 * 1024 * 1024
-"""More than a relay has in flight."""
+"""The most bytes to read when peeking at a slot's events. It is more than a relay has in flight."""
 _PUBLISHED_MAX = 48
 """Bytes of the schema's name in the publication's name. A longer name is cut, and gets a digest."""
 
 
 def lsn_text(position: int) -> str:
-    """Returns a position in the log as PostgreSQL writes it."""
+    """Formats a position in the write-ahead log (LSN) as PostgreSQL writes it, such as ``16/B374D848``."""
     return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
 
 
 def publication_of(schema: str, *, messages: bool) -> str:
-    """Returns the name of an outbox's own publication. The one for messages has no tables."""
+    """Returns the name of the PostgreSQL publication for the outbox in ``schema``. The one for ``messages`` has no tables."""
     if len(schema.encode()) > _PUBLISHED_MAX:
-        sign = hashlib.sha256(schema.encode()).hexdigest()[:8]
-        schema = f"{schema.encode()[: _PUBLISHED_MAX - 9].decode(errors='ignore')}_{sign}"
+        digest = hashlib.sha256(schema.encode()).hexdigest()[:8]
+        schema = f"{schema.encode()[: _PUBLISHED_MAX - 9].decode(errors='ignore')}_{digest}"
     return f"{schema}_messages" if messages else f"{schema}_outbox"
 
 
 class SlotSteps:
-    """Manages the slot and the publication that carry messages, or without ``messages`` those that carry rows."""
+    """Step functions that manage an outbox's replication slot and publication: with ``messages`` those that carry log messages,
+    else those that carry rows."""
 
     def __init__(self, schema: str, *, messages: bool = False) -> None:
         self._schema, self._s, self._messages = schema, quoted_schema(schema), messages
@@ -63,16 +64,16 @@ class SlotSteps:
 
     def published(self) -> Steps[str | None]:
         """Returns the version of the publication, or None if it, or the log, does not have all inserts of the outbox."""
-        found = yield Sql(f"select {self.publication_version}")
-        return None if found.rows[0][0] is None else str(found.rows[0][0])
+        result = yield Sql(f"select {self.publication_version}")
+        return None if result.rows[0][0] is None else str(result.rows[0][0])
 
     def name(self) -> Steps[str]:
-        """Returns the slot's name: the recorded one if that slot belongs to this database, which may have been renamed since.
-        Otherwise the name is made from those of the database and the schema, since slots belong to the whole server; it is the
-        same on a stand-by."""
-        found = yield Sql("select current_database()::text, to_regclass(:log) is not null", {"log": f"{self._s}.relay_log"})
-        database, there = found.rows[0]
-        if there:
+        """Returns the name of the outbox's replication slot: the recorded one if that slot belongs to this database, which may
+        have been renamed since. Otherwise the name is made from those of the database and the schema, since slots belong to the
+        whole server; it is the same on a standby."""
+        result = yield Sql("select current_database()::text, to_regclass(:log) is not null", {"log": f"{self._s}.relay_log"})
+        database, has_table = result.rows[0]
+        if has_table:
             kept = yield Sql(
                 f"select s.slot_name::text from {self._s}.relay_log l join pg_replication_slots s on s.slot_name = l.slot "
                 "and s.database = current_database() and not s.temporary where l.messages = :messages",
@@ -81,13 +82,13 @@ class SlotSteps:
             if kept.rows:
                 return str(kept.rows[0][0])
         plain = re.sub(r"[^a-z0-9_]", "_", f"{database}_{self._schema}".lower())[:_NAME_MAX]
-        sign = hashlib.sha256(f"{database}/{self._schema}".encode()).hexdigest()[:8]
-        return f"be_{plain}_{sign}{'_m' if self._messages else ''}"
+        digest = hashlib.sha256(f"{database}/{self._schema}".encode()).hexdigest()[:8]
+        return f"be_{plain}_{digest}{'_m' if self._messages else ''}"
 
     def facts(self, slot: str, family: Sequence[str]) -> Steps[Facts]:
-        """Returns the facts that ``core.sources.plan`` needs. ``family`` has the values of ``wants`` with which relays read
-        the same log."""
-        found = yield Sql(
+        """Reads what ``core.sources.plan`` needs to decide whether a relay can read the write-ahead log: server settings,
+        privileges, the publication and the slot. ``family`` has the values of ``wants`` with which relays read the same log."""
+        result = yield Sql(
             "select current_setting('server_version_num')::int, current_setting('wal_level') = 'logical', "
             "pg_is_in_recovery(), (select rolreplication or rolsuper from pg_roles where rolname = session_user), "
             "current_setting('max_replication_slots')::int - (select count(*) from pg_replication_slots)::int, "
@@ -99,7 +100,7 @@ class SlotSteps:
             f"from {self._s}.relay_log l where l.messages = :messages",
             {"family": list(family), "messages": self._messages},
         )
-        version, logical, recovering, may, slots, senders, pollers, read_under, published, position, ahead = found.rows[0]
+        version, logical, recovering, may, slots, senders, pollers, read_under, published, position, ahead = result.rows[0]
         known = Facts(
             version, logical, recovering, may, slots, senders, pollers, None, position, published or "", read_under, ahead
         )
@@ -113,30 +114,30 @@ class SlotSteps:
             {"slot": slot},
         )
         found_slot = None
-        for here, confirmed, retained, status in slots_of.rows:
+        for is_ours, confirmed, retained, status in slots_of.rows:
             # A slot without restart_lsn was invalidated. An 'unreserved' slot can be read until its part of the log is removed.
-            found_slot = Slot(bool(here), confirmed or 0, retained or 0, status == "lost" or retained is None)
+            found_slot = Slot(bool(is_ours), confirmed or 0, retained or 0, status == "lost" or retained is None)
         return known._replace(slot=found_slot)
 
     def retained(self, slot: str) -> Steps[int | None]:
         """Returns the bytes of log that the slot keeps, or None if there is no such slot."""
-        found = yield Sql(
+        result = yield Sql(
             "select coalesce(pg_wal_lsn_diff(pg_current_wal_insert_lsn(), restart_lsn), 0)::bigint from pg_replication_slots "
             "where slot_name = :slot and not pg_is_in_recovery()",
             {"slot": slot},
         )
-        return int(found.rows[0][0]) if found.rows else None
+        return int(result.rows[0][0]) if result.rows else None
 
     def waiting(self, most: int) -> Steps[list[tuple[str, str, str, bytes | None, bytes]]]:
-        """Returns source, type, topic, key and id of the first events in the slot of messages, and leaves them there. No relay
-        may run."""
+        """Returns source, type, topic, key and id of the first unpublished events in the replication slot for log messages,
+        without consuming them. No relay may be running."""
         slot = yield from self.name()
         head = prefix(self._schema).encode() + b"\0"
         if (yield from self.retained(slot)) is None:
             return []
         yield from self.free(slot)
         # Each message has a begin and a commit. Its prefix follows its kind, its flags and its position, and precedes a length.
-        found = yield Sql(
+        result = yield Sql(
             "select substring(data from :content) from ("
             "select data, sum(length(data)) over (rows unbounded preceding) as size from pg_logical_slot_peek_binary_changes("
             ":slot, null, :changes, 'proto_version', '1', 'messages', 'true', 'publication_names', :publication) "
@@ -153,7 +154,7 @@ class SlotSteps:
             },
         )
         events: list[Content] = []
-        for (content,) in found.rows:
+        for (content,) in result.rows:
             with suppress(ValueError):  # another program has written it, and no relay publishes it
                 events += unpack(bytes(content))
         return [(*event[1:5], event[0]) for event in events[:most]]
@@ -161,19 +162,19 @@ class SlotSteps:
     def publish(self) -> Steps[None]:
         """Creates the publication unless it exists. That must happen before the slot is created. Raises ConfigError, with the
         statement to run, if this role may not create it."""
-        found = yield Sql(
+        result = yield Sql(
             "select count(*), has_database_privilege(current_database(), 'create') and (:messages or pg_has_role((select "
             f"relowner from pg_class where oid = '{self._s}.outbox'::regclass), 'usage')) from pg_publication "
             "where pubname = :name",
             {"name": self.publication, "messages": self._messages},
         )
-        there, may = found.rows[0]
-        if there:
+        exists, may_create = result.rows[0]
+        if exists:
             return
         tables = "" if self._messages else f" for table {self._s}.outbox"
         name = self.publication.replace('"', '""')
         create = f"create publication \"{name}\"{tables} with (publish = 'insert', publish_via_partition_root = true)"
-        if not may:
+        if not may_create:
             who = "one who may create in the database" if self._messages else "the table's owner, who may create there,"
             raise ConfigError(f"the role may not make the publication; let {who} run: {create}")
         quote = dollar_quote(create)
@@ -182,18 +183,18 @@ class SlotSteps:
         )
 
     def prepare(self) -> Steps[str | None]:
-        """Creates publication and slot if there is no slot, and returns the new slot's name. From then on no message is
-        missed, even if no relay runs. The position that a relay has recorded stays, since it shows which messages may be lost.
-        Waits for the server's open transactions that have written."""
+        """Creates the publication and the replication slot if there is no slot, and returns the new slot's name. From then on
+        no message is missed, even if no relay runs. The position that a relay has recorded stays, since it shows which messages
+        may be lost. Waits for the server's open transactions that have written."""
         yield from self.publish()
         slot = yield from self.name()
-        found = yield Sql(
+        result = yield Sql(
             "select (select count(*) from pg_replication_slots where slot_name = :slot), "
             "current_setting('server_version_num')::int",
             {"slot": slot},
         )
-        there, version = found.rows[0]
-        if there:
+        exists, version = result.rows[0]
+        if exists:
             return None
         more = ", false, false, true" if version >= FAILOVER_MIN else ""
         made = yield Sql(f"select lsn::text from pg_create_logical_replication_slot(:slot, 'pgoutput'{more})", {"slot": slot})
@@ -206,8 +207,8 @@ class SlotSteps:
         return slot
 
     def free(self, slot: str) -> Steps[bool]:
-        """Ends the server process that sends from this slot, and waits for its end for up to FREE_MS. Returns whether there
-        was one. Leaves alone other sessions, in which an operator creates or drops the slot."""
+        """Terminates the server process that streams from this replication slot, and waits up to FREE_MS for it to end. Returns
+        whether there was one. Leaves alone other sessions, in which an operator creates or drops the slot."""
         ended = yield Sql(
             f"select pg_terminate_backend(active_pid, {FREE_MS}) from pg_replication_slots where slot_name = :slot and "
             "active_pid in (select pid from pg_stat_replication)",
@@ -226,8 +227,8 @@ class SlotSteps:
         yield Sql(f'drop publication if exists "{self.publication}"', rows=False)
 
     def remove(self) -> Steps[None]:
-        """Ends the reader, and drops slot and publication. End the relays first: if one comes back in between, this raises the
-        database's error."""
+        """Terminates the process that streams from the outbox's replication slot, and drops the slot and the publication. Stop
+        the relays first: if one reconnects in between, this raises the database's error."""
         slot = yield from self.name()
         yield from self.free(slot)
         yield from self.drop(slot)
