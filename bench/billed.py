@@ -65,7 +65,7 @@ CLOUDS = {
     # Ten entries to publish, to receive and to delete.
     "sqs": Cloud(_calls_of("botocore.client.BaseClient", "_make_api_call"), 3 * EVENTS // 10, 20),
     # One key to publish; a thousand messages to pull and to acknowledge.
-    "pubsub": Cloud(_calls_of("bothends.brokers.pubsub.client.Client", "call"), KEYS + 2, None),
+    "pubsub": Cloud(_calls_of("bothends.brokers.pubsub.client.PubSubClient", "call"), KEYS + 2, None),
     # Two batches of 256 KB to send, a session for each key, and a settlement for each message.
     "servicebus": Cloud(_at_stand_in, 2 + KEYS + EVENTS, 55),
 }

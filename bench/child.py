@@ -26,13 +26,13 @@ from bothends.core.consuming import describe_error
 from bothends.errors import BothendsError
 from bothends.handling.transactions.delivery import read
 from bothends.relay import Relay
-from bothends.relay.events import LanesChanged, Published, SourceChanged
+from bothends.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
 from bothends.relay.settings import RelaySettings
 from bothends.runtime.child import settle_memory
 from bothends.service import Consumer
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker.events import Delivered
+from bothends.worker.events import BatchHandled
 
 __all__ = ["consumer_of", "main"]
 
@@ -134,11 +134,11 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     confirmed: dict[int, float] = {}
 
     def observe(event: object) -> None:
-        if isinstance(event, Published):
+        if isinstance(event, RecordsPublished):
             state.count(event.records)
-        elif isinstance(event, LanesChanged):
+        elif isinstance(event, RelayLanesChanged):
             state.assigned = event.lanes
-        elif isinstance(event, SourceChanged):
+        elif isinstance(event, RelaySourceChanged):
             state.source = event.source
 
     noted: dict[str, list[tuple[float, float]]] = {}
@@ -218,7 +218,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     pending, lock, latencies = Pending(), threading.Lock(), []
 
     def observe(event: object) -> None:
-        if isinstance(event, Delivered):  # called by the slot, after its COMMIT was answered
+        if isinstance(event, BatchHandled):  # called by the slot, after its COMMIT was answered
             now = time.monotonic()
             with lock:
                 state.count(event.outcomes.get("processed", 0))

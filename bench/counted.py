@@ -16,9 +16,9 @@ from bench import places
 from bench.child import consumer_of
 from bench.enqueue import transactions
 from bench.shop import backlog, records, sales, stock
-from bothends.core.relay_rules import EVERY_LANE, Segment, Stream
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import read
 from bothends.stores import open_store
@@ -141,7 +141,7 @@ def _pages(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[str,
     connection = store.connect(factory=steps.connection_factory)
     executor = steps.executor(connection)
     me = run(steps.leases.register(name="bench", pid=0, host="bench", lease_s=600.0, former=None), executor)
-    streams = run(steps.rows.fetch([Stream(EVERY_LANE, 0, "1:1:")], limit=10_000), executor).streams
+    streams = run(steps.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=10_000), executor).streams
     used = 1_000_000
 
     def wait(rows: int) -> None:
@@ -154,7 +154,7 @@ def _pages(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[str,
         read = run(steps.rows.fetch(streams, limit=PAGE), executor)
         streams = read.streams
         stream = streams[0]
-        done = Segment(stream.lanes, stream.hwm, stream.snapshot, len(read.rows), (read.rows,))
+        done = LaneProgress(stream.lanes, stream.hwm, stream.snapshot, len(read.rows), (read.rows,))
         run(steps.rows.settle(me, [done], [], []), executor)
 
     try:
@@ -181,7 +181,7 @@ def _batches(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[st
                 nonlocal seed
                 seed += 1
                 some = records(sales(size, ROWS, seed), "topic")
-                one.drive(Batch(one.config, [read(consumer, record) for record in some]).commands())
+                one.drive(NewMessageBatch(one.config, [read(consumer, record) for record in some]).commands())
 
             return turn
 
@@ -196,14 +196,14 @@ def _batches(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[st
 
 
 @contextmanager
-def open_runner(url: str, topic: str) -> Iterator[Runner]:
+def open_runner(url: str, topic: str) -> Iterator[SyncHandlerRunner]:
     """The inbox engine of the consumer that is measured, without a broker."""
     store = open_store(url)
     consumer = consumer_of(topic, failing=None, concurrency=1)
     ours = store.connect()
     number = run(store.inbox.register(name=consumer.name, service="bench", owner="", start_at="", topics=[topic]), ours).id
     ours.close()
-    made = Runner(ConsumerConfig(consumer, number, consumer.name, store, "bench", 60.0, lambda: "", random.random))
+    made = SyncHandlerRunner(ConsumerConfig(consumer, number, consumer.name, store, "bench", 60.0, lambda: "", random.random))
     made.connect()
     try:
         yield made

@@ -16,8 +16,8 @@ from bench import places
 from bench.figures import figure, goal, percentile, report
 from bothends import Service, event
 from bothends.app import of
-from bothends.web.access import Access, User
-from bothends.web.backend import Backend
+from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 
 __all__ = ["measure"]
@@ -82,7 +82,7 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
                         "history": _HISTORY,
                     },
                 )
-        with closing(Backend(lambda: of(shop))) as backend:
+        with closing(DashboardBackend(lambda: of(shop))) as backend:
             first, *later = asyncio.run(_visits(backend, rounds + 1, dead=inbox // 10))
     figures = {
         "page_ms": figure(later, "ms", 1),
@@ -107,8 +107,8 @@ def measure(rounds: int | None, quick: bool) -> dict[str, Any]:
     )
 
 
-async def _visits(backend: Backend, count: int, *, dead: int) -> list[float]:
-    transport = httpx.ASGITransport(Dashboard(backend, Access({_TOKEN: User("bench", "viewer")})))
+async def _visits(backend: DashboardBackend, count: int, *, dead: int) -> list[float]:
+    transport = httpx.ASGITransport(Dashboard(backend, DashboardAuthenticator({_TOKEN: User("bench", "viewer")})))
     times_ms = []
     async with httpx.AsyncClient(
         transport=transport,

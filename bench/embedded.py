@@ -17,11 +17,11 @@ from bench.shop import Sold
 from bothends import Service, wiring
 from bothends.brokers import open_broker
 from bothends.relay import Relay
-from bothends.relay.events import Published
+from bothends.relay.events import RecordsPublished
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.worker import Worker
-from bothends.worker.events import Delivered
+from bothends.worker.events import BatchHandled
 
 ROUNDS = 3
 EVENTS, EVENTS_QUICK = 20_000, 600
@@ -40,9 +40,9 @@ class Count:
         self._left, self._over = events, threading.Event()
 
     def observe(self, event: object) -> None:
-        if isinstance(event, Published):
+        if isinstance(event, RecordsPublished):
             self._left -= event.records
-        elif isinstance(event, Delivered):
+        elif isinstance(event, BatchHandled):
             self._left -= event.outcomes.get("processed", 0)
         if self._left <= 0:
             self._over.set()

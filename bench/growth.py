@@ -18,8 +18,8 @@ from bench.children import Child, child, until
 from bench.counted import open_runner
 from bench.figures import figure, goal, ratios, report
 from bench.shop import backlog, records, sales, service, stock
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.delivery import read
 
 ROUNDS = 5
@@ -40,7 +40,7 @@ class Site:
     connection: psycopg.Connection[Any]
     topic: str
     relay: Child
-    runner: Runner
+    runner: SyncHandlerRunner
     used: int
     """Numbers of events that are taken."""
     due: int = 0
@@ -181,5 +181,7 @@ def handling(at: Site, events: int) -> float:
     consumer = at.runner.config.consumer
     began = time.perf_counter()
     for first in range(0, events, BATCH):
-        at.runner.drive(Batch(at.runner.config, [read(consumer, record) for record in some[first : first + BATCH]]).commands())
+        at.runner.drive(
+            NewMessageBatch(at.runner.config, [read(consumer, record) for record in some[first : first + BATCH]]).commands()
+        )
     return (time.perf_counter() - began) / events

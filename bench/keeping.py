@@ -231,5 +231,5 @@ def consume(events: int, batch: bool, verify: bool) -> float:
 def _manifest(topic: str, number: int, ids: list[str]) -> Outgoing:
     now = time.time()
     pages = [msgspec.Raw(msgspec.json.encode([now, {TYPE: ids}]))]
-    manifest = manifests.Manifest("bench", topic, "outbox", "epoch", number, now, now, now, pages)
+    manifest = manifests.PublishedEventsManifest("bench", topic, "outbox", "epoch", number, now, now, now, pages)
     return Outgoing(manifests.topic_for(topic), b"outbox", msgspec.json.encode(manifest), [])

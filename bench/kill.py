@@ -22,7 +22,7 @@ from bench.app import EFFECTS
 from bench.children import ROOT
 from bench.figures import figure, goal, percentile, report
 from bench.shop import Sold, service
-from bothends.demo.processes import Fleet, children_of
+from bothends.demo.processes import DemoProcessGroup, children_of
 
 ROUNDS = 3
 RATE, RATE_QUICK = 1_000, 100
@@ -64,7 +64,7 @@ class Run:
 
 @dataclass
 class Scene:
-    fleet: Fleet
+    fleet: DemoProcessGroup
     watching: psycopg.Connection[Any]
 
     def until_effects(self, since: float) -> None:
@@ -275,7 +275,7 @@ def stage() -> Iterator[tuple[Scene, str, str]]:
             "BOTHENDS_GROUP_PREFIX": f"{topic[-10:]}.",  # a group belongs to one database
             "PYTHONPATH": os.pathsep.join([str(ROOT), *filter(None, sys.path)]),
         }
-        fleet = Fleet(folder)
+        fleet = DemoProcessGroup(folder)
         fleet.add("relay", ["bothends", "relay", "bench.app"], environ, folder)
         for n in range(WORKERS):
             fleet.add(f"work-{n}", ["bothends", "work", "bench.app"], environ, folder)

@@ -130,7 +130,7 @@ def test_an_application_with_logging_of_its_own_sees_the_fields(caplog: pytest.L
 
 def test_lines_have_the_fields_of_what_they_are_about() -> None:
     stream = lines("json")
-    with logs.about(lambda: {"consumer": "a.b", "id": "m1", "key": b"o-1", "correlation_id": None}):
+    with logs.LogFieldsContext(lambda: {"consumer": "a.b", "id": "m1", "key": b"o-1", "correlation_id": None}):
         logging.getLogger("shop").info("reserved", extra={"id": "mine"})
         logs.get("worker").info("parked", attempt=2)
     logging.getLogger("shop").info("idle")
@@ -182,7 +182,7 @@ def test_a_log_file_of_the_application_gets_each_line_once_redacted_and_at_its_o
         logs.setup("json", "info")
     logs.get("worker").info("ready")
     shop.info("sold")
-    with logs.about(dict, lambda text: text.replace("ada", "[redacted]")):
+    with logs.LogFieldsContext(dict, lambda text: text.replace("ada", "[redacted]")):
         logs.get("worker").error("message_dead", error="no ada")
         logging.getLogger("library").error("no %s", "ada")
     shop.removeHandler(file)

@@ -9,14 +9,14 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.errors import ConfigError
-from bothends.system.runtime_dir import MemberNumber, directory
+from bothends.system.runtime_dir import GroupMemberNumberLock, directory
 from tests.waiting import HANG_S
 
 HOLD = """
 import sys
 from pathlib import Path
-from bothends.system.runtime_dir import MemberNumber
-membership = MemberNumber(sys.argv[2:], Path(sys.argv[1]))
+from bothends.system.runtime_dir import GroupMemberNumberLock
+membership = GroupMemberNumberLock(sys.argv[2:], Path(sys.argv[1]))
 print(membership.index, flush=True)
 sys.stdin.read()
 """
@@ -56,14 +56,14 @@ def test_a_given_one_may_be_a_volume_of_another_owner(tmp_path: Path, monkeypatc
 
 
 def test_the_lowest_free_index_of_all_groups(tmp_path: Path) -> None:
-    first = MemberNumber(["a", "b"], tmp_path)
-    second = MemberNumber(["b", "c"], tmp_path)
-    third = MemberNumber(["c"], tmp_path)
+    first = GroupMemberNumberLock(["a", "b"], tmp_path)
+    second = GroupMemberNumberLock(["b", "c"], tmp_path)
+    third = GroupMemberNumberLock(["c"], tmp_path)
     assert (first.index, second.index, third.index) == (0, 1, 0)
     first.release()
-    again = MemberNumber(["a", "b"], tmp_path)
+    again = GroupMemberNumberLock(["a", "b"], tmp_path)
     assert again.index == 0
-    given = MemberNumber(["a"], tmp_path, index=7)
+    given = GroupMemberNumberLock(["a"], tmp_path, index=7)
     assert given.index == 7
     for one in (second, third, again, given):
         one.release()
@@ -75,18 +75,18 @@ def test_a_dead_process_frees_its_index_at_once(tmp_path: Path) -> None:
     ) as holder:
         assert holder.stdout is not None
         assert holder.stdout.readline() == "0\n"
-        mine = MemberNumber(["group"], tmp_path)
+        mine = GroupMemberNumberLock(["group"], tmp_path)
         assert mine.index == 1
         holder.kill()
         holder.wait(HANG_S)
-    after = MemberNumber(["group"], tmp_path)
+    after = GroupMemberNumberLock(["group"], tmp_path)
     assert after.index == 0
     mine.release()
     after.release()
 
 
 def test_strange_group_names_make_no_paths(tmp_path: Path) -> None:
-    one = MemberNumber(["../../etc/x"], tmp_path)
+    one = GroupMemberNumberLock(["../../etc/x"], tmp_path)
     assert [path.parent for path in tmp_path.iterdir()] == [tmp_path]
     one.release()
 
@@ -95,19 +95,19 @@ def test_a_member_that_died_a_moment_ago_is_replaced_first(tmp_path: Path, monke
     """Its group still expects it; the one that is dead for longest is given up soonest."""
     now = 1_000_000.0
     monkeypatch.setattr("bothends.system.runtime_dir.time", SimpleNamespace(time=lambda: now))
-    held = [MemberNumber(["a"], tmp_path) for _ in range(4)]
+    held = [GroupMemberNumberLock(["a"], tmp_path) for _ in range(4)]
     for index, silent_s in ((1, 3.0), (2, 1.0), (3, 600.0)):
         held[index].release()
         at = now - silent_s
         os.utime(tmp_path / f"a.{index}.member", (at, at))
-    again = [MemberNumber(["a"], tmp_path) for _ in range(3)]
+    again = [GroupMemberNumberLock(["a"], tmp_path) for _ in range(3)]
     assert [one.index for one in again] == [1, 2, 3]
     silent = tmp_path / "a.0.member"
     held[0].release()
     os.utime(silent, (now - 600, now - 600))
     again[2].release()
     os.utime(tmp_path / "a.3.member", (now, now))
-    expected = MemberNumber(["a"], tmp_path)
+    expected = GroupMemberNumberLock(["a"], tmp_path)
     assert expected.index == 3, "the lowest has long been given up"
     again[2] = expected
     for one in [held[0], *again]:
@@ -115,7 +115,7 @@ def test_a_member_that_died_a_moment_ago_is_replaced_first(tmp_path: Path, monke
 
 
 def test_a_member_says_that_it_lives(tmp_path: Path) -> None:
-    member = MemberNumber(["a"], tmp_path)
+    member = GroupMemberNumberLock(["a"], tmp_path)
     made = (tmp_path / "a.0.member").stat().st_mtime
     os.utime(tmp_path / "a.0.member", (0, 0))
     member.keep()

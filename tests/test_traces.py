@@ -27,7 +27,7 @@ from bothends import Retry, Service, event, running
 from bothends.brokers.contract import BatchReport, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.relay.spans import TracedPublisher
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
 from bothends.stores import open_store
 from bothends.stores.schema import apply
@@ -136,7 +136,7 @@ def test_a_request_reaches_its_effect_through_a_retry_and_a_redrive(
     def mend() -> None:
         with closing(store.connect()) as connection:
             [(number,)] = connection.execute(store.admin.sql("select id from {s}.dead_letters where topic = 'orders'")).rows
-            in_transaction(connection, lambda: redrive(store.admin, number, Actor("ada", "")))
+            in_transaction(connection, lambda: redrive(store.admin, number, AuditActor("ada", "")))
 
     async def story() -> str:
         transport = httpx.ASGITransport(Starlette(routes=[Route("/orders", place, methods=["POST"])]))

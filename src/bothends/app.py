@@ -10,7 +10,7 @@ from pathlib import Path
 from types import ModuleType
 from typing import cast
 
-from bothends.asking.caller import DatabaseCaller
+from bothends.asking.caller import DatabaseRequestReplyClient
 from bothends.config.resolving import need_database, need_source, resolve_all, unused_tables
 from bothends.config.settings import Settings, Source
 from bothends.core.redaction import Redactor
@@ -18,13 +18,13 @@ from bothends.errors import ConfigError
 from bothends.service import Consumer, Service, check_receivers
 from bothends.telemetry import logs
 
-__all__ = ["App", "OutboxOf", "imported", "load", "observed", "of", "warn_without_handlers"]
+__all__ = ["LoadedApplication", "OutboxWithServices", "imported", "load", "observed", "of", "warn_without_handlers"]
 
 _log = logs.get("app")
 
 
 @dataclass(frozen=True, slots=True)
-class OutboxOf:
+class OutboxWithServices:
     """One outbox (a schema in one database), with the services that write to it."""
 
     url: str
@@ -40,7 +40,7 @@ class OutboxOf:
 
 
 @dataclass(frozen=True, slots=True)
-class App:
+class LoadedApplication:
     """A loaded application: its services, and the settings of each."""
 
     name: str
@@ -74,7 +74,7 @@ class App:
         """Returns the consumers that the code declares for ``service``, or for all."""
         return [consumer for owner in self.chosen(service) for consumer in owner.consumers.values()]
 
-    def outboxes(self, service: str | None = None) -> list[OutboxOf]:
+    def outboxes(self, service: str | None = None) -> list[OutboxWithServices]:
         """Returns each distinct outbox, in the order of declaration.
 
         Raises ConfigError if services share an outbox but differ in ``relay_source`` (one relay serves them all), and if
@@ -92,7 +92,7 @@ class App:
                     f"the services {names} share one outbox but differ in relay_source ({', '.join(sorted(sources))}); give "
                     f"them one"
                 )
-            outboxes.append(OutboxOf(url, schema, tuple(services), self.settings[services[0].name], sources.pop()))
+            outboxes.append(OutboxWithServices(url, schema, tuple(services), self.settings[services[0].name], sources.pop()))
         return outboxes
 
     def consumers(self, service: str | None = None, names: Sequence[str] = ()) -> list[Consumer]:
@@ -152,7 +152,7 @@ def warn_without_handlers(name: str) -> None:
     )
 
 
-def load(name: str, flags: Mapping[str, object] | None = None) -> App:
+def load(name: str, flags: Mapping[str, object] | None = None) -> LoadedApplication:
     """Imports an application and the modules that its services name in ``include``.
 
     ``module`` loads all Service objects of that module, ``module:name`` only that one. The working directory is importable.
@@ -167,7 +167,7 @@ def load(name: str, flags: Mapping[str, object] | None = None) -> App:
     if attribute:
         named = getattr(module, attribute, None)
         if not isinstance(named, Service):
-            raise ConfigError(f"{module_name} has no Service named {attribute!r}; {_there(module)}")
+            raise ConfigError(f"{module_name} has no Service named {attribute!r}; {_describe_services(module)}")
         services = [named]
     else:
         services = list(dict.fromkeys(v for v in vars(module).values() if isinstance(v, Service)))
@@ -182,29 +182,29 @@ def load(name: str, flags: Mapping[str, object] | None = None) -> App:
     for service in services:
         for included in service.include:
             imported(included, f"include of service {service.name}")
-    return _told(App(name, tuple(services), resolve_all(services, flags)))
+    return _apply_settings(LoadedApplication(name, tuple(services), resolve_all(services, flags)))
 
 
-def of(service: Service) -> App:
+def of(service: Service) -> LoadedApplication:
     """Makes an App of one Service object, for running inside another application's process."""
-    return _told(observed(service))
+    return _apply_settings(observed(service))
 
 
-def observed(*services: Service) -> App:
+def observed(*services: Service) -> LoadedApplication:
     """Makes an App of these services without applying this process's settings to them, since they may be in use."""
     for service in services:
         for included in service.include:
             imported(included, f"include of service {service.name}")
-    return App(", ".join(service.name for service in services), services, resolve_all(services))
+    return LoadedApplication(", ".join(service.name for service in services), services, resolve_all(services))
 
 
-def _told(app: App) -> App:
+def _apply_settings(app: LoadedApplication) -> LoadedApplication:
     """Gives each service the settings of this process, command-line flags included, for handlers that add events or ask."""
     for service in app.services:
         service.redactor = app.redactor
         service.outbox.tell(cast("Source", app.settings[service.name].relay_source), app.settings[service.name].broker_url)
-        if isinstance(service.caller, DatabaseCaller):  # else a test has replaced it
-            service.caller = DatabaseCaller(service, service.schema, app.settings[service.name])
+        if isinstance(service.caller, DatabaseRequestReplyClient):  # else a test has replaced it
+            service.caller = DatabaseRequestReplyClient(service, service.schema, app.settings[service.name])
         for consumer in service.consumers.values():
             if consumer.makes_bands and not app.settings[service.name].origins["broker_url"].startswith("Service("):
                 # The broker was set outside the code, as with ``--broker``, so an operator manages its topics. Read only the
@@ -234,6 +234,6 @@ def imported(name: str, what: str) -> ModuleType:
         raise ConfigError(f"{what}: there is no module {name!r} ({where}){advice}") from error
 
 
-def _there(module: ModuleType) -> str:
+def _describe_services(module: ModuleType) -> str:
     names = [name for name, value in vars(module).items() if isinstance(value, Service)]
     return f"it has {', '.join(names)}" if names else "it has none"

@@ -6,28 +6,28 @@ from collections.abc import Coroutine
 from datetime import datetime, timedelta
 from typing import Any, Protocol, Unpack
 
-from bothends.codecs.timer_calls import TimerCall, TimerOptions, check_name, timer_call
+from bothends.codecs.timer_calls import SetTimerArguments, TimerOptions, check_name, timer_call
 from bothends.core.timers import TimerSet
 from bothends.errors import InvalidEvent
 
-__all__ = ["AsyncContextTimers", "ContextTimers", "TimerScope"]
+__all__ = ["AsyncContextTimers", "ContextTimers", "ContextTimerBackend"]
 
 
-class TimerScope(Protocol):
+class ContextTimerBackend(Protocol):
     """Sets and cancels timers for a handler's context. For asynchronous handlers both methods return coroutines. ``source`` is
     set if the call came through a service's ``timers``, which must be the handler's own service."""
 
-    def set_timer(self, call: TimerCall, source: str | None = None) -> Any: ...
+    def set_timer(self, call: SetTimerArguments, source: str | None = None) -> Any: ...
 
     def cancel_timer(self, name: str, source: str | None = None) -> Any: ...
 
 
-class _OfScope:
-    def __init__(self, scope: TimerScope, *, is_batch: bool = False) -> None:
+class _ContextTimersBase:
+    def __init__(self, scope: ContextTimerBackend, *, is_batch: bool = False) -> None:
         self._scope = scope
         self._is_batch = is_batch
 
-    def _set(self, call: TimerCall, cause: object) -> Any:
+    def _set(self, call: SetTimerArguments, cause: object) -> Any:
         if self._is_batch:
             if cause is None:
                 raise InvalidEvent("a batch handler says whose timer it is: ctx.timers.set(event, cause=..., name=...)")
@@ -37,7 +37,7 @@ class _OfScope:
         return self._scope.set_timer(call)
 
 
-class ContextTimers(_OfScope):
+class ContextTimers(_ContextTimersBase):
     """Sets and cancels the service's timers in a handler's transaction, at once. With ``effects=True`` both raise
     EffectNotAllowed before ``ctx.begin()``."""
 
@@ -64,7 +64,7 @@ class ContextTimers(_OfScope):
         return was_waiting
 
 
-class AsyncContextTimers(_OfScope):
+class AsyncContextTimers(_ContextTimersBase):
     """``ContextTimers`` for coroutines. A call that is not awaited fails the run."""
 
     def set(

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol
 
 from typing_extensions import TypeVar
 
-from bothends.context_timers import AsyncContextTimers, ContextTimers, TimerScope
+from bothends.context_timers import AsyncContextTimers, ContextTimerBackend, ContextTimers
 from bothends.errors import EffectNotAllowed, InvalidEvent
 from bothends.events import UNSET, EventId, NotDone, Unset
 from bothends.message import Message
@@ -29,7 +29,16 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
-__all__ = ["PURE_CALL", "RUNNING", "AsyncBatchContext", "AsyncContext", "BatchContext", "Causes", "Context", "Scope"]
+__all__ = [
+    "PURE_CALL",
+    "RUNNING",
+    "AsyncBatchContext",
+    "AsyncContext",
+    "BatchContext",
+    "BatchCausationTracker",
+    "Context",
+    "HandlerContextBackend",
+]
 
 R = TypeVar("R")
 D = TypeVar("D", default=Any)
@@ -37,7 +46,7 @@ S = TypeVar("S", bound="Session | AsyncSession")
 K = TypeVar("K", bound="sqlite3.Connection | psycopg.Connection[Any] | psycopg.AsyncConnection[Any] | aiosqlite.Connection")
 
 
-class _Run(Protocol):
+class _CurrentHandlerRun(Protocol):
     begun: bool
     over: bool
     expected: list[tuple[str, Any]]
@@ -51,11 +60,11 @@ class _Run(Protocol):
 PURE_CALL: ContextVar[tuple[object, list[str]] | None] = ContextVar("bothends_pure_call", default=None)
 """Set while a saga's handler is called, even outside a worker. Holds the handler's context, and the names of coroutines that
 were given that context and never awaited."""
-RUNNING: ContextVar[_Run | None] = ContextVar("bothends_running", default=None)
+RUNNING: ContextVar[_CurrentHandlerRun | None] = ContextVar("bothends_running", default=None)
 """The handler run that the current thread or task belongs to."""
 
 
-class Scope(TimerScope, Protocol):
+class HandlerContextBackend(ContextTimerBackend, Protocol):
     """Carries out the calls of a handler's context, for one run of one message.
 
     For an ``AsyncContext``, ``begin`` and ``once`` return awaitables, and ``reading`` returns an asynchronous context manager.
@@ -90,37 +99,37 @@ class Scope(TimerScope, Protocol):
     ) -> Any: ...
 
 
-class _SessionOf:
-    def __get__(self, instance: _Shared[S], owner: Any = None, /) -> S:
+class _SessionDescriptor:
+    def __get__(self, instance: _HandlerContextBase[S], owner: Any = None, /) -> S:
         if instance is None:
             return self  # type: ignore[unreachable]
         return instance._scope.session()  # type: ignore[no-any-return]
 
 
-class _ConnectionOf:
-    def __get__(self, instance: _Shared[K], owner: Any = None, /) -> K:
+class _ConnectionDescriptor:
+    def __get__(self, instance: _HandlerContextBase[K], owner: Any = None, /) -> K:
         if instance is None:
             return self  # type: ignore[unreachable]
         return instance._scope.connection()  # type: ignore[no-any-return]
 
 
-class _Shared(Generic[D]):
+class _HandlerContextBase(Generic[D]):
     """The attributes that all handler contexts share. ``attempt`` is 1 on the first run, and ``resources`` is what the
     service's ``lifespan`` yielded."""
 
-    session = _SessionOf()
-    connection = _ConnectionOf()
+    session = _SessionDescriptor()
+    connection = _ConnectionDescriptor()
     attempt: int
     resources: Any
-    _scope: Scope
+    _scope: HandlerContextBackend
 
 
-class _OfOne(_Shared[D]):
+class _SingleMessageContextBase(_HandlerContextBase[D]):
     """Attributes and methods of contexts for a single message."""
 
     message: Message
 
-    def __init__(self, scope: Scope, *, message: Message, attempt: int = 1, resources: Any = None) -> None:
+    def __init__(self, scope: HandlerContextBackend, *, message: Message, attempt: int = 1, resources: Any = None) -> None:
         self._scope = scope
         self.message = message
         self.attempt = attempt
@@ -149,7 +158,7 @@ class _OfOne(_Shared[D]):
         return self._scope.emit(event, arguments)
 
 
-class Context(_OfOne[D]):
+class Context(_SingleMessageContextBase[D]):
     """The context of a synchronous handler. ``session`` and ``connection`` belong to the worker's transaction: use them, never
     commit them.
 
@@ -196,7 +205,7 @@ class Context(_OfOne[D]):
         return self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
 
 
-class AsyncContext(_OfOne[D]):
+class AsyncContext(_SingleMessageContextBase[D]):
     """``Context`` for coroutines: ``begin`` and ``once`` are awaited, ``reading`` is ``async with``."""
 
     @property
@@ -225,12 +234,14 @@ class AsyncContext(_OfOne[D]):
         return await self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
 
 
-class _OfSeveral(_Shared[D]):
+class _BatchContextBase(_HandlerContextBase[D]):
     """Attributes and methods of contexts for batch handlers."""
 
     messages: list[Message]
 
-    def __init__(self, scope: Scope, *, messages: list[Message], attempt: int = 1, resources: Any = None) -> None:
+    def __init__(
+        self, scope: HandlerContextBackend, *, messages: list[Message], attempt: int = 1, resources: Any = None
+    ) -> None:
         self._scope = scope
         self.messages = messages
         self.attempt = attempt
@@ -267,7 +278,7 @@ class _OfSeveral(_Shared[D]):
             raise AttributeError(f"{type(self).__name__} has no {name!r}")
 
 
-class BatchContext(_OfSeveral[D]):
+class BatchContext(_BatchContextBase[D]):
     """The context of a synchronous batch handler: one transaction for all of its events.
 
     ``messages`` are their envelopes, in the same order. ``attempt`` can be above 1 only if the call has a single message.
@@ -279,7 +290,7 @@ class BatchContext(_OfSeveral[D]):
         return ContextTimers(self._scope, is_batch=True)
 
 
-class AsyncBatchContext(_OfSeveral[D]):
+class AsyncBatchContext(_BatchContextBase[D]):
     """``BatchContext`` for coroutines."""
 
     @property
@@ -288,7 +299,7 @@ class AsyncBatchContext(_OfSeveral[D]):
         return AsyncContextTimers(self._scope, is_batch=True)
 
 
-class Causes:
+class BatchCausationTracker:
     """Finds which message of a batch handler's call caused an emitted event, and counts the events emitted for each message."""
 
     def __init__(self, events: Sequence[object], messages: Sequence[object]) -> None:

@@ -34,7 +34,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable
 
-from bothends.deprecated.blame import WithOldBlames
+from bothends.deprecated.blame import DeprecatedMembersEnumMeta
 
 __all__ = [
     "AddError",
@@ -88,7 +88,7 @@ def hint(text: str) -> str:
     return _reword(text)
 
 
-class Blame(enum.Enum, metaclass=WithOldBlames):
+class Blame(enum.Enum, metaclass=DeprecatedMembersEnumMeta):
     """Says who has to act. A relay counts a failed attempt only for ``MESSAGE``."""
 
     CALLER = "caller"

@@ -34,7 +34,7 @@ __all__ = [
     "is_event_like",
     "is_pydantic",
     "is_topic",
-    "Cast",
+    "EventVersionConverter",
     "command",
 ]
 
@@ -74,7 +74,7 @@ NOT_DONE: Final = NotDone.NOT_DONE
 
 
 @dataclass(frozen=True, slots=True)
-class Cast:
+class EventVersionConverter:
     """An upcaster or downcaster: a function that converts between an event version and the previous version, ``older``."""
 
     older: EventType
@@ -97,7 +97,7 @@ class EventType:
     oldest: bool = dataclasses.field(default=False, kw_only=True)
     codec: Any = dataclasses.field(default=None, kw_only=True)
     """None for plain JSON."""
-    casts: dict[str, Cast] = dataclasses.field(default_factory=dict, compare=False, kw_only=True)
+    casts: dict[str, EventVersionConverter] = dataclasses.field(default_factory=dict, compare=False, kw_only=True)
     """The upcaster to this version under ``up``, and the downcaster from it under ``down``."""
     command: bool = False
     receiver: str | None = None

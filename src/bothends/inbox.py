@@ -18,21 +18,21 @@ from bothends.contexts import RUNNING, AsyncBatchContext, BatchContext
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
 from bothends.events import UNSET, check_consumer_name
 from bothends.stores import Store, open_store
-from bothends.stores.begins import Strict, check_begin, check_commits
+from bothends.stores.begins import NonSuppressingContextManager, check_begin, check_commits
 from bothends.stores.caller_transaction import Dialect, handle_of, join, join_async
-from bothends.stores.common.markers import MarkerKey, MarkerSteps
+from bothends.stores.common.markers import StandaloneInboxKey, StandaloneInboxSteps
 from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
-    from bothends.config.resolving import Configured
+    from bothends.config.resolving import ConfigurableService
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
-__all__ = ["RESULT_MAX", "Inbox", "InboxState", "MustAwait"]
+__all__ = ["RESULT_MAX", "Inbox", "InboxState", "MustAwaitCoroutine"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
 InboxState = Literal["unseen", "parked", "processed", "dead"]
-_Work = Callable[[MarkerSteps], Steps[T]]
+_Work = Callable[[StandaloneInboxSteps], Steps[T]]
 
 RESULT_MAX = 1_048_576
 """The most bytes in a stored result."""
@@ -47,10 +47,10 @@ class Inbox:
     A ``consumer`` needs no declaration. If a worker has a consumer of the same name, now or later, both use the same rows.
     """
 
-    def __init__(self, service: Configured, schema: str) -> None:
+    def __init__(self, service: ConfigurableService, schema: str) -> None:
         self._service = service
         self._schema = schema
-        self._markers: dict[Dialect, MarkerSteps] = {}
+        self._markers: dict[Dialect, StandaloneInboxSteps] = {}
         self._former: dict[str, tuple[str, ...]] = {}
         self._store: Store | None = None
         """The test kit's database, while it stands in for the service's."""
@@ -111,7 +111,7 @@ class Inbox:
         """Records a message as ``add`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
         it raises TypeError."""
         adding = _adding(self._key(consumer, source, id), body, result, keep, wait)
-        return MustAwait(self._join_async(tx, adding), "inbox.add_async")
+        return MustAwaitCoroutine(self._join_async(tx, adding), "inbox.add_async")
 
     def set_result(self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", result: object) -> None:
         """Stores the ``result`` of the message that ``add`` has recorded in this transaction, with its parameters.
@@ -191,7 +191,7 @@ class Inbox:
         """
         check_consumer_name(consumer)
 
-        def adding(*arguments: Any) -> tuple[MarkerKey, _Work[bool]]:
+        def adding(*arguments: Any) -> tuple[StandaloneInboxKey, _Work[bool]]:
             key = self._key(consumer, source if isinstance(source, str) else source(*arguments), id(*arguments))
             return key, _adding(key, None if body is None else body(*arguments), UNSET, keep, True)
 
@@ -201,20 +201,20 @@ class Inbox:
     def _decorate(
         self,
         begin: Callable[[], Any],
-        adding: Callable[..., tuple[MarkerKey, _Work[bool]]],
+        adding: Callable[..., tuple[StandaloneInboxKey, _Work[bool]]],
         function: Callable[..., Any],
     ) -> Any:
         outer = _without_transaction(function)
         returned = functools.cache(functools.partial(_return_type, function))
 
-        def plan(arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[MarkerKey, _Work[bool]]:
+        def plan(arguments: tuple[Any, ...], named: dict[str, Any]) -> tuple[StandaloneInboxKey, _Work[bool]]:
             bound = outer.bind(*arguments, **named)  # frameworks pass arguments by name, and ``id`` may name them otherwise
             bound.apply_defaults()
             return adding(*bound.arguments.values())
 
         def plain(*arguments: Any, **named: Any) -> Any:
             key, add = plan(arguments, named)
-            with Strict(manager := begin()) as tx:
+            with NonSuppressingContextManager(manager := begin()) as tx:
                 check_commits(manager)
                 if not self._join(tx, add):
                     return self._join(tx, functools.partial(_reading, key, returned(), optional=True))
@@ -224,7 +224,7 @@ class Inbox:
 
         async def awaited(*arguments: Any, **named: Any) -> Any:
             key, add = plan(arguments, named)
-            async with Strict(manager := begin()) as tx:
+            async with NonSuppressingContextManager(manager := begin()) as tx:
                 check_commits(manager)
                 if not await self._join_async(tx, add):
                     return await self._join_async(tx, functools.partial(_reading, key, returned(), optional=True))
@@ -236,14 +236,14 @@ class Inbox:
         wrapper.__signature__ = outer
         return wrapper
 
-    def _key(self, consumer: str, source: str, id: str) -> MarkerKey:
+    def _key(self, consumer: str, source: str, id: str) -> StandaloneInboxKey:
         check_consumer_name(consumer)
         check_text("id", id, _NAME_MAX)
         if source != "":
             check_text("source", source, _NAME_MAX)
-        return MarkerKey(f"{self._service.name}.{consumer}", source, id, self._former.get(consumer, ()))
+        return StandaloneInboxKey(f"{self._service.name}.{consumer}", source, id, self._former.get(consumer, ()))
 
-    def _steps(self, dialect: Dialect) -> MarkerSteps:
+    def _steps(self, dialect: Dialect) -> StandaloneInboxSteps:
         if dialect not in self._markers:
             self._markers[dialect] = open_store(f"{dialect}://", self._schema).markers  # the connection is the caller's
         return self._markers[dialect]
@@ -258,7 +258,7 @@ class Inbox:
         return joining if expect is None else expect("inbox.add_async", joining)
 
 
-class MustAwait(Coroutine[Any, Any, bool]):
+class MustAwaitCoroutine(Coroutine[Any, Any, bool]):
     """Wraps a coroutine so that testing its truth value raises TypeError. A plain coroutine is truthy, so a forgotten ``await``
     in an ``if`` would let every duplicate through."""
 
@@ -289,7 +289,7 @@ def _handle(tx: Any, *, asynchronous: bool) -> Any:
     return tx.connection if handle_of(tx, asynchronous=asynchronous, box="inbox").name == "context" else tx
 
 
-def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None, wait: bool) -> _Work[bool]:
+def _adding(key: StandaloneInboxKey, body: object, result: object, keep: timedelta | None, wait: bool) -> _Work[bool]:
     """Validates the arguments of ``inbox.add`` at once, and returns the step function that records the message."""
     if not isinstance(keep, timedelta | None):
         raise ConfigError(f"{key.consumer}: keep={keep!r} has no unit; give a timedelta, such as timedelta(days=7)")
@@ -304,7 +304,7 @@ def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None
     hash = body_hash(body)
     stored = None if result is UNSET else _stored(result)
 
-    def steps(markers: MarkerSteps) -> Steps[bool]:
+    def steps(markers: StandaloneInboxSteps) -> Steps[bool]:
         known = yield from markers.add(key, hash, stored, keep_s=keep_s, wait=wait)
         if known is not None and hash and known.hash and known.hash != hash:
             raise PayloadConflict(
@@ -316,12 +316,12 @@ def _adding(key: MarkerKey, body: object, result: object, keep: timedelta | None
     return steps
 
 
-def _setting(key: MarkerKey, stored: bytes, markers: MarkerSteps) -> Steps[None]:
+def _setting(key: StandaloneInboxKey, stored: bytes, markers: StandaloneInboxSteps) -> Steps[None]:
     if not (yield from markers.set_result(key, stored)):
         raise InvalidEvent(f"{key.consumer} cannot store a result for {key.id!r}: store it once, after inbox.add returned True")
 
 
-def _finishing(key: MarkerKey, value: object, result_type: Any, markers: MarkerSteps) -> Steps[None]:
+def _finishing(key: StandaloneInboxKey, value: object, result_type: Any, markers: StandaloneInboxSteps) -> Steps[None]:
     """Stores the result of a function that is decorated with ``inbox.once``. Runs a statement even for None: if the function
     has swallowed a PostgreSQL error, that statement fails, whereas COMMIT would roll back silently."""
     if value is not None and (yield from markers.set_result(key, _stored(value, result_type))):
@@ -347,7 +347,7 @@ def _without_transaction(function: Callable[..., Any]) -> inspect.Signature:
     return signature.replace(parameters=parameters[1:])
 
 
-def _reading(key: MarkerKey, result_type: Any, markers: MarkerSteps, *, optional: bool = False) -> Steps[Any]:
+def _reading(key: StandaloneInboxKey, result_type: Any, markers: StandaloneInboxSteps, *, optional: bool = False) -> Steps[Any]:
     known = yield from markers.read(key)
     if known is not None and known.result == erased.RESULT:
         raise NoResult(f"{key.consumer} has handled {key.id!r}, and an operator has erased its result; go on without it")
@@ -358,7 +358,7 @@ def _reading(key: MarkerKey, result_type: Any, markers: MarkerSteps, *, optional
     raise NoResult(f"{key.consumer} has no result for {key.id!r}: store one with result= or set_result, beside inbox.add")
 
 
-def _state(key: MarkerKey, markers: MarkerSteps) -> Steps[InboxState]:
+def _state(key: StandaloneInboxKey, markers: StandaloneInboxSteps) -> Steps[InboxState]:
     known = yield from markers.read(key)
     return "unseen" if known is None else _STATES[known.state]
 

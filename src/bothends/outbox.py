@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypedDict, TypeVar
 
 from bothends.codecs.debezium import check as check_for_debezium
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
-from bothends.codecs.sizes import REPLY_BYTES, SMALL, BrokerLimit
+from bothends.codecs.sizes import REPLY_BYTES, SMALL, BrokerSizeLimitChecker
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.events import UNSET, EventId, Unset
 from bothends.stores import open_store
-from bothends.stores.caller_transaction import Dialect, Handle, handle_of, join, join_async, tell_psycopg
+from bothends.stores.caller_transaction import CallerConnectionKind, Dialect, handle_of, join, join_async, send_on_psycopg
 from bothends.stores.contract import OutboxSteps
 from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import traces
@@ -39,16 +39,17 @@ __all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction", "join_
 T = TypeVar("T")
 
 
-class _Psycopg2(Protocol):
+class _Psycopg2Connection(Protocol):
     def get_dsn_parameters(self) -> object: ...
 
 
-class _Django(Protocol):
+class _DjangoConnection(Protocol):
     def validate_no_broken_transaction(self) -> None: ...
 
 
 SyncTransaction: TypeAlias = (
-    "Session | SAConnection | psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2 | _Django | Context[Any]"
+    "Session | SAConnection | psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Connection | _DjangoConnection"
+    " | Context[Any]"
 )
 """What ``add`` takes: a session or connection of SQLAlchemy, a connection of psycopg, psycopg2, Django or sqlite3, or
 a handler's context."""
@@ -111,7 +112,7 @@ class Outbox:
         self._by_message: bool | None = None
         """Whether ``relay_source`` is ``message``. None: the setting has not been read yet."""
         self._debezium = debezium
-        self._limit = BrokerLimit(broker_url)
+        self._limit = BrokerSizeLimitChecker(broker_url)
         self._kept = 0
         self._groups: dict[Dialect, OutboxSteps] = {}
 
@@ -220,7 +221,7 @@ class Outbox:
         if handle.name != "psycopg" or (statement := self._plain(row)) is None:
             join(tx, self._adding([row]))
         else:
-            tell_psycopg(tx, statement)
+            send_on_psycopg(tx, statement)
         return row.id
 
     def add_async(
@@ -329,7 +330,7 @@ class Outbox:
     def tell(self, relay_source: Source, broker_url: str | None = None) -> None:
         """Sets ``relay_source`` and ``broker_url``, for a process that has read them with its command-line flags."""
         if broker_url is not None:
-            self._limit = BrokerLimit(lambda: broker_url)
+            self._limit = BrokerSizeLimitChecker(lambda: broker_url)
         self._by_message = relay_source == "message"
         # The cached steps were chosen for the previous source. If they stayed, events would still be written there.
         self._groups = {}
@@ -404,7 +405,7 @@ class Outbox:
             self._groups[dialect] = store.messages if self._by_message and not self._kept else store.outbox
         return self._groups[dialect]
 
-    def _write(self, tx: Any, handle: Handle, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
+    def _write(self, tx: Any, handle: CallerConnectionKind, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
         def steps(dialect: Dialect) -> Steps[T]:
             yield from self._group(dialect).add(rows)
             return ids
@@ -412,7 +413,7 @@ class Outbox:
         return join_when_awaited(tx, handle, steps, schema=self.schema, type=rows[0].type, call="outbox.add_async")
 
 
-def watch_session(tx: Any, handle: Handle, schema: str, type: str) -> None:
+def watch_session(tx: Any, handle: CallerConnectionKind, schema: str, type: str) -> None:
     """Hooks into ``tx`` if it is a synchronous SQLAlchemy session, so that its commit wakes the relays. If the session ends
     without a commit, the event ``type`` is logged."""
     if handle.name in _SESSIONS:
@@ -422,7 +423,7 @@ def watch_session(tx: Any, handle: Handle, schema: str, type: str) -> None:
 
 
 def join_when_awaited(
-    tx: Any, handle: Handle, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
+    tx: Any, handle: CallerConnectionKind, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
 ) -> Coroutine[Any, Any, T]:
     """Returns the coroutine that runs the step function ``work`` in the transaction of an asynchronous handle. If the coroutine
     is never awaited, an SQLAlchemy commit fails and names ``type``, and a handler's run fails and names ``call``."""

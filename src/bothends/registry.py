@@ -16,7 +16,7 @@ from bothends.config.urls import address_of, parts_of
 from bothends.core.thread_context import empty_context
 from bothends.errors import RegistryError, Undecodable
 
-__all__ = ["Registry"]
+__all__ = ["ConfluentRegistryClient"]
 
 T = TypeVar("T")
 
@@ -26,7 +26,7 @@ _ANSWER_BYTES_MAX = 4_000_000
 _NO_SUBJECT, _NO_VERSION, _NO_SCHEMA = 40401, 40402, 40403
 
 
-class Registry:
+class ConfluentRegistryClient:
     """A client for one schema registry. Without a URL every call fails, and says which setting is missing."""
 
     def __init__(self, url: str | None) -> None:

@@ -7,10 +7,10 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.timer_calls import TimerCall, TimerOptions, check_name, timer_call
+from bothends.codecs.timer_calls import SetTimerArguments, TimerOptions, check_name, timer_call
 from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
 from bothends.core.timers import TimerSet
-from bothends.inbox import MustAwait
+from bothends.inbox import MustAwaitCoroutine
 from bothends.outbox import Outbox, join_when_awaited, watch_session
 from bothends.stores import open_store
 from bothends.stores.caller_transaction import Dialect, handle_of, handle_of_class, join
@@ -109,7 +109,7 @@ class Timers:
         cancelling: Coroutine[Any, Any, bool] = self._cancel(tx, name, asynchronous=True)
         return cancelling
 
-    def _set(self, tx: object, call: TimerCall, *, asynchronous: bool) -> Any:
+    def _set(self, tx: object, call: SetTimerArguments, *, asynchronous: bool) -> Any:
         _check_handle(tx, "set", asynchronous=asynchronous)
         if isinstance(tx, Context | AsyncContext):
             return tx._scope.set_timer(call, self._outbox.source)
@@ -141,7 +141,7 @@ class Timers:
         return join(tx, steps)
 
 
-def set_on(timers: Timers, tx: object, call: TimerCall, row: OutboxRow) -> Any:
+def set_on(timers: Timers, tx: object, call: SetTimerArguments, row: OutboxRow) -> Any:
     """Sets a timer, whose event ``row`` is already validated, in the transaction of a session or connection. Returns a
     coroutine if ``tx`` is asynchronous."""
     return timers._join(tx, "timers.set", lambda steps: steps.set(call.name, row, call.times))
@@ -150,7 +150,7 @@ def set_on(timers: Timers, tx: object, call: TimerCall, row: OutboxRow) -> Any:
 def cancel_on(timers: Timers, tx: object, name: str) -> Any:
     """Cancels a timer in the transaction of a session or connection. Returns a coroutine if ``tx`` is asynchronous."""
     done = timers._join(tx, "timers.cancel", lambda steps: steps.cancel(timers._outbox.source, name))
-    return done if isinstance(done, bool) else MustAwait(done, "timers.cancel")
+    return done if isinstance(done, bool) else MustAwaitCoroutine(done, "timers.cancel")
 
 
 def _check_handle(tx: object, method: str, *, asynchronous: bool) -> None:

@@ -7,7 +7,7 @@ from typing import Any, Literal, TypeVar
 
 from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
-from bothends.events import Cast, EventType, describe
+from bothends.events import EventType, EventVersionConverter, describe
 
 __all__ = ["chain", "check_upcasters", "downcast", "upcast"]
 
@@ -60,7 +60,7 @@ def _registering(way: Literal["up", "down"], old: EventType, new: EventType, may
         check_function(f"the @{way}cast function", function, "event")
         if way in new.casts:
             raise ConfigError(f"{new.cls.__qualname__} has two functions with @{way}cast; remove one")
-        new.casts[way] = Cast(old, function, may_drop)
+        new.casts[way] = EventVersionConverter(old, function, may_drop)
         return function
 
     return register

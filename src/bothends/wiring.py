@@ -14,20 +14,20 @@ if TYPE_CHECKING:
     from bothends.admin.hooks import StatusHooks
     from bothends.brokers.contract import Broker
     from bothends.relay.hooks import RelayHooks
-    from bothends.relay.pipeline import Pipeline
-    from bothends.sagas.deadline_thread import DeadlineThread
+    from bothends.relay.pipeline import PublishPipeline
+    from bothends.sagas.deadline_thread import SagaDeadlineThread
     from bothends.service import Consumer
     from bothends.stores import Store
     from bothends.stores.connection import Connection
-    from bothends.stores.consumers import Recorded
-    from bothends.verification.verifier import Verifier
+    from bothends.stores.consumers import StoredConsumer
+    from bothends.verification.verifier import DeliveryVerifier
     from bothends.worker import Worker
-    from bothends.worker.hooks import Upgrade
-    from bothends.worker.host import Host
+    from bothends.worker.hooks import ConsumerUpgradeHook
+    from bothends.worker.host import WorkerHost
 
-__all__ = ["WorkerThreads", "choose_transaction_s", "import_features", "relay_hooks", "status_hooks", "upgrade"]
+__all__ = ["FeatureThreadFactory", "choose_transaction_s", "import_features", "relay_hooks", "status_hooks", "upgrade"]
 
-_Threads: TypeAlias = "dict[str, Verifier | DeadlineThread]"
+_Threads: TypeAlias = "dict[str, DeliveryVerifier | SagaDeadlineThread]"
 _SAGA_TRANSACTION_S = 0.2
 
 
@@ -37,27 +37,29 @@ def import_features() -> None:
         import_module(f"bothends.{module}")
 
 
-def relay_hooks(store: Store, pipeline: Pipeline) -> RelayHooks:
+def relay_hooks(store: Store, pipeline: PublishPipeline) -> RelayHooks:
     """Returns the hooks through which a relay keeps published events and sends their manifests."""
-    from bothends.verification.relay_hooks import VerificationHooks
+    from bothends.verification.relay_hooks import VerificationRelayHooks
 
-    return VerificationHooks(store, pipeline)
+    return VerificationRelayHooks(store, pipeline)
 
 
 def status_hooks() -> StatusHooks:
     """Returns the hooks through which lost-event detection and sagas add to the status, its findings, gauges and alerts."""
-    from bothends.admin.hooks import JoinedHooks
+    from bothends.admin.hooks import CompositeStatusHooks
     from bothends.sagas.status_hooks import SagaStatusHooks
-    from bothends.verification.status_hooks import VerificationStatus
+    from bothends.verification.status_hooks import VerificationStatusHooks
 
-    return JoinedHooks(VerificationStatus(), SagaStatusHooks())
+    return CompositeStatusHooks(VerificationStatusHooks(), SagaStatusHooks())
 
 
-def upgrade(consumer: Consumer, name: str, row: Recorded, store: Store, connection: Connection, broker: Broker) -> Upgrade:
+def upgrade(
+    consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
+) -> ConsumerUpgradeHook:
     """Returns the object with which a worker carries a consumer's data over from the first release."""
-    from bothends.legacy.carry_over import CarryOver
+    from bothends.legacy.carry_over import LegacyConsumerMigration
 
-    return CarryOver(consumer, name, row, store, connection, broker)
+    return LegacyConsumerMigration(consumer, name, row, store, connection, broker)
 
 
 def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:
@@ -67,12 +69,12 @@ def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> fl
     return max(setting, _SAGA_TRANSACTION_S) if consumer.saga is not None and store.dialect.many_writers else setting
 
 
-class WorkerThreads:
+class FeatureThreadFactory:
     """Creates the threads that features run beside the workers of one process: lost-event verification and saga deadlines."""
 
     def __init__(self) -> None:
-        self._verifiers: dict[tuple[Host, str], Verifier] = {}
-        self._deadlines: dict[tuple[Host, str], DeadlineThread] = {}
+        self._verifiers: dict[tuple[WorkerHost, str], DeliveryVerifier] = {}
+        self._deadlines: dict[tuple[WorkerHost, str], SagaDeadlineThread] = {}
 
     def add(
         self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, *, create_queues: bool
@@ -84,9 +86,9 @@ class WorkerThreads:
         return threads if worker.consumer.saga is None else threads | self._add_to_deadlines(worker, broker_url, open_broker)
 
     def _add_to_deadlines(self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None) -> _Threads:
-        from bothends.sagas.deadline_thread import DeadlineThread
+        from bothends.sagas.deadline_thread import SagaDeadlineThread
 
-        thread = self._deadlines.setdefault((worker.host, broker_url), DeadlineThread(open_broker))
+        thread = self._deadlines.setdefault((worker.host, broker_url), SagaDeadlineThread(open_broker))
         thread.workers.append(worker)
         return {f"deadlines {worker.consumer.service.name}": thread} if len(thread.workers) == 1 else {}
 
@@ -94,12 +96,12 @@ class WorkerThreads:
         self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, create_queues: bool
     ) -> _Threads:
         from bothends.service.verifiable import cannot_verify
-        from bothends.verification.verifier import Verifier
+        from bothends.verification.verifier import DeliveryVerifier
 
         if cannot_verify(worker.consumer):
             return {}
         if (verifier := self._verifiers.get((worker.host, broker_url))) is not None:
             verifier.add(worker, create=create_queues)
             return {}
-        verifier = self._verifiers[worker.host, broker_url] = Verifier(worker, open_broker, create=create_queues)
+        verifier = self._verifiers[worker.host, broker_url] = DeliveryVerifier(worker, open_broker, create=create_queues)
         return {f"verifier {worker.consumer.service.name}": verifier}

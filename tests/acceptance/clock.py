@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from bothends.demo.processes import Process
+from bothends.demo.processes import DemoProcess
 from tests.acceptance.drawing import schedule
 from tests.acceptance.ground import Ground
 from tests.acceptance.soak import KEYS, Watch, finish, load, torment, world
@@ -63,14 +63,14 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 60.0, seed: int
         }
 
 
-def _failing(here: Ground) -> list[Process]:
+def _failing(here: Ground) -> list[DemoProcess]:
     """A writer of events whose handler fails twice: they are parked, and wait for their time."""
     [writer] = here.writers(1, first=2, keys=KEYS, rate=2, note="fails:2", again=True)
     writer.wanted = True
     return [writer]
 
 
-def _seen(process: Process) -> float:
+def _seen(process: DemoProcess) -> float:
     """By how much the clock of this process is ahead, as its last line of log says."""
     *_, last = (line for line in process.log_lines() if "at" in line)
     return (datetime.fromisoformat(last["at"]) - datetime.fromtimestamp(time.time(), UTC)).total_seconds()

@@ -16,7 +16,7 @@ from typing import Any
 import psycopg
 
 from bothends.brokers import open_broker
-from bothends.demo.processes import Fleet, Process, children_of
+from bothends.demo.processes import DemoProcess, DemoProcessGroup, children_of
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.acceptance.audit import audit, clean
@@ -47,7 +47,7 @@ def prove(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
     }
 
 
-def _tree(process: Process) -> list[int]:
+def _tree(process: DemoProcess) -> list[int]:
     assert process.running is not None
     return [process.running.pid, *children_of(process.running.pid)]
 
@@ -135,7 +135,7 @@ def _embedded() -> dict[str, Any]:
         broker = open_broker(log)
         broker.create_topic("prove.embedded", 4)
         broker.close()
-        fleet = Fleet(folder)
+        fleet = DemoProcessGroup(folder)
         environ = os.environ | {
             "BOTHENDS_DATABASE_URL": url,
             "BOTHENDS_BROKER_URL": log,
@@ -163,7 +163,7 @@ def _embedded() -> dict[str, Any]:
             db.close()
 
 
-def _wait(done: Callable[[], bool], what: str, process: Process, timeout_s: float = 60) -> None:
+def _wait(done: Callable[[], bool], what: str, process: DemoProcess, timeout_s: float = 60) -> None:
     until = time.monotonic() + timeout_s
     while not done():
         if time.monotonic() > until:

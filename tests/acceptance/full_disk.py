@@ -25,7 +25,7 @@ from typing import Any
 import psycopg
 
 from bothends.brokers import open_broker
-from bothends.demo.processes import Fleet
+from bothends.demo.processes import DemoProcessGroup
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.acceptance.audit import audit, clean
@@ -203,7 +203,7 @@ class Shop:
             "BOTHENDS_RUNTIME_DIR": str(folder / "run"),
             "BOTHENDS_LOG_FORMAT": "json",
         }
-        self._fleet = Fleet(folder)
+        self._fleet = DemoProcessGroup(folder)
         self.run = self._fleet.add("run", ["bothends", "run", APP], self._environ, folder)
         self.run.start()
         stack.callback(self._fleet.stop)

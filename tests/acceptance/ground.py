@@ -22,9 +22,9 @@ from bothends.admin.status import consumer_status, outbox_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
-from bothends.demo.backlog import Waiting, behind
+from bothends.demo.backlog import PendingWorkCounts, behind
 from bothends.demo.deployment import moved
-from bothends.demo.processes import Fleet, Process
+from bothends.demo.processes import DemoProcess, DemoProcessGroup
 from bothends.demo.proxies import Address
 from bothends.stores import open_store
 from bothends.stores.schema import apply
@@ -56,7 +56,7 @@ class Ground:
     topic: str
     folder: Path
     environ: dict[str, str]
-    fleet: Fleet
+    fleet: DemoProcessGroup
     db: psycopg.Connection[Any]
     admin: Broker
     own: dict[str, dict[str, str]] = field(default_factory=dict)
@@ -67,15 +67,15 @@ class Ground:
     def group(self) -> str:
         return self.environ["BOTHENDS_GROUP_PREFIX"] + CONSUMER
 
-    def relays(self, count: int) -> list[Process]:
+    def relays(self, count: int) -> list[DemoProcess]:
         """``bothends relay``, so many times: each a supervisor with one child."""
         return [self._start(f"relay-{n}", ["bothends", "relay", APP]) for n in range(count)]
 
-    def workers(self, count: int, processes: int = 1, app: str = APP) -> list[Process]:
+    def workers(self, count: int, processes: int = 1, app: str = APP) -> list[DemoProcess]:
         """``bothends work``, so many times, with ``processes`` children each."""
         return [self._start(f"work-{n}", ["bothends", "work", app, "--processes", str(processes)]) for n in range(count)]
 
-    def writers(self, processes: int, *, first: int = 0, **options: object) -> list[Process]:
+    def writers(self, processes: int, *, first: int = 0, **options: object) -> list[DemoProcess]:
         """Writer processes of ``load.py``, numbered from ``first``; each ends by itself when its share is written, or on
         SIGTERM."""
         started = []
@@ -88,14 +88,14 @@ class Ground:
             started.append(writer)
         return started
 
-    def stop(self, processes: list[Process]) -> None:
+    def stop(self, processes: list[DemoProcess]) -> None:
         """SIGTERM to all of these, and waits for their end."""
         for process in processes:
             process.begin_stop()
         while not all([process.has_stopped() for process in processes]):
             time.sleep(0.02)
 
-    def _start(self, name: str, arguments: list[str]) -> Process:
+    def _start(self, name: str, arguments: list[str]) -> DemoProcess:
         process = self.fleet.add(name, arguments, self.environ | self.own.get(name, {}), self.folder)
         process.own_session = True
         process.start()
@@ -144,7 +144,7 @@ class Ground:
         assert row is not None
         return row[0], row[1]
 
-    def waiting(self) -> Waiting:
+    def waiting(self) -> PendingWorkCounts:
         """What is still under way, looked at from upstream down, as a user sees it. ``dead`` counts both ends."""
         store = open_store(self.url)
         connection = store.connect(name="prove")
@@ -154,7 +154,7 @@ class Ground:
             consumers = run(consumer_status(store.admin), connection)
         finally:
             connection.close()
-        return Waiting(
+        return PendingWorkCounts(
             outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"],
             lag=sum(map(behind, lags)),
             parked=sum(one["parked"] for one in consumers),
@@ -216,7 +216,7 @@ def ground(
             keeps = [manifests.topic_for(topic)] if environ.get("PROVE_OUTBOX_KEEP") else []
             for name in keeps:
                 admin.create_topic(name, 1)
-            fleet = Fleet(folder)
+            fleet = DemoProcessGroup(folder)
             here = Ground(
                 url=url,
                 broker=broker or real_broker,

@@ -19,7 +19,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import Any
 
-from bothends.demo.processes import Process, children_of
+from bothends.demo.processes import DemoProcess, children_of
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.ground import Ground, ground
 
@@ -147,7 +147,7 @@ def _run(
 
 
 def _kill_one_a_second(
-    here: Ground, victims: list[Process], rng: random.Random, seconds: float, tell: Callable[[str], None], lanes: _Lanes
+    here: Ground, victims: list[DemoProcess], rng: random.Random, seconds: float, tell: Callable[[str], None], lanes: _Lanes
 ) -> list[Kill]:
     began = time.monotonic()
     kills: list[Kill] = []
@@ -168,7 +168,7 @@ def _kill_one_a_second(
     return kills
 
 
-def _kill(here: Ground, victim: Process, rng: random.Random) -> Kill | None:
+def _kill(here: Ground, victim: DemoProcess, rng: random.Random) -> Kill | None:
     """SIGKILL to this relay or worker, at work or on its way there, or to its supervisor. None: it ended just now."""
     if victim.running is None or victim.running.poll() is not None:
         return None

@@ -23,11 +23,11 @@ import redis
 from bothends.admin.status import outbox_status
 from bothends.demo import names
 from bothends.demo.comparisons import workers_alive
-from bothends.demo.deployment import PARTITIONS, Deployment
-from bothends.demo.operator import Operator
-from bothends.demo.producer import Source
-from bothends.demo.report import Display
-from bothends.demo.run import Options, _Run
+from bothends.demo.deployment import PARTITIONS, DemoDeployment
+from bothends.demo.operator import SimulatedOperator
+from bothends.demo.producer import DemoOrderSource
+from bothends.demo.report import DemoProgressDisplay
+from bothends.demo.run import DemoOptions, _DemoRun
 from bothends.stores.steps import run
 from tests.acceptance.ground import ROOT, server_url
 from tests.conftest import fresh_database
@@ -45,11 +45,11 @@ from serving.service import Service
 MONTH = ORDERS / "2010-12.csv.gz"
 BEHIND = "inventory.stock"
 LOSS_FINDINGS = ("events_missing", "manifests_missing", "not_verified", "topic_lost", "position_lost", "dead_letters")
-Hit = Callable[[Deployment], None]
+Hit = Callable[[DemoDeployment], None]
 
 
 def redis_flushed(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
-    def flush(deployment: Deployment) -> None:
+    def flush(deployment: DemoDeployment) -> None:
         with redis.Redis(HOST, server.ports[0]) as client:
             client.flushall()
 
@@ -58,7 +58,7 @@ def redis_flushed(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
 
 
 def topic_deleted(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
-    def make_anew(deployment: Deployment) -> None:
+    def make_anew(deployment: DemoDeployment) -> None:
         topic = deployment.topics["orders"]
         deployment.broker.delete_topic(topic)
         until(lambda: deployment.broker.create_topic(topic, PARTITIONS))  # Kafka deletes in the background
@@ -67,7 +67,7 @@ def topic_deleted(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
 
 
 def mosquitto_killed(pg: int, tell: Callable[[str], None]) -> dict[str, Any]:
-    def kill(deployment: Deployment) -> None:
+    def kill(deployment: DemoDeployment) -> None:
         pid = server.pid()
         assert pid is not None
         os.kill(pid, signal.SIGKILL)
@@ -118,8 +118,8 @@ def _prove(pg: int, tell: Callable[[str], None], broker: str, hit: Hit) -> dict[
     if not MONTH.exists():
         raise SystemExit(f"this case needs {MONTH}; set BOTHENDS_TEST_ORDERS to the folder of the Online Retail months")
     with fresh_database(server_url(pg)) as url, tempfile.TemporaryDirectory(prefix="bothends-prove-") as folder:
-        deployment = Deployment(names.new_run(), Path(folder), url, broker, outbox_keep=True)
-        options = Options(Source([str(MONTH)], 1, 0), "none", url, broker)
+        deployment = DemoDeployment(names.new_run(), Path(folder), url, broker, outbox_keep=True)
+        options = DemoOptions(DemoOrderSource([str(MONTH)], 1, 0), "none", url, broker)
         with closing(deployment):
             try:
                 with _HitRun(options, _Telling(tell), deployment, hit) as shop:
@@ -143,7 +143,7 @@ def _prove(pg: int, tell: Callable[[str], None], broker: str, hit: Hit) -> dict[
     return found | {"ok": result.ok and found["lost_by_the_broker"] > 0 and not set(found["health_after"]) & set(LOSS_FINDINGS)}
 
 
-class _Telling(Display):
+class _Telling(DemoProgressDisplay):
     def __init__(self, tell: Callable[[str], None]) -> None:
         super().__init__(as_json=True)
         self._tell = tell
@@ -158,8 +158,8 @@ class _Telling(Display):
         self._tell(f"$ {line}")
 
 
-class _HitRun(_Run):
-    def __init__(self, options: Options, report: Display, deployment: Deployment, hit: Hit) -> None:
+class _HitRun(_DemoRun):
+    def __init__(self, options: DemoOptions, report: DemoProgressDisplay, deployment: DemoDeployment, hit: Hit) -> None:
         super().__init__(options, report, deployment, options.source.orders())
         self._hit = hit
         self.figures: dict[str, Any] = {}
@@ -180,7 +180,7 @@ class _HitRun(_Run):
         }
         return whole
 
-    def _lose(self, operator: Operator) -> None:
+    def _lose(self, operator: SimulatedOperator) -> None:
         third, behind = len(self._orders) // 3, self._fleet.processes["work-inventory"]
         operator.until("the workers have started", lambda: workers_alive(self._deployment))
         self._start_producers(0, third)
@@ -208,7 +208,7 @@ class _HitRun(_Run):
         self._report.note(f"health finds: {', '.join(found)}")
         self.figures |= {"health_before": found, "noticed_s": round(time.monotonic() - hit_at, 1)}
 
-    def _follow_the_runbook(self, operator: Operator, since: datetime) -> None:
+    def _follow_the_runbook(self, operator: SimulatedOperator, since: datetime) -> None:
         began = time.monotonic()
         self._fleet.stop()
         self.figures["lost_by_the_broker"] = self._never_handled()
@@ -236,7 +236,7 @@ class _HitRun(_Run):
         return int(status["waiting"] + status["held"])
 
 
-def _health(operator: Operator) -> list[str]:
+def _health(operator: SimulatedOperator) -> list[str]:
     """The kinds of findings."""
     done = operator.ask("bothends health --json")
     assert done.stdout, done.stderr

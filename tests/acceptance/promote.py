@@ -13,7 +13,7 @@ from typing import Any
 
 import psycopg
 
-from bothends.demo.proxies import Proxies
+from bothends.demo.proxies import ProxyProcessController
 from tests.acceptance.ground import Ground, ground
 from tests.acceptance.log_reading import Readings, duplicates, said
 from tests.acceptance.servers import Server, servers
@@ -48,7 +48,7 @@ def _promote(tell: Callable[[str], None], copied: bool) -> dict[str, Any]:
             connection.execute("select pg_create_physical_replication_slot('standby', true)")
         standby = primary.copy("standby", sync_replication_slots="on" if copied else "off")
         standby.up()
-        proxies = Proxies({"database": primary.address})
+        proxies = ProxyProcessController({"database": primary.address})
         stack.callback(proxies.close)
         here = stack.enter_context(
             ground(
@@ -106,7 +106,7 @@ def _commit_on_both(here: Ground) -> None:
     here.until("the stand-by is in step", lambda: bool(here.ask(_IN_STEP)), timeout_s=UP_S)
 
 
-def _fail_over(here: Ground, primary: Server, standby: Server, proxies: Proxies, readings: Readings) -> None:
+def _fail_over(here: Ground, primary: Server, standby: Server, proxies: ProxyProcessController, readings: Readings) -> None:
     readings.harm()
     primary.kill()
     proxies.cut("database")

@@ -17,7 +17,7 @@ from typing import Any
 
 import psycopg
 
-from bothends.demo.processes import Process
+from bothends.demo.processes import DemoProcess
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.ground import Ground, ground
 from tests.acceptance.load import change
@@ -78,7 +78,7 @@ def _serving() -> Iterator[Provider]:
 
 
 class _Killer:
-    def __init__(self, workers: list[Process], seed: int) -> None:
+    def __init__(self, workers: list[DemoProcess], seed: int) -> None:
         self._workers = workers
         self._draw = random.Random(seed)
         self._next_at = time.monotonic() + KILL_EVERY_S / 3

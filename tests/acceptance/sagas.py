@@ -28,7 +28,7 @@ from typing import Any
 import psycopg
 
 from bothends.brokers import open_broker
-from bothends.demo.processes import Fleet
+from bothends.demo.processes import DemoProcessGroup
 from tests.acceptance.ground import ROOT, server_url
 from tests.conftest import fresh_database
 from tests.suite.services import ORDERS
@@ -79,7 +79,7 @@ def _read_month() -> Invoices:
 
 
 @contextmanager
-def _deployed(broker_url: str, pg: int) -> Iterator[tuple[Databases, Fleet]]:
+def _deployed(broker_url: str, pg: int) -> Iterator[tuple[Databases, DemoProcessGroup]]:
     prefix = f"prove-{uuid.uuid4().hex[:10]}-"
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bothends-prove-")))
@@ -98,7 +98,7 @@ def _deployed(broker_url: str, pg: int) -> Iterator[tuple[Databases, Fleet]]:
         broker = stack.enter_context(closing(open_broker(broker_url)))
         for topic in ("orders", "cards", "goods", "checkout.replies", *(f"{name}.events" for name in urls)):
             stack.callback(broker.delete_topic, prefix + topic)
-        fleet = Fleet(folder)
+        fleet = DemoProcessGroup(folder)
         stack.callback(fleet.stop)
         for name, database in databases.items():
             database.execute(TABLES)
@@ -110,7 +110,7 @@ def _deployed(broker_url: str, pg: int) -> Iterator[tuple[Databases, Fleet]]:
 
 
 def _play(
-    invoices: Invoices, held: dict[str, str], databases: Databases, fleet: Fleet, draw: random.Random, *, tell: Any
+    invoices: Invoices, held: dict[str, str], databases: Databases, fleet: DemoProcessGroup, draw: random.Random, *, tell: Any
 ) -> int:
     """Returns the number of kills, once all instances are closed. Raises TimeoutError if none ends or closes for long."""
     orders, names, victims = databases["orders"], list(invoices), list(fleet.processes.values())

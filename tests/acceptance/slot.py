@@ -11,7 +11,7 @@ from typing import Any
 
 import psycopg
 
-from bothends.demo.processes import Process, children_of
+from bothends.demo.processes import DemoProcess, children_of
 from tests.acceptance.ground import Ground, ground
 from tests.acceptance.log_reading import Readings, duplicates, said
 from tests.acceptance.soak import ATTEMPTS, KEYS, Watch, finish
@@ -68,7 +68,7 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 40.0) -> dict[s
 
 
 def _torment(
-    here: Ground, relays: list[Process], readings: Readings, watch: Watch, seconds: float, tell: Callable[[str], None]
+    here: Ground, relays: list[DemoProcess], readings: Readings, watch: Watch, seconds: float, tell: Callable[[str], None]
 ) -> Counter[str]:
     harms: Counter[str] = Counter()
     began = time.monotonic()
@@ -115,7 +115,7 @@ def _drop_and_make(here: Ground) -> str:
     return "dropped and made again"
 
 
-def _while_frozen(here: Ground, relays: list[Process]) -> str:
+def _while_frozen(here: Ground, relays: list[DemoProcess]) -> str:
     """The reader finds its stream ended, and polls before it tries again."""
     trees = [
         pid for relay in relays if relay.running is not None for pid in (relay.running.pid, *children_of(relay.running.pid))
@@ -127,7 +127,7 @@ def _while_frozen(here: Ground, relays: list[Process]) -> str:
         frozen.thaw()
 
 
-def _while_stopped(here: Ground, relays: list[Process]) -> str:
+def _while_stopped(here: Ground, relays: list[DemoProcess]) -> str:
     """Those that start know nothing of it: there is a slot, and a stored position."""
     here.stop(relays)
     what = _drop_and_make(here)
@@ -136,7 +136,7 @@ def _while_stopped(here: Ground, relays: list[Process]) -> str:
     return what
 
 
-HARMS: list[tuple[str, Callable[[Ground, list[Process]], str]]] = [
+HARMS: list[tuple[str, Callable[[Ground, list[DemoProcess]], str]]] = [
     ("dropped", lambda here, relays: _drop(here)),
     ("made again while relays were frozen", _while_frozen),
     ("dropped", lambda here, relays: _drop(here)),

@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from bothends.demo.backlog import Waiting
+from bothends.demo.backlog import PendingWorkCounts
 from bothends.demo.deployment import address_of, moved
-from bothends.demo.processes import Process, children_of
-from bothends.demo.proxies import Proxies
+from bothends.demo.processes import DemoProcess, children_of
+from bothends.demo.proxies import ProxyProcessController
 from tests.acceptance.alarms import Alarms
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.drawing import EVERYTHING, Kind, Packs, schedule
@@ -100,13 +100,15 @@ def stop(pg: int, tell: Callable[[str], None], seconds: float = 60.0, seed: int 
 
 
 @contextlib.contextmanager
-def world(pg: int, tell: Callable[[str], None], *, keys: int, **environ: str) -> Iterator[tuple[Ground, Proxies]]:
+def world(
+    pg: int, tell: Callable[[str], None], *, keys: int, **environ: str
+) -> Iterator[tuple[Ground, ProxyProcessController]]:
     """A ground whose processes reach both servers through proxies, in a consumer group of its own."""
     broker_url = os.environ["BOTHENDS_TEST_KAFKA_URL"]
     broker, database = address_of(broker_url), address_of(server_url(pg))
     assert broker is not None
     assert database is not None, urlsplit(server_url(pg)).hostname
-    proxies = Proxies({"broker": broker, "database": database}, kafka=["broker"])
+    proxies = ProxyProcessController({"broker": broker, "database": database}, kafka=["broker"])
     try:
         with ground(
             pg,
@@ -124,7 +126,7 @@ def world(pg: int, tell: Callable[[str], None], *, keys: int, **environ: str) ->
         proxies.close()
 
 
-def load(here: Ground) -> list[Process]:
+def load(here: Ground) -> list[DemoProcess]:
     """Writers that are started again when they die."""
     writers = here.writers(WRITERS, keys=KEYS, rate=RATE, together=TOGETHER, backlog=BACKLOG, again=True)
     for writer in writers:
@@ -134,7 +136,7 @@ def load(here: Ground) -> list[Process]:
 
 def finish(
     here: Ground,
-    writers: list[Process],
+    writers: list[DemoProcess],
     tell: Callable[[str], None],
     *,
     failing: bool = False,
@@ -146,7 +148,7 @@ def finish(
     here.stop(writers)
     tell("the last fault is over, nothing more is written; waiting until all is quiet")
     began = time.monotonic()
-    last = Waiting()
+    last = PendingWorkCounts()
 
     def is_quiet() -> bool:
         nonlocal last

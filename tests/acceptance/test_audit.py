@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from bothends.brokers import open_broker
-from bothends.demo.processes import Fleet
+from bothends.demo.processes import DemoProcessGroup
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.ground import TABLES, Ground
 
@@ -26,7 +26,7 @@ def ground(pg_database: str, tmp_path: Path) -> Iterator[Ground]:
             topic="t",
             folder=tmp_path,
             environ=dict(os.environ),
-            fleet=Fleet(tmp_path),
+            fleet=DemoProcessGroup(tmp_path),
             db=db,
             admin=open_broker("memory://"),
         )

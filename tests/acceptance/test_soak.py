@@ -3,10 +3,10 @@
 import psycopg
 import pytest
 
-from bothends.handling.transactions.verdict import Silence, verdict_at_end
+from bothends.handling.transactions.verdict import UnresponsiveSide, verdict_at_end
 from tests.acceptance.soak import count_frozen_runs
 
-FROZEN = str(verdict_at_end(psycopg.errors.AdminShutdown(), Silence.PROCESS).error)
+FROZEN = str(verdict_at_end(psycopg.errors.AdminShutdown(), UnresponsiveSide.PROCESS).error)
 """The error that a worker logs for a run whose session was ended while its process was frozen."""
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from bothends.demo.processes import Fleet, Process
+from bothends.demo.processes import DemoProcess, DemoProcessGroup
 from tests.acceptance.drawing import Fault
 from tests.acceptance.tormenting import Tormentor
 
@@ -27,8 +27,8 @@ class Ways:
 
 
 @pytest.fixture
-def process(tmp_path: Path) -> Iterator[Process]:
-    fleet = Fleet(tmp_path)
+def process(tmp_path: Path) -> Iterator[DemoProcess]:
+    fleet = DemoProcessGroup(tmp_path)
     one = fleet.add("sleeper-0", [], dict(os.environ), tmp_path)
     one.command = [sys.executable, "-c", "import signal; signal.pause()"]
     one.start()
@@ -38,12 +38,12 @@ def process(tmp_path: Path) -> Iterator[Process]:
     one.running.wait()
 
 
-def tormentor(faults: list[Fault], processes: list[Process]) -> tuple[Tormentor, Ways, list[str]]:
+def tormentor(faults: list[Fault], processes: list[DemoProcess]) -> tuple[Tormentor, Ways, list[str]]:
     ways, told = Ways(), []
     return Tormentor(faults, processes, ways, 1, told.append), ways, told  # type: ignore[arg-type]
 
 
-def state_of(process: Process) -> int:
+def state_of(process: DemoProcess) -> int:
     """The next change of its state, waited for: CLD_STOPPED, CLD_CONTINUED or CLD_KILLED."""
     assert process.running is not None
     changed = os.waitid(os.P_PID, process.running.pid, os.WSTOPPED | os.WCONTINUED | os.WEXITED | os.WNOWAIT)
@@ -52,7 +52,7 @@ def state_of(process: Process) -> int:
     return changed.si_code
 
 
-def test_a_kill_is_counted_when_it_was_done(process: Process) -> None:
+def test_a_kill_is_counted_when_it_was_done(process: DemoProcess) -> None:
     it, _, told = tormentor([Fault(1, "processes", "kill"), Fault(2, "processes", "kill")], [process])
     it.tick(0.5)
     assert (it.done.total(), it.idle) == (0, False)
@@ -66,7 +66,7 @@ def test_a_kill_is_counted_when_it_was_done(process: Process) -> None:
     assert process.running.returncode == -signal.SIGKILL
 
 
-def test_a_stop_lasts_and_is_taken_back(process: Process) -> None:
+def test_a_stop_lasts_and_is_taken_back(process: DemoProcess) -> None:
     it, _, _ = tormentor([Fault(1, "processes", "stop tree", 5)], [process])
     it.tick(1.0)
     assert state_of(process) == os.CLD_STOPPED
@@ -78,7 +78,7 @@ def test_a_stop_lasts_and_is_taken_back(process: Process) -> None:
     assert it.idle
 
 
-def test_closing_takes_back_what_lasts(process: Process) -> None:
+def test_closing_takes_back_what_lasts(process: DemoProcess) -> None:
     it, ways, _ = tormentor([Fault(1, "processes", "stop child", 50), Fault(1, "broker", "outage", 50)], [process])
     it.tick(1.0)
     assert state_of(process) == os.CLD_STOPPED

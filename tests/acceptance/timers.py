@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from bothends.demo.processes import Process
+from bothends.demo.processes import DemoProcess
 from tests.acceptance import timer_shop
 from tests.acceptance.ground import Ground, ground
 
@@ -50,7 +50,7 @@ def audit(told: Iterable[tuple[int, str, bool, str | None]], fired: Iterable[tup
     }
 
 
-def _start(here: Ground, name: str, *arguments: object) -> Process:
+def _start(here: Ground, name: str, *arguments: object) -> DemoProcess:
     process = here.fleet.add(name, list(map(str, arguments)), here.environ, here.folder)
     process.own_session = True
     process.start()

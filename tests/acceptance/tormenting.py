@@ -10,8 +10,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from bothends.demo.processes import Process, children_of
-from bothends.demo.proxies import Proxies
+from bothends.demo.processes import DemoProcess, children_of
+from bothends.demo.proxies import ProxyProcessController
 from tests.acceptance.drawing import DELAY_S, Fault
 
 
@@ -51,7 +51,12 @@ class Tormentor:
     """``tick(now_s)`` begins what is due and ends what is over. ``done`` counts per kind, ``lasting`` names what goes on."""
 
     def __init__(
-        self, faults: Sequence[Fault], processes: Sequence[Process], proxies: Proxies, seed: int, tell: Callable[[str], None]
+        self,
+        faults: Sequence[Fault],
+        processes: Sequence[DemoProcess],
+        proxies: ProxyProcessController,
+        seed: int,
+        tell: Callable[[str], None],
     ) -> None:
         self._faults = list(faults)
         self._processes, self._proxies, self._tell = list(processes), proxies, tell

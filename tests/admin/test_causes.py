@@ -6,20 +6,20 @@ from typing import Any
 import pytest
 
 from bothends.admin import causes, consumers, dead_letters, health
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.status import consumer_status
 from bothends.errors import ConfigError
 from bothends.repairs import purge, redrive_jobs
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.dead_letters import Filter, discard
-from bothends.repairs.errors import NotThere, TooSlow
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.dead_letters import DeadLetterFilter, discard
+from bothends.repairs.errors import OperatorTargetNotFound, TooSlow
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.operations import dead_letter_rows
 from bothends.stores.schema import apply
-from bothends.stores.steps import Result, Sql, Steps, run
+from bothends.stores.steps import Sql, SqlResult, Steps, run
 from tests.admin.shelf import Shelf
 
-ANNA, STOCK = Actor("anna", "the supplier mends it"), "inventory.stock"
+ANNA, STOCK = AuditActor("anna", "the supplier mends it"), "inventory.stock"
 
 
 def status(shelf: Shelf) -> Any:
@@ -36,7 +36,7 @@ def test_the_migration_counts_what_is_there(shelf: Shelf) -> None:
         [cause] = shelf.run(causes.causes(shelf.admin))
         assert (cause["count"], sum(cause["trend"]), sum(cause["trend"][-7:-5])) == (2 * round_, round_, round_)
         assert cause["oldest_age_s"] > 86_400 > cause["newest_age_s"]
-    assert [one["count"] for one in shelf.run(causes.causes(shelf.admin, Filter(older_than_s=86_400)))] == [2]
+    assert [one["count"] for one in shelf.run(causes.causes(shelf.admin, DeadLetterFilter(older_than_s=86_400)))] == [2]
 
 
 def test_a_truncate_by_hand_is_counted(pg_shelf: Shelf) -> None:
@@ -60,7 +60,7 @@ def test_a_cause_on_hold_is_quiet_and_counted_until_its_date(shelf: Shelf) -> No
     assert (finding.what, (finding.since_s or 0) < 90_000) == ("1 dead letter of 1 cause", True)
     shelf.sql("update {s}.dead_holds set until = until - 4 * 86400")
     assert shelf.run(causes.causes(shelf.admin))[0]["hold"] is None
-    purged = purge.Purged()
+    purged = purge.PurgeStatistics()
     for _ in range(2):
         assert health.of_consumer(status(shelf))[0].what == "3 dead letters of 2 causes"
         purge.purge_history(shelf.connection, shelf.admin, 86_400, purged=purged)
@@ -69,10 +69,10 @@ def test_a_cause_on_hold_is_quiet_and_counted_until_its_date(shelf: Shelf) -> No
 
 def test_holds_that_are_refused(shelf: Shelf) -> None:
     shelf.letter(fingerprint="known")
-    for until, actor in (("3d", Actor("anna")), ("0001-01-01", ANNA), ("400d", ANNA), ("soon", ANNA)):
+    for until, actor in (("3d", AuditActor("anna")), ("0001-01-01", ANNA), ("400d", ANNA), ("soon", ANNA)):
         with pytest.raises(ConfigError, match="hold"):
             shelf.run(causes.hold(shelf.admin, STOCK, "known", causes.until_of(until), actor))
-    with pytest.raises(NotThere):
+    with pytest.raises(OperatorTargetNotFound):
         shelf.run(causes.hold(shelf.admin, STOCK, "kn", causes.until_of("1h"), ANNA))
 
 
@@ -99,12 +99,14 @@ def test_the_audit_rows_of_a_large_redrive_hide_no_finding(shelf: Shelf) -> None
 def test_pages_miss_nothing_while_letters_are_closed(shelf: Shelf) -> None:
     numbers = [shelf.letter(f"m{n}") for n in range(4)]
     shelf.sql("update {s}.dead_letters set position = 1")
-    first = shelf.run(dead_letters.letters(shelf.admin, Filter(), limit=2))
+    first = shelf.run(dead_letters.letters(shelf.admin, DeadLetterFilter(), limit=2))
     shelf.run(discard(shelf.admin, numbers[1], ANNA))
-    assert [one.id for one in first + shelf.run(dead_letters.letters(shelf.admin, Filter(), after=first[-1].cursor))] == numbers
+    assert [
+        one.id for one in first + shelf.run(dead_letters.letters(shelf.admin, DeadLetterFilter(), after=first[-1].cursor))
+    ] == numbers
     for steps in (
-        dead_letters.letters(shelf.admin, Filter(), after="1_x"),
-        dead_letters.letters(shelf.admin, Filter(seen="' or 1")),
+        dead_letters.letters(shelf.admin, DeadLetterFilter(), after="1_x"),
+        dead_letters.letters(shelf.admin, DeadLetterFilter(seen="' or 1")),
     ):
         with pytest.raises(ConfigError, match="load the list again"):
             shelf.run(steps)
@@ -116,7 +118,7 @@ class Meter:
     def __init__(self, shelf: Shelf) -> None:
         self.shelf, self.most = shelf, (0, "")
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         connection, work = self.shelf.connection, [0]
         if self.shelf.store.dialect.name == "sqlite":
             connection.driver.set_progress_handler(lambda: work.append(work[-1] + 100), 100)
@@ -137,16 +139,16 @@ def test_no_question_reads_all_dead_letters(shelf: Shelf) -> None:
     if shelf.store.dialect.name == "postgresql":
         shelf.sql("analyze {s}.dead_letters, {s}.consumers")
     meter = Meter(shelf)
-    assert [one["count"] for one in run(causes.causes(admin, Filter(prefixes=["inventory."])), meter)] == [20_000, 3]
+    assert [one["count"] for one in run(causes.causes(admin, DeadLetterFilter(prefixes=["inventory."])), meter)] == [20_000, 3]
     assert run(consumer_status(admin), meter)[0]["dead"] == 20_003
     seen = run(dead_letters.seen_now(admin), meter)
     for wanted in (
-        Filter(),
-        Filter(prefixes=["inventory."]),
-        Filter(consumer=STOCK),
-        Filter(ids=[19_000]),
-        Filter(consumer=STOCK, fingerprint=big, seen=seen),
-        Filter(consumer=STOCK, fingerprint=small),
+        DeadLetterFilter(),
+        DeadLetterFilter(prefixes=["inventory."]),
+        DeadLetterFilter(consumer=STOCK),
+        DeadLetterFilter(ids=[19_000]),
+        DeadLetterFilter(consumer=STOCK, fingerprint=big, seen=seen),
+        DeadLetterFilter(consumer=STOCK, fingerprint=small),
     ):
         for after in (None, "15000_15000"):
             letter = run(dead_letters.letters(admin, wanted, limit=20, after=after), meter)[0]
@@ -165,7 +167,7 @@ def test_a_question_that_takes_too_long_is_cancelled(shelf: Shelf) -> None:
         yield from endless()
 
     shelf.letter()
-    database = Database("inventory", shelf.store, shelf.connection, limit_s=0.05)
+    database = AdminDatabase("inventory", shelf.store, shelf.connection, limit_s=0.05)
     with pytest.raises(TooSlow, match=r"within 0\.05 s"):
         database.ask(endless())
     with pytest.raises(TooSlow):

@@ -3,12 +3,12 @@
 import pytest
 
 from bothends.admin import consumers
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import NotThere, Refused
-from bothends.repairs.purge import Purged, purge_history
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.repairs.purge import PurgeStatistics, purge_history
 from tests.admin.shelf import Shelf
 
-ANNA = Actor("anna", "the gateway is being moved")
+ANNA = AuditActor("anna", "the gateway is being moved")
 STOCK = "inventory.stock"
 
 
@@ -36,7 +36,7 @@ def test_paused_is_shown(shelf: Shelf) -> None:
 
 
 def test_an_unknown_consumer_is_refused_with_those_that_exist(shelf: Shelf) -> None:
-    with pytest.raises(NotThere, match=STOCK):
+    with pytest.raises(OperatorTargetNotFound, match=STOCK):
         shelf.run(consumers.set_paused(shelf.admin, "inventory.stok", True, ANNA))
 
 
@@ -52,14 +52,14 @@ def test_a_forgotten_consumer_leaves_nothing_but_the_audit(shelf: Shelf) -> None
     for one in (number, other):
         shelf.run(shelf.store.inbox.works_for(one, "shop"))
     shelf.run(shelf.store.inbox.saw(number, "ignored", ["order.paid"]))
-    assert shelf.run(consumers.belongings(shelf.admin, number)) == {"inbox": 4, "effects": 0, "parked": 1, "dead": 1}
-    with pytest.raises(Refused, match="1 parked message and 1 open dead letter"):
+    assert shelf.run(consumers.count_rows_by_kind(shelf.admin, number)) == {"inbox": 4, "effects": 0, "parked": 1, "dead": 1}
+    with pytest.raises(OperatorCommandRefused, match="1 parked message and 1 open dead letter"):
         shelf.run(consumers.forget(shelf.admin, STOCK, ANNA))
     shelf.run(consumers.forget(shelf.admin, STOCK, ANNA, unhandled=True))
     again = shelf.consumer(STOCK)
     assert again != number
     shelf.inbox("m1", "p")
-    purge_history(shelf.connection, shelf.admin, 1e9, purged=Purged())
+    purge_history(shelf.connection, shelf.admin, 1e9, purged=PurgeStatistics())
     assert shelf.sql("select id, name from {s}.consumers order by id") == [(other, "inventory.other"), (again, STOCK)]
     assert shelf.sql("select consumer, id from {s}.inbox order by consumer") == [(other, "m1"), (again, "m1")]
     assert shelf.sql("select name from {s}.meta where name like '%:%:%'") == [(f"application:{other}:shop",)]

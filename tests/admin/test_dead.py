@@ -5,15 +5,15 @@ import pytest
 from bothends.admin.causes import causes
 from bothends.admin.dead_letters import letters, show
 from bothends.core.begun import history_with_undone_run
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter, discard
+from bothends.repairs.errors import OperatorCommandRefused
 from tests.admin.shelf import Shelf
 
-ANNA = Actor("anna")
+ANNA = AuditActor("anna")
 
 
-def ids(shelf: Shelf, wanted: Filter, **more: int) -> list[str]:
+def ids(shelf: Shelf, wanted: DeadLetterFilter, **more: int) -> list[str]:
     return [letter.message_id for letter in shelf.run(letters(shelf.admin, wanted, **more))]
 
 
@@ -21,20 +21,20 @@ def test_filters_narrow_together(shelf: Shelf) -> None:
     first = shelf.letter("m1", fingerprint="aaaa1", age_s=10_000)
     shelf.letter("m2", fingerprint="aaaa2", reason="schema")
     shelf.letter("m3", fingerprint="bbbb1", consumer="inventory.audit")
-    assert ids(shelf, Filter()) == ["m1", "m2", "m3"]
-    assert ids(shelf, Filter(consumer="inventory.stock")) == ["m1", "m2"]
-    assert ids(shelf, Filter(fingerprint="aaaa")) == ["m1", "m2"]
-    assert ids(shelf, Filter(fingerprint="aaaa", reason="schema")) == ["m2"]
-    assert ids(shelf, Filter(older_than_s=5_000)) == ["m1"]
-    assert ids(shelf, Filter(ids=[first, 999])) == ["m1"]
-    assert ids(shelf, Filter(), limit=2) == ["m1", "m2"]
-    assert ids(shelf, Filter(fingerprint="%")) == []
+    assert ids(shelf, DeadLetterFilter()) == ["m1", "m2", "m3"]
+    assert ids(shelf, DeadLetterFilter(consumer="inventory.stock")) == ["m1", "m2"]
+    assert ids(shelf, DeadLetterFilter(fingerprint="aaaa")) == ["m1", "m2"]
+    assert ids(shelf, DeadLetterFilter(fingerprint="aaaa", reason="schema")) == ["m2"]
+    assert ids(shelf, DeadLetterFilter(older_than_s=5_000)) == ["m1"]
+    assert ids(shelf, DeadLetterFilter(ids=[first, 999])) == ["m1"]
+    assert ids(shelf, DeadLetterFilter(), limit=2) == ["m1", "m2"]
+    assert ids(shelf, DeadLetterFilter(fingerprint="%")) == []
 
 
 def test_a_filter_that_names_nothing_is_not_narrow() -> None:
-    assert not Filter().narrow()
-    assert Filter(reason="schema").narrow()
-    assert Filter(older_than_s=1).narrow()
+    assert not DeadLetterFilter().narrow()
+    assert DeadLetterFilter(reason="schema").narrow()
+    assert DeadLetterFilter(older_than_s=1).narrow()
 
 
 def test_groups_count_by_fingerprint(shelf: Shelf) -> None:
@@ -48,7 +48,7 @@ def test_groups_count_by_fingerprint(shelf: Shelf) -> None:
     ]
     assert found[1]["example"] == example
     assert found[0]["error"] == "ValueError: no"
-    [largest] = shelf.run(causes(shelf.admin, Filter(consumer="inventory.stock"), limit=1))
+    [largest] = shelf.run(causes(shelf.admin, DeadLetterFilter(consumer="inventory.stock"), limit=1))
     by_the_clock = dict.fromkeys(("oldest_age_s", "newest_age_s", "trend"))
     assert largest | by_the_clock == found[0] | by_the_clock
 
@@ -93,7 +93,7 @@ def test_a_key_stays_held_while_another_letter_holds_it(shelf: Shelf) -> None:
 def test_what_waits_again_is_not_discarded(shelf: Shelf) -> None:
     number = shelf.letter("m1")
     shelf.sql("update {s}.dead_letters set state = 'redriven'")
-    with pytest.raises(Refused, match="redriven"):
+    with pytest.raises(OperatorCommandRefused, match="redriven"):
         shelf.run(discard(shelf.admin, number, ANNA))
 
 

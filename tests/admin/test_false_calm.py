@@ -12,15 +12,15 @@ import pytest
 
 from bothends import Service
 from bothends.admin import metrics, status
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import findings, of_consumer
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.errors import RegistryError
-from bothends.handling.running.runner import Runner
+from bothends.handling.running.runner import SyncHandlerRunner
 from bothends.web import User, inputs, views
-from bothends.web.backend import Backend, Visit
+from bothends.web.backend import DashboardBackend, DashboardRequestContext
 from bothends.wiring import status_hooks
 from bothends.worker import maintenance
 from tests.admin.shelf import Shelf
@@ -50,7 +50,7 @@ def test_a_worker_that_tries_the_same_messages_for_ever_says_why(
     def found() -> list[Any]:
         return [one for row in desk.run(status.consumer_status(shelf.admin)) for one in of_consumer(row)]
 
-    monkeypatch.setattr(Runner, "drive", fail)
+    monkeypatch.setattr(SyncHandlerRunner, "drive", fail)
     monkeypatch.setattr(maintenance, "_STALL_S", 0.0)
     with closing(Desk(prepared(shelf.store.url))) as desk, closing(open_broker(f"embedded:///{tmp_path}/log.db")) as broker:
         desk.declare(lambda event: None)
@@ -71,7 +71,7 @@ def test_a_live_worker_that_gets_nothing_from_the_broker(shelf: Shelf, tmp_path:
     number, url = shelf.consumer(), f"embedded:///{tmp_path}/log.db"
     shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
     service = Service("inventory", database=shelf.store.url, broker=url)
-    with closing(open_broker(url)) as broker, closing(Console(of(service))) as console:
+    with closing(open_broker(url)) as broker, closing(AdminSession(of(service))) as console:
         broker.create_topic("orders.events", 2)
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])
@@ -91,8 +91,8 @@ def test_a_database_that_is_away_leaves_the_first_page_to_the_others(shelf: Shel
     shelf.letter()
     up, away = of(Service("inventory", database=shelf.store.url)), of(Service("mail", database=f"postgresql://u@{nobody}/x"))
     app = replace(up, services=(*up.services, *away.services), settings={**up.settings, **away.settings})
-    with closing(Backend(lambda: app)) as backend, closing(Console(app)) as console:
-        page = views.status(Visit(backend, console, User("anna")), inputs.Input())
+    with closing(DashboardBackend(lambda: app)) as backend, closing(AdminSession(app)) as console:
+        page = views.status(DashboardRequestContext(backend, console, User("anna")), inputs.Input())
     assert (page["away"], len(page["causes"])) == (["mail"], 1)
 
 

@@ -6,13 +6,13 @@ import pytest
 
 from bothends.admin import keys, outbox
 from bothends.core.content_hash import content_hash
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.dead_letters import discard
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.stores.steps import run
 from tests.admin.shelf import Shelf
 
-ANNA = Actor("anna", "test order")
+ANNA = AuditActor("anna", "test order")
 STOCK = "inventory.stock"
 
 
@@ -131,15 +131,15 @@ def test_replace_of_what_holds_a_key_edits_and_redrives_it(shelf: Shelf) -> None
 
 def test_replace_where_nothing_waits(shelf: Shelf) -> None:
     shelf.block()
-    with pytest.raises(Refused, match="keys retry"):
+    with pytest.raises(OperatorCommandRefused, match="keys retry"):
         shelf.run(keys.replace(shelf.admin, STOCK, b"k1", b"{}", ANNA))
 
 
 def test_unknown_keys_and_consumers_are_named(shelf: Shelf) -> None:
     shelf.consumer()
-    with pytest.raises(NotThere, match=r"no key 'nope' waits at inventory\.stock"):
+    with pytest.raises(OperatorTargetNotFound, match=r"no key 'nope' waits at inventory\.stock"):
         shelf.run(keys.skip(shelf.admin, STOCK, b"nope", ANNA))
-    with pytest.raises(NotThere, match=r"inventory\.stock"):
+    with pytest.raises(OperatorTargetNotFound, match=r"inventory\.stock"):
         shelf.run(keys.keys(shelf.admin, "inventory.stok"))
 
 
@@ -151,7 +151,7 @@ def test_a_key_of_several_topics_needs_its_topic(shelf: Shelf) -> None:
         keyed=True,
         key=b"k1",
     )
-    with pytest.raises(Refused, match=r"more, orders\.events"):
+    with pytest.raises(OperatorCommandRefused, match=r"more, orders\.events"):
         shelf.run(keys.retry(shelf.admin, STOCK, b"k1", ANNA))
     shelf.run(keys.retry(shelf.admin, STOCK, b"k1", ANNA, topic="orders.events"))
 
@@ -165,9 +165,9 @@ def test_the_outbox_gets_requests_that_a_relay_carries_out(shelf: Shelf) -> None
     assert shelf.run(outbox.request(shelf.admin, 5, "retry", ANNA)) is False
     assert shelf.one("select owner_request from {s}.held where seq = 5") == "retry"
     assert "asked for" in shelf.run(outbox.request_key(shelf.admin, b"k1", "skip", ANNA))
-    with pytest.raises(Refused, match="behind"):
+    with pytest.raises(OperatorCommandRefused, match="behind"):
         shelf.run(outbox.request(shelf.admin, 6, "retry", ANNA))
-    with pytest.raises(NotThere, match="dead list --outbox"):
+    with pytest.raises(OperatorTargetNotFound, match="dead list --outbox"):
         shelf.run(outbox.request(shelf.admin, 99, "retry", ANNA))
     assert [verb for _, verb, _, _ in shelf.audits()] == ["outbox retry", "outbox skip"]
 
@@ -181,9 +181,9 @@ def test_a_dead_event_of_the_outbox_is_replaced(shelf: Shelf) -> None:
 
 def test_an_event_that_is_still_tried_is_not_replaced(shelf: Shelf) -> None:
     shelf.held(5, "retrying")
-    with pytest.raises(Refused, match="once it is dead"):
+    with pytest.raises(OperatorCommandRefused, match="once it is dead"):
         shelf.run(outbox.replace(shelf.admin, b"k1", b"[1]", ANNA))
-    with pytest.raises(NotThere, match="keys list --outbox"):
+    with pytest.raises(OperatorTargetNotFound, match="keys list --outbox"):
         shelf.run(outbox.request_key(shelf.admin, b"nope", "retry", ANNA))
 
 

@@ -20,8 +20,8 @@ from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.errors import MissingExtra
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter
 from bothends.stores import Store
 from bothends.telemetry.metrics import TOPICS_MAX
 from bothends.wiring import status_hooks
@@ -109,7 +109,7 @@ def test_retries_become_work_shortly_before_they_are_due(service: Service, shelf
 def test_a_redrive_job_wakes_a_worker(service: Service, shelf: Shelf) -> None:
     shelf.letter()
     assert scaler(service) == (0, 0)
-    shelf.run(redrive_jobs.start(shelf.admin, Filter(), Actor("ann", "fixed")))
+    shelf.run(redrive_jobs.start(shelf.admin, DeadLetterFilter(), AuditActor("ann", "fixed")))
     assert scaler(service) == (1, 1)
 
 
@@ -129,7 +129,7 @@ async def test_a_job_is_work_until_it_is_planned_and_when_it_is_due(service: Ser
 def test_many_dead_letters_on_hold_hide_no_other(service: Service, shelf: Shelf) -> None:
     shelf.many_letters(10_001, "known")
     shelf.letter(fingerprint="new")
-    shelf.run(causes.hold(shelf.admin, "inventory.stock", "known", causes.until_of("1d"), Actor("anna", "known")))
+    shelf.run(causes.hold(shelf.admin, "inventory.stock", "known", causes.until_of("1d"), AuditActor("anna", "known")))
     found = read(service)
     assert found["dead_letters{consumer=inventory.stock,reason=handler_error}"] == 10_002
     assert found["dead_letters_on_hold{consumer=inventory.stock}"] == 10_001
@@ -138,7 +138,7 @@ def test_many_dead_letters_on_hold_hide_no_other(service: Service, shelf: Shelf)
 def test_dead_letters_by_reason_and_topics_up_to_a_limit(service: Service, shelf: Shelf) -> None:
     for n, fingerprint in enumerate("aab"):
         shelf.letter(f"m{n}", reason="schema", fingerprint=fingerprint, offset=n)
-    shelf.run(causes.hold(shelf.admin, "inventory.stock", "a", causes.until_of("3d"), Actor("ann", "known")))
+    shelf.run(causes.hold(shelf.admin, "inventory.stock", "a", causes.until_of("3d"), AuditActor("ann", "known")))
     for n in range(TOPICS_MAX + 3):
         shelf.outbox(topic=f"t{n}")
     found = read(service)

@@ -5,7 +5,7 @@ import pytest
 from bothends.admin import causes, dead_letters, keys, outbox, trace
 from bothends.codecs.cloudevents import pack_attributes
 from bothends.core.message_names import TASK_TYPE, cause_of_task
-from bothends.repairs.dead_letters import Filter
+from bothends.repairs.dead_letters import DeadLetterFilter
 from bothends.stores.rows import pack_headers
 from tests.admin.shelf import Shelf
 
@@ -40,7 +40,7 @@ def test_dead_letters_and_refused_events_are_listed_and_selected_by_name(shelf: 
     every = [MAIL, MAIL_ALL, TASK_TYPE, TASK_TYPE, "order.paid"]
     wanted = {None: every, MAIL: [MAIL], TASK_TYPE: every[:4], "order.paid": ["order.paid"], "shop.tasks": [], "%": []}
     for name, found in wanted.items():
-        assert [one.name for one in shelf.run(dead_letters.letters(shelf.admin, Filter(name=name)))] == found
+        assert [one.name for one in shelf.run(dead_letters.letters(shelf.admin, DeadLetterFilter(name=name)))] == found
         assert [one["name"] for one in shelf.run(outbox.dead(shelf.admin, name=name))] == found
     shown = shelf.run(dead_letters.show(shelf.admin, 1))
     assert (shown["type"], shown["name"]) == (TASK_TYPE, MAIL)
@@ -69,7 +69,7 @@ def test_a_cause_is_named_after_a_task_only_if_it_has_no_other(
         dead_call(shelf, f"m{n}", task, fingerprint)
     assert [(one["name"], one["type"]) for one in shelf.run(causes.causes(shelf.admin))] == [(name, TASK_TYPE)]
     assert [one["name"] for one in shelf.run(causes.of_consumer(shelf.admin, shelf.consumer()))["causes"]] == [in_status]
-    assert [one["count"] for one in shelf.run(causes.causes(shelf.admin, Filter(name=MAIL)))] == [tasks.count(MAIL)]
+    assert [one["count"] for one in shelf.run(causes.causes(shelf.admin, DeadLetterFilter(name=MAIL)))] == [tasks.count(MAIL)]
 
 
 def test_a_call_is_named_wherever_it_waits(shelf: Shelf) -> None:

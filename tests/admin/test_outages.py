@@ -6,13 +6,13 @@ from types import SimpleNamespace
 
 from bothends import Service
 from bothends.admin import metrics, outages, status
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.core.circuit import Circuit, CircuitState
-from bothends.core.retention import Window
+from bothends.core.circuit import CircuitState, HandlerCircuitBreaker
+from bothends.core.retention import TopicRetentionWindow
 from bothends.stores import outage_rows
 from bothends.wiring import status_hooks
 from tests.waiting import HANG_S
@@ -21,7 +21,7 @@ from tests.waiting import HANG_S
 def add_outage(shelf, state, age_s):
     number = shelf.consumer()
     now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
-    circuit = Circuit(1, now_s - age_s, now_s + 20, state, system="stripe", keys=("k",))
+    circuit = HandlerCircuitBreaker(1, now_s - age_s, now_s + 20, state, system="stripe", keys=("k",))
     shelf.sql("delete from {s}.outages")
     shelf.run(outage_rows.write(shelf.admin, number, "order.placed", circuit, None))
 
@@ -35,8 +35,8 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
     add_outage(shelf, CircuitState.CLOSED, 0)
     shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
     service = Service("inventory", database=shelf.store.url, broker=url)
-    with closing(open_broker(url)) as broker, closing(Console(of(service))) as console:
-        monkeypatch.setattr(type(broker), "window", lambda broker, topic: Window(topic, 86_400))
+    with closing(open_broker(url)) as broker, closing(AdminSession(of(service))) as console:
+        monkeypatch.setattr(type(broker), "window", lambda broker, topic: TopicRetentionWindow(topic, 86_400))
         broker.create_topic("orders.events", 1)
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])

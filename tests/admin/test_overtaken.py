@@ -10,8 +10,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.repairs.dead_letters import Filter
-from bothends.repairs.redrive import Sorted, sort
+from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.repairs.redrive import RedriveOrderingCheck, sort
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 
@@ -42,8 +42,8 @@ def publish(broker: Broker, *records: tuple[bytes, str | None]) -> None:
 
 
 def judged(shelf: Shelf, broker: Broker | None, **more: int) -> tuple[list[str], list[str], int]:
-    found = shelf.run(letters(shelf.admin, Filter()))
-    parts: Sorted = sort(shelf.connection, shelf.admin, lambda _: broker, found, **more)
+    found = shelf.run(letters(shelf.admin, DeadLetterFilter()))
+    parts: RedriveOrderingCheck = sort(shelf.connection, shelf.admin, lambda _: broker, found, **more)
     return [x.message_id for x in parts.ready], [x.message_id for x in parts.overtaken], parts.unsure
 
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.repairs import purge as module
-from bothends.repairs.purge import Purged, inbox_cutoff_s, purge_history, purge_inbox
+from bothends.repairs.purge import PurgeStatistics, inbox_cutoff_s, purge_history, purge_inbox
 from bothends.stores import Store
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
@@ -38,8 +38,8 @@ def left(shelf: Shelf) -> int:
     return int(shelf.one("select count(*) from {s}.inbox"))
 
 
-def purge(shelf: Shelf, keep_s: float, grace_s: float = 300) -> Purged:
-    purged = Purged()
+def purge(shelf: Shelf, keep_s: float, grace_s: float = 300) -> PurgeStatistics:
+    purged = PurgeStatistics()
     purge_inbox(shelf.connection, shelf.admin, shelf.consumer(), "inventory.stock", keep_s, grace_s=grace_s, purged=purged)
     return purged
 
@@ -94,7 +94,7 @@ def test_several_purge_at_once(shelf: Shelf, store: Store, monkeypatch: pytest.M
     consumer, results, errors = shelf.consumer(), [], []
 
     def one() -> None:
-        mine, purged = store.connect(), Purged()
+        mine, purged = store.connect(), PurgeStatistics()
         try:
             purge_inbox(mine, store.admin, consumer, "x", DAY_S, grace_s=300, purged=purged)
             results.append(purged)
@@ -134,7 +134,7 @@ def test_a_purge_stops_when_told(shelf: Shelf) -> None:
     fill(shelf, 1000, age_s=8 * DAY_S)
     fill(shelf, 1, age_s=400, prefix="busy")
     answers = iter([True, False])
-    purged = Purged()
+    purged = PurgeStatistics()
     purge_inbox(
         shelf.connection,
         shelf.admin,
@@ -158,7 +158,7 @@ def test_closed_letters_go_and_their_inbox_rows_stay(shelf: Shelf) -> None:
             id=number,
             age=100 * DAY_S,
         )
-    purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=Purged())
+    purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=PurgeStatistics())
     assert {row[0] for row in shelf.sql("select state from {s}.dead_letters")} == {"open", "redriven"}
     assert shelf.inbox_state("m3") == "x"
     assert shelf.inbox_state("m2") == "p"
@@ -176,7 +176,7 @@ def test_an_effect_outlives_its_message(shelf: Shelf) -> None:
             age=100 * DAY_S,
         )
     shelf.letter("m4", inbox=None)
-    purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=Purged())
+    purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=PurgeStatistics())
     assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"m1", "m3", "m4"}
 
 
@@ -197,7 +197,7 @@ def test_an_effect_stays_while_its_message_is_unsettled_without_an_inbox_row(she
         c=shelf.consumer(),
         messages='[["orders", "killed"], ["billing", "settled"]]',
     )
-    purge_history(shelf.connection, shelf.admin, DAY_S, purged=Purged())
+    purge_history(shelf.connection, shelf.admin, DAY_S, purged=PurgeStatistics())
     assert {row[0] for row in shelf.sql("select message_id from {s}.effects")} == {"parked", "killed"}
 
 
@@ -219,7 +219,7 @@ def test_start_markers_are_not_searched_for_each_effect(shelf: Shelf) -> None:
     thousands_of_steps: list[None] = []
     if shelf.store.dialect.name == "sqlite":
         shelf.connection.driver.set_progress_handler(lambda: thousands_of_steps.append(None), 1000)
-    purge_history(shelf.connection, shelf.admin, DAY_S, purged=Purged())
+    purge_history(shelf.connection, shelf.admin, DAY_S, purged=PurgeStatistics())
     assert not shelf.sql("select 1 from {s}.effects")
     assert len(thousands_of_steps) < 200
 
@@ -227,7 +227,7 @@ def test_start_markers_are_not_searched_for_each_effect(shelf: Shelf) -> None:
 def test_old_audit_rows_go(shelf: Shelf) -> None:
     for age_s in (100 * DAY_S, 99 * DAY_S, 1.0):
         shelf.sql("insert into {s}.audit (by, verb, target, at) values ('anna', 'x', 'y', {ago:age})", age=age_s)
-    purged = Purged()
+    purged = PurgeStatistics()
     purge_history(shelf.connection, shelf.admin, 90 * DAY_S, purged=purged)
     assert purged.rows["audit"] == 2
     assert len(shelf.audits()) == 1

@@ -8,9 +8,9 @@ import pytest
 from bothends.admin.dead_letters import show
 from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard, edit
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.repairs.redrive import decision, redrive
 from bothends.repairs.redrive_jobs import advance, start
 from bothends.stores import Store
@@ -18,7 +18,7 @@ from bothends.stores.transactions import in_transaction
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 
-ANNA = Actor("anna", "fixed in 4.2")
+ANNA = AuditActor("anna", "fixed in 4.2")
 
 
 def test_a_redriven_letter_waits_in_its_old_place(shelf: Shelf) -> None:
@@ -80,7 +80,7 @@ def test_what_was_processed_meanwhile_is_recognised_as_done(shelf: Shelf) -> Non
 
 def test_a_conflict_is_refused_and_says_what_to_do(shelf: Shelf) -> None:
     number = shelf.letter("m1", inbox="p", reason="conflict")
-    with pytest.raises(Refused, match="Discard it"):
+    with pytest.raises(OperatorCommandRefused, match="Discard it"):
         shelf.run(redrive(shelf.admin, number, ANNA))
     assert shelf.letter_state(number) == "open"
 
@@ -105,7 +105,7 @@ def test_a_discarded_letter_can_be_redriven_by_its_number(shelf: Shelf) -> None:
 
 
 def test_no_such_letter(shelf: Shelf) -> None:
-    with pytest.raises(NotThere, match="dead list"):
+    with pytest.raises(OperatorTargetNotFound, match="dead list"):
         shelf.run(redrive(shelf.admin, 4711, ANNA))
 
 
@@ -120,7 +120,7 @@ def test_an_edited_redrive_keeps_its_id_and_both_hashes(shelf: Shelf) -> None:
     assert shown["hash"] == content_hash(b'{"sku":"a"}').hex()
     assert shown["edited_hash"] == content_hash(b'{"sku":"b"}').hex()
     assert [act["verb"] for act in shown["audit"]] == ["dead redrive", "dead edit"]
-    with pytest.raises(Refused, match="redriven"):
+    with pytest.raises(OperatorCommandRefused, match="redriven"):
         shelf.run(edit(shelf.admin, number, b"{}", ANNA))
 
 
@@ -139,7 +139,7 @@ def test_an_unknown_effect_needs_a_decision(shelf: Shelf, given: str, state: str
         "values (:consumer, 'orders', 'm1', 'charge', 'unknown', 'charge-1')",
         consumer=shelf.consumer(),
     )
-    with pytest.raises(Refused, match="charge=done:JSON"):
+    with pytest.raises(OperatorCommandRefused, match="charge=done:JSON"):
         shelf.run(redrive(shelf.admin, number, ANNA))
     made = decision(given)
     shelf.run(redrive(shelf.admin, number, ANNA, {made.name: made}))
@@ -153,7 +153,7 @@ def test_an_unknown_effect_needs_a_decision(shelf: Shelf, given: str, state: str
 
 def test_a_decision_on_an_effect_that_is_none(shelf: Shelf) -> None:
     number = shelf.letter("m1")
-    with pytest.raises(Refused, match="no open effect 'charge'"):
+    with pytest.raises(OperatorCommandRefused, match="no open effect 'charge'"):
         shelf.run(redrive(shelf.admin, number, ANNA, {"charge": decision("charge=repeat")}))
     assert shelf.letter_state(number) == "open"
     assert shelf.waiting() == []
@@ -167,7 +167,7 @@ def test_decisions_that_are_none(text: str) -> None:
 
 def test_a_job_counts_states(shelf: Shelf) -> None:
     numbers = [shelf.letter(f"m{n}") for n in range(3)]
-    job = shelf.run(start(shelf.admin, Filter(ids=numbers), ANNA))
+    job = shelf.run(start(shelf.admin, DeadLetterFilter(ids=numbers), ANNA))
     advance(shelf.connection, shelf.admin, job)
     shelf.sql("update {s}.dead_letters set state = 'open' where id <> :id", id=numbers[0])
     found = advance(shelf.connection, shelf.admin, job)
@@ -198,7 +198,7 @@ def test_a_second_dead_letter_of_one_message_is_closed_when_the_first_waits(shel
     first, second, edited = (shelf.letter("m1", inbox=inbox, offset=n) for n, inbox in enumerate(("d", None, None)))
     shelf.run(edit(shelf.admin, edited, b"{}", ANNA))
     assert [shelf.run(redrive(shelf.admin, number, ANNA)) for number in (first, second)] == ["redriven", "already_waiting"]
-    with pytest.raises(Refused, match="another body"):
+    with pytest.raises(OperatorCommandRefused, match="another body"):
         shelf.run(redrive(shelf.admin, edited, ANNA))
     assert [shelf.letter_state(number) for number in (first, second, edited)] == ["redriven", "discarded", "open"]
     assert (shelf.waiting(), shelf.inbox_state("m1")) == (["m1"], "k")

@@ -17,9 +17,9 @@ from bothends.admin.dead_letters import letters, seen_now
 from bothends.brokers import open_broker
 from bothends.errors import ConfigError, Permanent
 from bothends.repairs import purge, redrive_jobs
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard
-from bothends.repairs.errors import NotThere
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter, discard
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.repairs.redrive import decision, redrive
 from bothends.repairs.redrive_jobs import advance, cancel, job, jobs, start
 from bothends.stores.transactions import in_transaction
@@ -28,7 +28,7 @@ from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
 from tests.worker.working import working
 
-ANNA = Actor("anna", "mended")
+ANNA = AuditActor("anna", "mended")
 LETTERS = int(os.environ.get("BOTHENDS_TEST_LETTERS", "400"))
 KILLED = """
 import itertools, os, signal, sys
@@ -77,7 +77,7 @@ def test_retry_all_pressed_twice(shelf: Shelf) -> None:
         die(0, LETTERS)
         [cause] = shelf.run(causes(admin))
         assert cause["place"].endswith("in handle")
-        wanted = Filter(consumer=cause["consumer"], fingerprint=cause["fingerprint"], seen=shelf.run(seen_now(admin)))
+        wanted = DeadLetterFilter(consumer=cause["consumer"], fingerprint=cause["fingerprint"], seen=shelf.run(seen_now(admin)))
         die(LETTERS, 50)
         with ThreadPoolExecutor(2) as pool:
             (number,) = set(pool.map(press, range(2)))
@@ -86,7 +86,7 @@ def test_retry_all_pressed_twice(shelf: Shelf) -> None:
         )
         assert (child.returncode, shelf.run(job(admin, number))["redriven"]) == (-signal.SIGKILL, before_kill)
         for letter in shelf.run(letters(admin, wanted, limit=LETTERS))[-10:]:
-            shelf.run(discard(admin, letter.id, Actor("ben")))
+            shelf.run(discard(admin, letter.id, AuditActor("ben")))
         assert press() == number
         mended = True
         shelf.sql("update {s}.redrive_jobs set next_at = {now}")  # the time for which the killed process keeps it is over
@@ -102,9 +102,9 @@ def test_retry_all_pressed_twice(shelf: Shelf) -> None:
 
 def test_what_has_died_again_since_is_not_run_again(shelf: Shelf) -> None:
     first, _ = shelf.letter("m1"), shelf.letter("m2")
-    wanted = Filter(seen=shelf.run(seen_now(shelf.admin)))
+    wanted = DeadLetterFilter(seen=shelf.run(seen_now(shelf.admin)))
     number = shelf.run(start(shelf.admin, wanted, ANNA))
-    shelf.run(redrive(shelf.admin, first, Actor("ben")))
+    shelf.run(redrive(shelf.admin, first, AuditActor("ben")))
     until(lambda: shelf.run(seen_now(shelf.admin)) > wanted.seen)
     shelf.sql("update {s}.dead_letters set state = 'open', changed_at = {now} where id = :id", id=first)
     other = shelf.run(start(shelf.admin, replace(wanted, consumer="inventory.stock"), ANNA))
@@ -114,7 +114,7 @@ def test_what_has_died_again_since_is_not_run_again(shelf: Shelf) -> None:
 
 def test_a_job_begins_small_and_stops_after_failures(shelf: Shelf) -> None:
     shelf.many_letters(40)
-    number = shelf.run(start(shelf.admin, Filter(), ANNA, stop_after_failures=3, most=30))
+    number = shelf.run(start(shelf.admin, DeadLetterFilter(), ANNA, stop_after_failures=3, most=30))
     assert [step(shelf, number, "waiting left") for _ in range(2)] == [(3, 27)] * 2
     end_as(shelf, "done")
     assert step(shelf, number, "done waiting") == (3, 6)
@@ -124,23 +124,23 @@ def test_a_job_begins_small_and_stops_after_failures(shelf: Shelf) -> None:
 
 def test_rate_cancel_and_purge(shelf: Shelf) -> None:
     shelf.many_letters(5)
-    number = shelf.run(start(shelf.admin, Filter(), ANNA, rate=0.001))
+    number = shelf.run(start(shelf.admin, DeadLetterFilter(), ANNA, rate=0.001))
     assert [step(shelf, number, "waiting") for _ in range(2)] == [(1,)] * 2
     shelf.sql("update {s}.redrive_jobs set paced = paced - 86400, next_at = {ago:day_s}", day_s=86_400)
     assert shelf.run(job(shelf.admin, number))["unattended"]
     assert step(shelf, number, "waiting") == (2,)  # time without a worker is not made up for
     assert [shelf.run(cancel(shelf.admin, number, ANNA)) for _ in range(2)] == [True, False]
     shelf.sql("update {s}.redrive_jobs set rate = null")
-    purge.purge_history(shelf.connection, shelf.admin, -1, purged=purge.Purged())
+    purge.purge_history(shelf.connection, shelf.admin, -1, purged=purge.PurgeStatistics())
     end_as(shelf, "done")
     assert step(shelf, number, "state done left") == ("cancelled", 2, 3)
     assert shelf.one("select count(*) from {s}.redrive_letters") == 0
     assert [len(shelf.run(jobs(shelf.admin, prefixes=[prefix]))) for prefix in ("inventory.", "other.")] == [1, 0]
-    purge.purge_history(shelf.connection, shelf.admin, -1, purged=purge.Purged())
-    with pytest.raises(NotThere):
+    purge.purge_history(shelf.connection, shelf.admin, -1, purged=purge.PurgeStatistics())
+    with pytest.raises(OperatorTargetNotFound):
         shelf.run(cancel(shelf.admin, number, ANNA))
     with pytest.raises(ConfigError, match="rate"):
-        shelf.run(start(shelf.admin, Filter(), ANNA, rate=float("nan")))
+        shelf.run(start(shelf.admin, DeadLetterFilter(), ANNA, rate=float("nan")))
 
 
 def test_a_job_waits_for_workers_but_not_for_itself(shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -149,7 +149,7 @@ def test_a_job_waits_for_workers_but_not_for_itself(shelf: Shelf, monkeypatch: p
     shelf.letter("holds")
     shelf.block()
     shelf.letter("other", b"k2")
-    number = shelf.run(start(shelf.admin, Filter(), ANNA))
+    number = shelf.run(start(shelf.admin, DeadLetterFilter(), ANNA))
     assert [step(shelf, number, "waiting") for _ in range(3)] == [(1,), (2,), (2,)]
     assert (shelf.waiting(), shelf.key_state()) == (["passed", "holds"], ("retrying", True))
 
@@ -166,7 +166,7 @@ def test_a_refused_letter_keeps_no_decision_and_stops_no_other(shelf: Shelf) -> 
                 name=name,
             )
     made = {one.name: one for one in map(decision, ['charge=done:{"a":"="}', "mail=repeat"])}
-    assert step(shelf, shelf.run(start(shelf.admin, Filter(), ANNA, decisions=made)), "refused waiting") == (1, 1)
+    assert step(shelf, shelf.run(start(shelf.admin, DeadLetterFilter(), ANNA, decisions=made)), "refused waiting") == (1, 1)
     assert shelf.sql("select state, result from {s}.effects order by message_id, name") == [
         ("unknown", None),
         ("completed", b'{"a":"="}'),
@@ -177,5 +177,5 @@ def test_a_refused_letter_keeps_no_decision_and_stops_no_other(shelf: Shelf) -> 
 def test_a_dead_letter_from_before_the_clock_was_set_back_is_redriven(shelf: Shelf) -> None:
     shelf.letter()
     shelf.sql("update {s}.dead_letters set changed_at = {in:day_s}", day_s=86_400.0)
-    number = shelf.run(start(shelf.admin, Filter(seen=shelf.run(seen_now(shelf.admin))), ANNA))
+    number = shelf.run(start(shelf.admin, DeadLetterFilter(seen=shelf.run(seen_now(shelf.admin))), ANNA))
     assert step(shelf, number, "total waiting") == (1, 1)

@@ -8,12 +8,12 @@ import pytest
 
 from bothends import Service
 from bothends.admin import queues, status
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, QueueState
-from bothends.core.retention import Window
+from bothends.core.retention import TopicRetentionWindow
 from bothends.message import RecordPosition
 from bothends.wiring import status_hooks
 from tests.waiting import HANG_S
@@ -33,8 +33,8 @@ def test_any_lag_is_reported_at_half_of_the_retention(shelf, tmp_path, monkeypat
     shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
     url = f"embedded:///{tmp_path}/log.db"
     service = Service("inventory", database=shelf.store.url, broker=url)
-    with closing(open_broker(url)) as broker, closing(Console(of(service))) as console:
-        monkeypatch.setattr(type(broker), "window", lambda broker, topic: Window(topic, 86_400))
+    with closing(open_broker(url)) as broker, closing(AdminSession(of(service))) as console:
+        monkeypatch.setattr(type(broker), "window", lambda broker, topic: TopicRetentionWindow(topic, 86_400))
         broker.create_topic("orders.events", 1)
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])

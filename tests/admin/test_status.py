@@ -9,11 +9,11 @@ from bothends.admin import consumer_numbers, health, outbox_numbers
 from bothends.admin.status import consumer_status, outbox_status
 from bothends.admin.trace import trace
 from bothends.core.display import amount, size
-from bothends.core.sources import ON_THE_WAY, Facts, Slot, plan
+from bothends.core.sources import ON_THE_WAY, ReplicationSlotState, WalPrerequisites, plan
 from bothends.ids import derived_id
-from bothends.stores.postgresql.dialect import PostgresqlAdmin
-from bothends.stores.postgresql.relay import PostgresqlRelay
-from bothends.stores.postgresql.wal.slots import SlotSteps
+from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
+from bothends.stores.postgresql.relay import PostgresqlRelaySteps
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql
 from tests.admin.shelf import Shelf
 
@@ -103,7 +103,7 @@ def test_a_relay_on_its_way_to_the_log_is_no_finding(shelf: Shelf, wants: str, r
     assert health.of_outbox("orders", shelf.run(outbox_status(shelf.admin))) == []
 
 
-ALL_RIGHT = Facts(
+ALL_RIGHT = WalPrerequisites(
     180_000,
     logical=True,
     recovering=False,
@@ -126,7 +126,7 @@ ALL_RIGHT = Facts(
         ({"pollers": 1}, "the same relay_source"),
         ({"senders_free": 0}, "raise max_wal_senders"),
         ({"slots_free": 0}, "raise max_replication_slots"),
-        ({"slot": Slot(True, 0, 0, lost=False)}, "end the transactions"),
+        ({"slot": ReplicationSlotState(True, 0, 0, lost=False)}, "end the transactions"),
     ],
 )
 def test_each_reason_to_poll_has_its_fix(shelf: Shelf, wrong: dict[str, Any], fix: str) -> None:
@@ -170,7 +170,7 @@ def test_slots_and_what_they_hold_back(pg_shelf: Shelf) -> None:
 @pytest.mark.needs("postgresql")
 def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf: Shelf) -> None:
     pg_shelf.relay("reads", left_s=3600, wants="auto", source="wal")
-    kept, number = pg_shelf.run(SlotSteps("bothends").name()), pg_shelf.one("select id from {s}.relays")
+    kept, number = pg_shelf.run(ReplicationSlotSteps("bothends").name()), pg_shelf.one("select id from {s}.relays")
     pg_shelf.sql("update {s}.relay_log set relay = :relay, slot = :slot where not messages", relay=number, slot=kept)
     pg_shelf.connection.execute(Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": kept}))
     try:
@@ -192,7 +192,7 @@ def test_the_temporary_slot_of_auto_is_listed_beside_what_wal_has_left(pg_shelf:
 
 @pytest.mark.needs("postgresql")
 def test_a_slot_of_messages_that_was_lost_is_a_finding_for_days(pg_shelf: Shelf) -> None:
-    steps = PostgresqlRelay(PostgresqlAdmin("bothends")).log(messages=True)
+    steps = PostgresqlRelaySteps(PostgresqlAdminSteps("bothends")).log(messages=True)
     pg_shelf.run(steps.record_loss("be_m", 0x1_0000_0010, 0x1_0000_0FF0, "there was no slot"))
     status = pg_shelf.run(outbox_status(pg_shelf.admin))
     [lost] = status["slots_lost"]

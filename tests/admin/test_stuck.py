@@ -24,22 +24,22 @@ from pika.adapters.thread_safe_connection import Connection
 
 from bothends import ConfigError, Service
 from bothends.admin import metrics, status
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import findings, of_consumer, of_outbox
 from bothends.admin.lag import _add_lag
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.errors import Blame, PublishError
-from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import RecordPosition
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import troubles
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from bothends.testing.clock import earlier
 from bothends.wiring import status_hooks
 from bothends.worker import Worker
-from bothends.worker.in_flight import InFlight
-from bothends.worker.maintenance import Maintenance
+from bothends.worker.in_flight import InFlightTracker
+from bothends.worker.maintenance import ConsumerMaintenance
 from bothends.worker.stall_detector import StallDetector
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
@@ -56,7 +56,7 @@ PRIVATE = "ada@example.org"
 class Site:
     """One consumer, at most one worker, and an operator's console."""
 
-    def __init__(self, desk: Desk, broker: Any, topic: str, console: Console) -> None:
+    def __init__(self, desk: Desk, broker: Any, topic: str, console: AdminSession) -> None:
         self.desk, self.broker, self.topic, self.console = desk, broker, topic, console
         self.run: Run | None = None
         self.sent = self.reports = 0
@@ -183,7 +183,7 @@ def worker_breaks(site: Site) -> Iterator[None]:
 @contextmanager
 def nothing_finishes(site: Site) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(InFlight, "hand_out", lambda *_: None)
+        patch.setattr(InFlightTracker, "hand_out", lambda *_: None)
         site.send()
         until(site.is_fetched)
         site.reported()
@@ -250,7 +250,7 @@ def killed_outside_a_handler(site: Site) -> Iterator[None]:
     site.stop()
     site.send()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(InFlight, "hand_out", lambda *_: None)
+        patch.setattr(InFlightTracker, "hand_out", lambda *_: None)
         patch.setattr(StallDetector, "clear_at_stop", lambda _: iter(()))
         for last in (False, False, True):
             site.start()
@@ -320,9 +320,9 @@ def site(
         topic, options = (f"queue:{topic}", {"ordered": False}) if name == "queue" else (topic, {})
         timeout_s = HANG_S if name in SERVERS else TIMEOUT_S
         desk.declare(lambda event, ctx: desk.note(ctx), topic=topic, timeout_s=timeout_s, **options)
-        with closing(Console(of(desk.service))) as console:
+        with closing(AdminSession(of(desk.service))) as console:
             if Stage.current is not None:
-                lend_to_sqlite(console.database(desk.service).connection.driver, Stage.current.clock)
+                install_sqlite_clock(console.database(desk.service).connection.driver, Stage.current.clock)
             found = (QueueSite if name == "queue" else Site)(desk, broker.grouped(desk.store), topic, console)
             _watch(found, monkeypatch)
             found.create()
@@ -336,13 +336,13 @@ def site(
 
 def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Counts the rounds in which workers may report, and gives them the site's clock unless time is simulated."""
-    do_round = Maintenance.do_round
+    do_round = ConsumerMaintenance.do_round
 
-    def counted(maintenance: Maintenance, connection: Any) -> None:
+    def counted(maintenance: ConsumerMaintenance, connection: Any) -> None:
         do_round(maintenance, connection)
         site.reports += 1
 
-    monkeypatch.setattr(Maintenance, "do_round", counted)
+    monkeypatch.setattr(ConsumerMaintenance, "do_round", counted)
     if Stage.current is None:
         clock = SimpleNamespace(monotonic=lambda: site.passed_s, time=lambda: time.time() + site.passed_s)
         for module in ("worker.stall_detector", "telemetry.outages", "admin.lag", "admin.outbox_numbers"):
@@ -378,7 +378,7 @@ def test_health_turns_red_names_the_cause_and_turns_green_again(site: Site, way:
 def test_a_first_start_on_an_old_backlog_gets_its_time(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     site.send()
     site.lets_pass(3_600)
-    monkeypatch.setattr(InFlight, "hand_out", lambda *_: None)
+    monkeypatch.setattr(InFlightTracker, "hand_out", lambda *_: None)
     site.start()
     site.lets_pass(5)
     assert site.health() == {}
@@ -396,7 +396,7 @@ def test_restarts_on_an_empty_queue_are_no_trouble(site: Site) -> None:
 @contextmanager
 def runs_never_begin(site: Site) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(InFlight, "hand_out", lambda *_: None)
+        patch.setattr(InFlightTracker, "hand_out", lambda *_: None)
         site.lets_pass(2 * EVERY_S + 62)
         yield
         site.stop()
@@ -469,7 +469,7 @@ def test_a_trouble_that_nobody_clears_ends_unless_it_is_still_true(
 ) -> None:
     """Workers of an older release clear nothing, and neither does a killed one."""
     shelf.consumer()
-    shelf.run(troubles.note(shelf.admin, "inventory.stock", reporter, Trouble("some", "what", "fix")))
+    shelf.run(troubles.note(shelf.admin, "inventory.stock", reporter, HealthProblem("some", "what", "fix")))
     _age(shelf, 3_600)
     shelf.sql("update {s}.consumers set seen_at = {ago:age_s}", age_s=0 if others_work else 3_600)
     assert _kinds(shelf) == ["some"] * stays
@@ -505,7 +505,7 @@ def test_a_partition_that_the_broker_leaves_out_is_not_counted_as_empty(
 def test_a_service_with_only_jobs_needs_no_broker(shelf: Shelf) -> None:
     service = Service("inventory", database=shelf.store.url)
     service.job("tick", every=timedelta(hours=1))(lambda run, ctx: None)
-    with closing(Console(of(service))) as console:
+    with closing(AdminSession(of(service))) as console:
         assert [one.kind for one in findings(status.read(console, None, status_hooks()), status_hooks())] == ["no_worker"]
 
 

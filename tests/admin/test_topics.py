@@ -31,7 +31,7 @@ def test_a_service_has_its_own_topics_and_what_is_nobodys() -> None:
     assert found["free"].by == "3 waiting events"
     assert found["orders.events"].by == "1 waiting event"
     assert topics.uses(orders, {}, [billing]) == {
-        "orders.events": topics.Use("events without a topic, if there will be any", False)
+        "orders.events": topics.TopicUsage("events without a topic, if there will be any", False)
     }
 
 
@@ -44,7 +44,7 @@ def test_a_declared_topic_with_waiting_events_says_both() -> None:
 def test_dead_letters_need_their_topic() -> None:
     orders = Service("orders")
     orders.consumer("audit", topic="orders.log", dead_letter_topic="orders.dead")
-    assert topics.uses(orders, {})["orders.dead"] == topics.Use("dead letters of orders.audit", True)
+    assert topics.uses(orders, {})["orders.dead"] == topics.TopicUsage("dead letters of orders.audit", True)
 
 
 def test_an_event_whose_topic_is_computed_is_not_taken_for_one_without_a_topic(tmp_path: Path) -> None:
@@ -54,7 +54,7 @@ def test_an_event_whose_topic_is_computed_is_not_taken_for_one_without_a_topic(t
         "@event('c')\nclass C: ...\n"
     )
     (tmp_path / "web.py").write_text("from shop import shop\nfrom events import A, B, C")
-    assert topics.events_beside({"shop": str(tmp_path / "shop.py")}) == {"b": "b.events", "c": None}
+    assert topics.find_events_in_source_files({"shop": str(tmp_path / "shop.py")}) == {"b": "b.events", "c": None}
 
 
 def test_the_files_of_another_application_add_no_topics(tmp_path: Path) -> None:
@@ -64,4 +64,4 @@ def test_the_files_of_another_application_add_no_topics(tmp_path: Path) -> None:
     )
     (tmp_path / "billing_web.py").write_text("from shop import A\nfrom billing import B, billing")
     (tmp_path / "web.py").write_text("from shop import A, shop\n@event('c', topic='c')\nclass C: ...")
-    assert topics.events_beside({"shop": str(tmp_path / "shop.py")}) == {"a": "a", "c": "c"}
+    assert topics.find_events_in_source_files({"shop": str(tmp_path / "shop.py")}) == {"a": "a", "c": "c"}

@@ -15,7 +15,7 @@ from bothends.admin.requests import requests
 from bothends.brokers.contract import Outgoing
 from bothends.errors import ConfigError, EffectNotAllowed, PayloadConflict, ReplyTimeout, RequestFailed, Undecodable
 from bothends.explorer import explore
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
 from bothends.testing import Harness, context
 from bothends.testing.relay_driver import records_of
@@ -151,7 +151,7 @@ def test_the_answer_after_a_redrive_replaces_the_failure(pair: Pair) -> None:
     pair.serve(lambda request, ctx: ctx.reply(answers[0]))
     pair.failure(expires=False)
     answers.append(Doubled(4))
-    pair.database.run(redrive(pair.database.store.admin, 1, Actor("test", "")))
+    pair.database.run(redrive(pair.database.store.admin, 1, AuditActor("test", "")))
     pair.h.advance(timedelta(days=1)).settle()
     assert (pair.ask(), pair.shown()[:2]) == (4, ("answered", True))
 

@@ -38,8 +38,8 @@ _LIMITS = (
     "rabbitmq.topics._WRITTEN_S",
 )
 _PAUSES = {
-    "log.groups.GroupsInRows.beat_s": 0.1,
-    "log.seat.Seat.beat_s": 0.05,
+    "log.groups.SqlConsumerGroupStore.beat_s": 0.1,
+    "log.seat.GroupMembership.beat_s": 0.05,
     "log.lookout.LOOK_AGAIN_S": 0.03,
     "kafka.positions._OTHERS_S": 0.2,  # members that one thread polls in turn wait for each other in vain
 }

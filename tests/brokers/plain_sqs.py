@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import Any
 
-from bothends.brokers.sqs.client import Clients
+from bothends.brokers.sqs.client import AwsClientCache
 from bothends.brokers.sqs.layout import topic_name
 
 
@@ -15,7 +15,7 @@ def sdk(broker: Any, service: str) -> Any:
 
 
 def topic_arn(broker: Any, topic: str) -> str:
-    with closing(Clients(broker.account)) as clients:
+    with closing(AwsClientCache(broker.account)) as clients:
         return clients.arn("sns", topic_name(topic))
 
 

@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka import Producer
 
 from bothends.admin import resets, status
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.dead_letters import letters
 from bothends.admin.lag import _add_lag
 from bothends.brokers import open_broker
@@ -19,14 +19,14 @@ from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.codecs import manifests
 from bothends.errors import ConfigError
 from bothends.message import RecordPosition
-from bothends.repairs.audit import Actor, consumer_row
-from bothends.repairs.dead_letters import Filter
+from bothends.repairs.audit import AuditActor, consumer_row
+from bothends.repairs.dead_letters import DeadLetterFilter
 from bothends.repairs.redrive import sort
 from bothends.repairs.topic_records import newest
 from bothends.stores import open_store
 from bothends.testing.conformance.members import publish
 from bothends.testing.conformance.topics import log_of, values
-from bothends.verification.consumer_progress import LogProgress
+from bothends.verification.consumer_progress import LogConsumerProgress
 from tests.admin.shelf import Shelf
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database
@@ -111,10 +111,10 @@ def test_a_time_is_found_on_both_sides_of_a_leap(leapt: tuple[Shelf, Any]) -> No
 def test_a_reset_over_a_leap_records_which_events_it_skips(leapt: tuple[Shelf, Any]) -> None:
     shelf, broker = leapt
     stand_at(broker, 2)
-    database, row = Database("inventory", shelf.store, shelf.connection), shelf.run(consumer_row(shelf.admin, GROUP))
+    database, row = AdminDatabase("inventory", shelf.store, shelf.connection), shelf.run(consumer_row(shelf.admin, GROUP))
     moves = resets.moves(broker, row, [TOPIC], StartAt("latest"), None)
     assert resets.effect(database, broker, row, None, moves).skipped == 7
-    resets.reset(database, broker, row, moves, Actor("anna", ""), StartAt("latest"))
+    resets.reset(database, broker, row, moves, AuditActor("anna", ""), StartAt("latest"))
     assert shelf.sql("select id from {s}.dropped order by id") == [(f"m{number}",) for number in range(2, 9)]
 
 
@@ -122,7 +122,7 @@ def test_a_redrive_sees_what_was_handled_behind_a_leap(leapt: tuple[Shelf, Any])
     shelf, broker = leapt
     shelf.letter("m2", b"k1", offset=2, inbox=None)
     stand_at(broker, 9)
-    found = sort(shelf.connection, shelf.admin, lambda _: broker, shelf.run(letters(shelf.admin, Filter())))
+    found = sort(shelf.connection, shelf.admin, lambda _: broker, shelf.run(letters(shelf.admin, DeadLetterFilter())))
     assert found.unsure == 0
 
 
@@ -139,4 +139,4 @@ def test_markers_and_aborted_records_of_kafka_count_for_nothing(kafka: Any, kafk
     until(lambda: kafka.lag(topic, [topic])[0].high == 8)
     assert {value for page in newest(kafka, topic, 2) for value in values(page)} >= {b"1", b"2"}
     kafka.set_position(topic, RecordPosition(topic, 0, 5))
-    assert LogProgress(kafka, topic, [topic], 0.0).caught_up_to(7, 0.0) == 7
+    assert LogConsumerProgress(kafka, topic, [topic], 0.0).caught_up_to(7, 0.0) == 7

@@ -14,7 +14,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.client import publish_error
 from bothends.errors import Blame, PositionLost
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.test_kafka_shared import remove, transact
 from tests.waiting import HANG_S, until
@@ -77,7 +77,7 @@ def test_a_refused_timestamp_is_not_the_fault_of_the_event() -> None:
 
 def test_a_topic_that_comes_back_with_fewer_partitions_is_read(kafka: KafkaBroker, topic: str) -> None:
     write(kafka, topic, b"old")
-    with closing(Reader(kafka, topic + "-g", topic)) as reader:
+    with closing(RecordingGroupMember(kafka, topic + "-g", topic)) as reader:
         reader.ready(2)
         reader.ack(reader.read(1))
         make_anew(kafka, topic, 1)
@@ -87,7 +87,7 @@ def test_a_topic_that_comes_back_with_fewer_partitions_is_read(kafka: KafkaBroke
 
 def test_a_topic_made_anew_just_before_an_assignment_is_read_from_its_start(kafka: KafkaBroker, topic: str) -> None:
     write(kafka, topic, b"old")
-    with closing(Reader(kafka, topic + "-g", topic)) as reader:
+    with closing(RecordingGroupMember(kafka, topic + "-g", topic)) as reader:
         reader.ready(2)
         reader.ack(reader.read(1))
         make_anew(kafka, topic, 3)
@@ -117,6 +117,9 @@ def test_a_loss_that_may_be_only_markers_says_so(kafka: KafkaBroker, topic: str)
     transact(kafka, topic, [b"0", b"1", b"2"])
     kafka.set_position(group, RecordPosition(topic, 0, 3))
     remove(kafka, topic, 0)
-    with closing(Reader(kafka, group, topic)) as reader, pytest.raises(PositionLost, match=r"3 to 6 .* markers") as raised:
+    with (
+        closing(RecordingGroupMember(kafka, group, topic)) as reader,
+        pytest.raises(PositionLost, match=r"3 to 6 .* markers") as raised,
+    ):
         until(reader.poll)
     assert "--to earliest" in str(raised.value)

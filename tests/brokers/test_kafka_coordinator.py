@@ -18,10 +18,10 @@ from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.positions import Positions
+from bothends.brokers.kafka.positions import GroupOffsetStore
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from tests.brokers.nodes import KafkaNode, Node
 from tests.waiting import HANG_S
 
@@ -101,7 +101,7 @@ def test_a_commit_is_read_back_from_a_new_coordinator(
     """A member makes it when it gives up a partition. If it failed, the next member would get handled records again."""
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", code, 2))
     with kafka._client_of(topic + "-g") as client:
-        Positions(client, {}, topic + "-g", None).commit({Partition(topic, 0): 7}, wait=True)
+        GroupOffsetStore(client, {}, topic + "-g", None).commit({Partition(topic, 0): 7}, wait=True)
     assert kafka.lag(topic + "-g", [topic])[0].position == 7
 
 
@@ -122,7 +122,7 @@ def test_a_lost_position_is_reported_with_what_a_new_leader_has(
     client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
     monkeypatch.setattr("bothends.brokers.kafka.subscription.Consumer", client)
     monkeypatch.setattr("bothends.brokers.time_limit.POLL_S", HANG_S)
-    with closing(Reader(kafka, topic + "-g", topic)) as reader, pytest.raises(PositionLost) as lost:
+    with closing(RecordingGroupMember(kafka, topic + "-g", topic)) as reader, pytest.raises(PositionLost) as lost:
         reader.read(1)
     assert (lost.value.position, lost.value.high) == (7, 0)
 
@@ -162,5 +162,5 @@ def test_a_coordinator_that_never_comes_is_the_brokers_fault(
 def test_a_refusal_that_will_not_pass_is_not_asked_again() -> None:
     client = Mock(**{"committed.side_effect": KafkaException(KafkaError(KafkaError.GROUP_AUTHORIZATION_FAILED))})
     with pytest.raises(KafkaException):
-        Positions(client, {}, "g", None).commit({Partition("t", 0): 7}, wait=True)
+        GroupOffsetStore(client, {}, "g", None).commit({Partition("t", 0): 7}, wait=True)
     assert client.committed.call_count == 1

@@ -11,31 +11,43 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.positions import METADATA_BYTES_MAX, Note, Positions, committed, decode, encode
+from bothends.brokers.kafka.positions import (
+    METADATA_BYTES_MAX,
+    GroupOffsetStore,
+    OffsetCommitMetadata,
+    committed,
+    decode,
+    encode,
+)
 from bothends.demo.deployment import address_of
-from bothends.demo.proxies import Proxies
+from bothends.demo.proxies import ProxyProcessController
 from bothends.errors import ConfigError, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.usefixtures("patient")
 
 
 def test_a_note_survives_its_text() -> None:
-    for note in (Note(), Note("Pf04F3cqSruSV6tLm1frxQ"), Note("a", "b"), Note(database="é")):
+    for note in (
+        OffsetCommitMetadata(),
+        OffsetCommitMetadata("Pf04F3cqSruSV6tLm1frxQ"),
+        OffsetCommitMetadata("a", "b"),
+        OffsetCommitMetadata(database="é"),
+    ):
         assert decode(encode(note)) == note
-    assert json.loads(encode(Note("a", "b"))) == {"log": "a", "database": "b"}
+    assert json.loads(encode(OffsetCommitMetadata("a", "b"))) == {"log": "a", "database": "b"}
 
 
 @pytest.mark.parametrize("text", [None, "", "NaN", "{", "[]", "[" * 100_000, '"log"', '{"log": 7, "other": {}}', "leader=3"])
 def test_the_text_of_another_tool_says_nothing(text: str | None) -> None:
-    assert decode(text) == Note()
+    assert decode(text) == OffsetCommitMetadata()
 
 
 def test_a_text_that_a_broker_would_refuse_is_not_sent() -> None:
     with pytest.raises(ConfigError, match=f"Kafka takes {METADATA_BYTES_MAX}"):
-        encode(Note(database="x" * METADATA_BYTES_MAX))
+        encode(OffsetCommitMetadata(database="x" * METADATA_BYTES_MAX))
 
 
 @pytest.mark.parametrize("at_most_once", [False, True])
@@ -44,13 +56,13 @@ def test_every_commit_names_the_topics_id(kafka: KafkaBroker, topic: str, at_mos
     group = topic + "-g"
     reading = Consumer({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "group.id": group, "log_level": 0})
 
-    def stored() -> list[tuple[int, Note]]:
+    def stored() -> list[tuple[int, OffsetCommitMetadata]]:
         found = reading.committed([TopicPartition(topic, number) for number in (0, 1)], timeout=HANG_S)
         return [(one.offset, decode(one.metadata)) for one in found]
 
-    note = Note(kafka.topic_ids([topic])[topic])
+    note = OffsetCommitMetadata(kafka.topic_ids([topic])[topic])
     assert note.log
-    reader = Reader(kafka, group, topic, at_most_once=at_most_once)
+    reader = RecordingGroupMember(kafka, group, topic, at_most_once=at_most_once)
     reader.ready(2)
     assert stored() == [(0, note), (0, note)]
     publish(kafka, [Outgoing(topic, b"%d" % n, b"", []) for n in range(20)])
@@ -71,11 +83,11 @@ def test_a_position_in_a_topic_of_the_same_name_before_is_none(kafka: KafkaBroke
     late = Consumer({"bootstrap.servers": kafka.url.removeprefix("kafka://"), "group.id": group, "log_level": 0})
     committed(late, [Partition(topic, 0)], HANG_S)  # waits for the group's coordinator
     late.commit(
-        offsets=[TopicPartition(topic, 0, 7, encode(Note("the-one-before"))), TopicPartition(topic, 1, 7, "")],
+        offsets=[TopicPartition(topic, 0, 7, encode(OffsetCommitMetadata("the-one-before"))), TopicPartition(topic, 1, 7, "")],
         asynchronous=False,
     )
     late.close()
-    reader = Reader(kafka, group, topic, start=StartAt("latest"))
+    reader = RecordingGroupMember(kafka, group, topic, start=StartAt("latest"))
     reader.read(93)
     assert {number: min(r.origin.offset for r in reader.records if r.origin.partition == number) for number in (0, 1)} == {
         0: 0,
@@ -91,7 +103,7 @@ def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
     """All requests before it are answered. The client alone would wait for minutes."""
     address = address_of(kafka_url)
     assert address is not None
-    proxies = Proxies({"kafka": address}, kafka=["kafka"])
+    proxies = ProxyProcessController({"kafka": address}, kafka=["kafka"])
     at, group = proxies.addresses["kafka"], topic + "-g"
     silenced = threading.Event()
 
@@ -114,7 +126,7 @@ def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
     with broker._client_of(group) as client, ThreadPoolExecutor() as pool:
         try:
             if by == "member":
-                commit = pool.submit(Positions(client, {}, group, None).commit, {Partition(topic, 0): 1}, wait=True)
+                commit = pool.submit(GroupOffsetStore(client, {}, group, None).commit, {Partition(topic, 0): 1}, wait=True)
             else:
                 monkeypatch.setattr(broker, "_alter", hasty_alter)
                 commit = pool.submit(broker.set_position, group, RecordPosition(topic, 0, 1))
@@ -130,10 +142,10 @@ def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
 def test_a_refused_commit_fails_although_another_member_has_stored_the_same_offset(kafka: KafkaBroker, topic: str) -> None:
     """Else two members would both deliver a record that must be handled at most once."""
     group = topic + "-g"
-    reader = Reader(kafka, group, topic)
+    reader = RecordingGroupMember(kafka, group, topic)
     reader.ready(2)
     with kafka._client_of(group) as outsider, pytest.raises(KafkaException):
-        Positions(outsider, kafka.topic_ids([topic]), group, None).commit({Partition(topic, 0): 0}, wait=True)
+        GroupOffsetStore(outsider, kafka.topic_ids([topic]), group, None).commit({Partition(topic, 0): 0}, wait=True)
     reader.close()
 
 

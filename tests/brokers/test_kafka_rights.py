@@ -16,7 +16,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
 from bothends.repairs.topic_records import newest
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.nodes import KafkaNode
 from tests.cli.conftest import Cli, bothends, project  # noqa: F401
@@ -99,7 +99,7 @@ def test_the_documented_rights_are_enough(login: Login) -> None:
     assert relay.topic(topic).state == "ok"
     publish(relay, numbered(topic, 0, 3))
     work.claim(group, shop)
-    with closing(Reader(work, group, topic, database=shop)) as reader:
+    with closing(RecordingGroupMember(work, group, topic, database=shop)) as reader:
         reader.ack(reader.read(3))
     for broker in (work, status):
         assert broker.window(topic).keep_s is None
@@ -152,7 +152,7 @@ def test_each_refusal_names_the_missing_right(login: Login) -> None:
         raise failure
 
     def work(user: str, group: str) -> None:
-        with closing(Reader(login(user), group, topic)) as reader:
+        with closing(RecordingGroupMember(login(user), group, topic)) as reader:
             until(reader.poll)
 
     def refusal(act: Callable[[], object]) -> str | None:

@@ -10,10 +10,10 @@ from contextlib import closing, contextmanager
 import pytest
 
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.login import Token
+from bothends.brokers.kafka.login import OAuthTokenProvider
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import Reader, publish, reports_of
+from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.foreign import produce
 from tests.brokers.nodes import KafkaNode
@@ -127,7 +127,7 @@ def test_a_token_travels_over_tls_unless_the_url_says_otherwise(nowhere: str, is
 def test_without_a_first_token_the_broker_is_away(nowhere: str, issuer: Issuer) -> None:
     issuer.away = True
     with closing(KafkaBroker(f"kafka://{nowhere}?{FROM}")) as broker:
-        for act in (lambda: broker.ping(HANG_S), lambda: broker.publisher("p"), lambda: Reader(broker, "g", "t")):
+        for act in (lambda: broker.ping(HANG_S), lambda: broker.publisher("p"), lambda: RecordingGroupMember(broker, "g", "t")):
             with pytest.raises(PublishError, match=r":token raised ConnectionError \(the issuer is away\)") as failed:
                 act()
             assert (failed.value.blame, failed.value.reason) == (Blame.BROKER, "no_password")
@@ -140,7 +140,7 @@ def test_a_later_failure_is_reported_and_the_last_token_stays(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.login._WAIT_S", HANG_S)
-    callback = Token(f"kafka://{nowhere}", FROM.partition("=")[2], {})
+    callback = OAuthTokenProvider(f"kafka://{nowhere}", FROM.partition("=")[2], {})
     first, issuer.away = callback(None)[0], True
     assert callback(None)[0] == first
     assert "the issuer is away" in str(outages.lasting(["password_from"], 0))
@@ -151,7 +151,7 @@ def test_a_later_failure_is_reported_and_the_last_token_stays(
 
 @pytest.mark.usefixtures("hasty")
 def test_clients_do_not_wait_for_a_function_that_hangs(nowhere: str, issuer: Issuer, monkeypatch: pytest.MonkeyPatch) -> None:
-    callback = Token(f"kafka://{nowhere}", FROM.partition("=")[2], {})
+    callback = OAuthTokenProvider(f"kafka://{nowhere}", FROM.partition("=")[2], {})
     first = callback(None)[0]
     with hanging(monkeypatch, issuer) as calls:
         assert [callback(None)[0] for _ in range(3)] == [first] * 3
@@ -169,7 +169,7 @@ def test_on_a_node_events_flow_while_the_function_hangs(
 ) -> None:
     with closing(KafkaBroker(node.guarded_url)) as broker:
         broker.create_topic("hang", 1)
-        with closing(Reader(broker, "i", "hang")) as reader:
+        with closing(RecordingGroupMember(broker, "i", "hang")) as reader:
             publisher = broker.publisher("p")
             publisher.send(0, numbered("hang", 0, 1))
             reader.read(1)
@@ -189,7 +189,7 @@ def test_on_a_node_every_kind_of_client_logs_in(node: TokenNode) -> None:
         assert broker.create_topic("all", 1)
         publish(broker, numbered("all", 0, 1))
         produce(node.url.removeprefix("kafka://"), "all", b"k", b"odd", [(b"\xff", b"1")])  # is fetched by a client of its own
-        with closing(Reader(broker, "g", "all")) as reader:
+        with closing(RecordingGroupMember(broker, "g", "all")) as reader:
             reader.ack(reader.read(2))
         assert list(reader.records[1].headers) == [("\udcff", b"1")]
         assert values(broker.read("all", partition=0, offset=0, max_records=1)) == [b"0"]
@@ -218,7 +218,7 @@ def test_on_a_node_clients_outlive_their_tokens_and_an_outage_of_the_issuer(
     with closing(KafkaBroker(node.url)) as plain, closing(KafkaBroker(node.guarded_url)) as broker:
         plain.create_topic("short", 1)
         publisher = broker.publisher("p")
-        with closing(Reader(broker, "h", "short")) as reader:
+        with closing(RecordingGroupMember(broker, "h", "short")) as reader:
             publisher.send(0, numbered("short", 0, 1))
             reader.read(1)
             issuer.away = True

@@ -5,8 +5,8 @@ import sys
 from unittest.mock import Mock
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.database_listener import Listener
-from bothends.brokers.log.quiet import Quiet
+from bothends.brokers.database_listener import NewRecordListener
+from bothends.brokers.log.quiet import CaughtUpPartitions
 
 
 def test_a_subscription_is_asked_only_about_its_own_partitions():
@@ -18,10 +18,10 @@ def test_a_subscription_is_asked_only_about_its_own_partitions():
             return super().__hash__()
 
     topics = [Topic(number) for number in range(100)]
-    listener = Listener(Mock(), Mock())
+    listener = NewRecordListener(Mock(), Mock())
     listener._looked_at, listener._listen_at = sys.float_info.max, math.inf
     for topic in topics:
-        listener._all.append(quiet := Quiet(listener._lock))
+        listener._all.append(quiet := CaughtUpPartitions(listener._lock))
         quiet.reading(Partition(topic, 0))
     listener._turn(Mock(listens=True, news=lambda wait_s: [(topic, 0) for topic in topics[1:]]))
     assert [quiet.news.is_set() for quiet in listener._all] == [False] + [True] * 99

@@ -15,17 +15,17 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Partition
-from bothends.brokers.database import DatabaseRecords
-from bothends.brokers.log.groups import GroupsInRows
-from bothends.brokers.log.log import Member
+from bothends.brokers.database import DatabaseRecordLog
+from bothends.brokers.log.groups import SqlConsumerGroupStore
+from bothends.brokers.log.log import ConsumerGroupMember
 from bothends.brokers.time_limit import poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores import open_store
 from bothends.stores.groups import GroupRows
 from bothends.stores.postgresql import log_tables
 from bothends.stores.postgresql.connection import PostgresqlConnection
-from bothends.stores.postgresql.log_connection import LogConnection
-from bothends.testing.conformance.members import Reader, publish
+from bothends.stores.postgresql.log_connection import BrokerDatabaseConnection
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import sql, tables_of
@@ -47,15 +47,17 @@ class Process(ExitStack):
         super().__init__()
         self.url, self.sent, self.prefix = direct, sent, f"n{uuid.uuid4().hex}"
         self.broker: Any = self.enter_context(closing(open_broker(url))).grouped(open_store(url))
-        self.readers: list[Reader] = []
+        self.readers: list[RecordingGroupMember] = []
 
     def topic(self, partitions: int = 1) -> str:
         self.broker.create_topic(name := f"t{uuid.uuid4().hex}", partitions)
         return name
 
-    def reader(self, topic: str, group: str | None = None) -> Reader:
+    def reader(self, topic: str, group: str | None = None) -> RecordingGroupMember:
         group = group or f"{self.prefix}-{len(self.readers)}"
-        self.readers.append(reader := self.enter_context(closing(Reader(self.broker, group, topic, database=MINE))))
+        self.readers.append(
+            reader := self.enter_context(closing(RecordingGroupMember(self.broker, group, topic, database=MINE)))
+        )
         return reader
 
     def poll(self) -> None:
@@ -83,11 +85,11 @@ class Process(ExitStack):
             query,
         )[0][0]
 
-    def seen(self, reader: Reader) -> float:
+    def seen(self, reader: RecordingGroupMember) -> float:
         return sql(self.url, "select seen from bothends.group_members where token = %s", member_of(reader).token)[0][0]
 
 
-def member_of(reader: Any) -> Member:
+def member_of(reader: Any) -> ConsumerGroupMember:
     return reader.subscription._member
 
 
@@ -100,12 +102,12 @@ def url(postgresql_url: str) -> Iterator[str]:
 @pytest.fixture
 def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     found: list[str] = []
-    ask, execute = LogConnection.ask, PostgresqlConnection.execute
+    ask, execute = BrokerDatabaseConnection.ask, PostgresqlConnection.execute
 
     def note(text: str) -> None:
         found.append(next((kind for part, kind in KINDS.items() if part in text), text))
 
-    monkeypatch.setattr(LogConnection, "ask", lambda one, text, *rest: note(text) or ask(one, text, *rest))
+    monkeypatch.setattr(BrokerDatabaseConnection, "ask", lambda one, text, *rest: note(text) or ask(one, text, *rest))
     monkeypatch.setattr(PostgresqlConnection, "execute", lambda one, what: note(what.text) or execute(one, what))
     return found
 
@@ -129,14 +131,14 @@ def test_idle_members_have_three_connections_and_share_each_statement(
     process.settle()
     assert process.broker.lag("any", topics[:1]), "as a verifier asks"
     sizes: set[tuple[str, int]] = set()
-    for kind, name in ((GroupRows, "renew"), (DatabaseRecords, "topics"), (DatabaseRecords, "owners")):
+    for kind, name in ((GroupRows, "renew"), (DatabaseRecordLog, "topics"), (DatabaseRecordLog, "owners")):
         plain = getattr(kind, name)
         monkeypatch.setattr(
             kind, name, lambda *given, f=plain, **named: sizes.add((f.__name__, len(given[1]))) or f(*given, **named)
         )
     assert process.beats(3).keys() == {"renewal", "look", "owners"}
     assert sizes == {("renew", count), ("topics", len(topics)), ("owners", count)}, "each statement serves all"
-    monkeypatch.setattr(GroupsInRows, "beat_s", LONG_S)
+    monkeypatch.setattr(SqlConsumerGroupStore, "beat_s", LONG_S)
     before = len(process.sent)
     for _ in range(20):
         process.poll()
@@ -159,8 +161,8 @@ def test_an_append_makes_only_the_readers_of_its_partition_read(process: Process
 
 
 def test_a_record_whose_notification_is_lost_is_read(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
-    reader, notifications, lost = process.reader(topic := process.topic()), LogConnection.notifications, []
-    monkeypatch.setattr(LogConnection, "notifications", lambda *given: lost.extend(notifications(*given)) or [])
+    reader, notifications, lost = process.reader(topic := process.topic()), BrokerDatabaseConnection.notifications, []
+    monkeypatch.setattr(BrokerDatabaseConnection, "notifications", lambda *given: lost.extend(notifications(*given)) or [])
     process.settle()
     publish(process.broker, numbered(topic, 0, 1))
     until(lambda: lost)
@@ -171,7 +173,7 @@ def test_a_record_whose_notification_is_lost_is_read(process: Process, monkeypat
 
 def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
-    topic, read = process.topic(), log_tables.PostgresqlLogTables.read
+    topic, read = process.topic(), log_tables.PostgresqlBrokerTables.read
     records = process.enter_context(closing(process.broker.open_records()))
     records.quiet = quiet = records._listener.add()
     assert quiet.news.wait(HANG_S)
@@ -185,7 +187,7 @@ def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatc
     asked = (Partition(topic, 0), 0, 10, records.topic(topic).id)
     records.version()
     with monkeypatch.context() as patch:
-        patch.setattr(log_tables.PostgresqlLogTables, "read", overtaken)
+        patch.setattr(log_tables.PostgresqlBrokerTables, "read", overtaken)
         assert records.read(*asked) == []
     assert values(records.read(*asked)) == [b"0"]
 
@@ -235,7 +237,7 @@ def test_a_slow_broker_costs_no_lease_and_one_that_is_away_does(process: Process
         raise PublishError("no answer", blame=Blame.BROKER, reason="unavailable")
 
     with monkeypatch.context() as patch:
-        patch.setattr(DatabaseRecords, "topics", topics)
+        patch.setattr(DatabaseRecordLog, "topics", topics)
         assert asked.wait(HANG_S)
         for _ in range(2):
             until(lambda seen=process.seen(reader): process.seen(reader) > seen)  # noqa: B008
@@ -345,12 +347,14 @@ def test_a_refused_connection_is_no_outage(
 
 
 def test_in_an_outage_one_thread_tries_for_all(url: str, nowhere: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    trying, connect = list[str](), LogConnection.__init__
+    trying, connect = list[str](), BrokerDatabaseConnection.__init__
     monkeypatch.setattr(
-        LogConnection, "__init__", lambda *given: trying.append(threading.current_thread().name) or connect(*given)
+        BrokerDatabaseConnection, "__init__", lambda *given: trying.append(threading.current_thread().name) or connect(*given)
     )
     with closing(open_broker(f"postgresql://shop@{nowhere}/shop")) as broker, ExitStack() as stack:
-        readers = [stack.enter_context(closing(Reader(broker.grouped(open_store(url)), f"g{n}", "t"))) for n in range(30)]
+        readers = [
+            stack.enter_context(closing(RecordingGroupMember(broker.grouped(open_store(url)), f"g{n}", "t"))) for n in range(30)
+        ]
         until(lambda: [reader.poll(timeout_s=0.0) for reader in readers] and trying.count("bothends-listener") > 3)
         assert set(trying) <= {"bothends-listener", "bothends-topics"}
 
@@ -383,7 +387,7 @@ def test_a_member_rests_until_it_is_needed(process: Process, cause: str) -> None
     process.settle()
 
     def is_needed() -> bool:
-        if threading.current_thread().name == "bothends-alarm":
+        if threading.current_thread().name == "bothends-idle-waker":
             asked.set()
         return needed.is_set()
 

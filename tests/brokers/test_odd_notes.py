@@ -10,7 +10,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId
 from bothends.brokers.kafka import positions
 from bothends.brokers.mqtt.notes import topic_note
-from bothends.brokers.rabbitmq.topics import Notes
+from bothends.brokers.rabbitmq.topics import RabbitMetadataStore
 from bothends.brokers.servicebus import entities
 from bothends.errors import BothendsError
 from tests.brokers.mosquitto import plain
@@ -59,7 +59,7 @@ def test_an_overwritten_note_in_mqtt_is_named_in_an_error(mqtt_url, topic_prefix
 def test_an_overwritten_note_in_rabbitmq_is_named_in_an_error(amqp_url, topic_prefix):
     topic = f"{topic_prefix}odd"
     with closing(open_broker(amqp_url)) as broker:
-        notes = Notes(broker._records._session().connection)
+        notes = RabbitMetadataStore(broker._records._session().connection)
         try:
             for note in OBJECTS:
                 notes.write(f"{topic}.about", note)

@@ -19,15 +19,15 @@ import pytest
 from bothends.admin.status import outbox_status
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
-from bothends.brokers.database import DatabaseRecords
-from bothends.brokers.log.memberships import _Heartbeats
+from bothends.brokers.database import DatabaseRecordLog
+from bothends.brokers.log.memberships import _GroupHeartbeatTask
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import Published
+from bothends.relay.events import RecordsPublished
 from bothends.stores import open_store
 from bothends.stores.steps import run
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.acceptance.servers import Server, servers
 from tests.brokers.patience import LONG_S, returned, running
@@ -121,7 +121,10 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
         stack.callback(thread.join, HANG_S)
         stack.callback(stop.set)
         add(pg_database, 0, 3)  # the standby is not running, and never gets these
-        with closing(Reader(broker, "ahead", "t")) as ahead, closing(Reader(broker, "level", "whole")) as level:
+        with (
+            closing(RecordingGroupMember(broker, "ahead", "t")) as ahead,
+            closing(RecordingGroupMember(broker, "level", "whole")) as level,
+        ):
             ahead.ack(ahead.read(8))
             level.ack(level.read(5))
         with closing(store.connect()) as connection:
@@ -135,12 +138,15 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
         until(lambda: ended)
         assert "has lost confirmed records of 1 partitions (t[0])" in str(ended[0])
         publish(broker, numbered("whole", 5, 6))
-        with closing(Reader(broker, "level", "whole")) as level:
+        with closing(RecordingGroupMember(broker, "level", "whole")) as level:
             assert values(level.read(1)) == [b"5"], "a consumer that has lost nothing goes on"
-        with closing(Reader(broker, "ahead", "t")) as ahead, pytest.raises(PositionLost, match=r"failover .* --to 5$"):
+        with (
+            closing(RecordingGroupMember(broker, "ahead", "t")) as ahead,
+            pytest.raises(PositionLost, match=r"failover .* --to 5$"),
+        ):
             ahead.read(1)
         broker.set_position("ahead", RecordPosition("t", 0, 5))
-        with closing(Reader(broker, "ahead", "t")) as ahead:
+        with closing(RecordingGroupMember(broker, "ahead", "t")) as ahead:
             assert values(ahead.read(20))[:20] == [b"%d" % n for n in range(10, 30)]
 
 
@@ -200,7 +206,7 @@ def test_a_service_that_goes_back_together_with_its_broker_needs_no_repair(tmp_p
 
 
 def test_a_member_that_reads_the_shorter_log_before_it_hears_of_the_failover_goes_on(monkeypatch) -> None:
-    may_renew, renew, read = threading.Event(), _Heartbeats.round, DatabaseRecords.read
+    may_renew, renew, read = threading.Event(), _GroupHeartbeatTask.round, DatabaseRecordLog.read
 
     def renewing(*arguments):
         assert may_renew.wait(HANG_S)
@@ -213,8 +219,8 @@ def test_a_member_that_reads_the_shorter_log_before_it_hears_of_the_failover_goe
             may_renew.set()
             raise
 
-    monkeypatch.setattr(_Heartbeats, "round", renewing)
-    monkeypatch.setattr(DatabaseRecords, "read", reading)
+    monkeypatch.setattr(_GroupHeartbeatTask, "round", renewing)
+    monkeypatch.setattr(DatabaseRecordLog, "read", reading)
     may_renew.set()
     with servers() as folder, ExitStack() as stack:
         primary = Server(15, folder, "primary")
@@ -228,7 +234,7 @@ def test_a_member_that_reads_the_shorter_log_before_it_hears_of_the_failover_goe
         url = f"postgresql://postgres@{hosts}/postgres"
         broker = stack.enter_context(closing(open_broker(url))).grouped(open_store(url))
         publish(broker, numbered("t", 2, 5))  # the standby is not running, and never gets these
-        reader = stack.enter_context(closing(Reader(broker, "g", "t")))
+        reader = stack.enter_context(closing(RecordingGroupMember(broker, "g", "t")))
         stack.callback(may_renew.set)
         reader.ack(reader.read(5))
         may_renew.clear()
@@ -248,7 +254,7 @@ def relay_one(database: str, broker_url: str, number: int, *, killed: bool = Fal
     stop = threading.Event()
 
     def observe(event: object) -> None:
-        if isinstance(event, Published):
+        if isinstance(event, RecordsPublished):
             stop.set()
             if killed:
                 raise Killed

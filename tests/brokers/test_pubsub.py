@@ -18,12 +18,12 @@ from grpc_status import rpc_status
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.pubsub.client import GLOBAL, Client, Target
+from bothends.brokers.pubsub.client import GLOBAL, PubSubClient, PubSubSettings
 from bothends.brokers.pubsub.messages import encode, record_of
 from bothends.brokers.pubsub.pulling import PubSubQueue
 from bothends.brokers.pubsub.risks import exports, topic_risks
-from bothends.brokers.queue.contract import Place
-from bothends.brokers.queue.leased import LeasedReader
+from bothends.brokers.queue.contract import ConsumerQueueId
+from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import publish, reports_of
@@ -32,7 +32,7 @@ from tests.brokers.test_pubsub_front import Front, Plain, hang, refuse
 from tests.waiting import HANG_S, until
 
 GROUP = "shop.stock"
-TARGET = Target("pubsub://127.0.0.1:1/shop?emulator=true", {})
+TARGET = PubSubSettings("pubsub://127.0.0.1:1/shop?emulator=true", {})
 """Only names things."""
 
 
@@ -63,7 +63,7 @@ def topic(broker, front, topic_prefix):
     yield name
     front.before.clear()
     with broker.queues.server() as server:
-        server.delete(Place(GROUP, name))
+        server.delete(ConsumerQueueId(GROUP, name))
     broker.delete_topic(name)
 
 
@@ -119,7 +119,7 @@ def test_only_an_emulator_is_spoken_to_without_tls(monkeypatch, front):
 
 def test_names_that_pub_sub_forbids_do_not_collide(broker, topic_prefix):
     names = ["a", "1st", "x1st", "google", "GOOGLE", "a~b", "a-b", "n" * 249, "n" * 248 + "m"]
-    paths = {TARGET.subscription(Place(group, topic)).rpartition("/")[2] for group in names for topic in names}
+    paths = {TARGET.subscription(ConsumerQueueId(group, topic)).rpartition("/")[2] for group in names for topic in names}
     assert len(paths) == len(names) ** 2
     assert all(path[0].isalpha() and path[:4].lower() != "goog" and len(path) <= 255 for path in paths)
     name = f"1{topic_prefix}".ljust(249, "n")
@@ -309,7 +309,7 @@ def test_the_owner_fits_into_labels_and_keeps_the_others(broker, front, topic):
     before = broker.queues.state(GROUP, topic)
     with broker.queues.server() as server:
         for name in ("sqlite:///" + "É" * 400, "postgresql://db/shop"):
-            server.set_owner(Place(GROUP, topic), DatabaseId("A/1", name))
+            server.set_owner(ConsumerQueueId(GROUP, topic), DatabaseId("A/1", name))
     assert broker.queues.state(GROUP, topic) == before._replace(owner=DatabaseId("A/1", "postgresql://db/shop"))
     assert (before.waiting, before.oldest_s, before.risks, len(before.id)) == (None, None, (), 32)
     values = [value for one in front.requests["UpdateSubscription"] for value in one.subscription.labels.values()]
@@ -389,13 +389,13 @@ def test_the_risks_of_a_topic_are_asked_for(broker, front):
 
 
 def test_all_pages_of_subscriptions_are_read(broker, front):
-    prefix = Target(front.url, {}).subscriptions(GROUP)
+    prefix = PubSubSettings(front.url, {}).subscriptions(GROUP)
     front.before["ListSubscriptions"] = lambda request, _: sdk.ListSubscriptionsResponse(
         subscriptions=[{"name": f"{prefix}page{request.page_token}"}, {"name": f"{prefix[:-1]}2~other"}],
         next_page_token="" if request.page_token else "2",
     )
     with broker.queues.server() as server:
-        assert server.places(GROUP) == [Place(GROUP, "page"), Place(GROUP, "page2")]
+        assert server.places(GROUP) == [ConsumerQueueId(GROUP, "page"), ConsumerQueueId(GROUP, "page2")]
 
 
 # Reading
@@ -424,10 +424,10 @@ def test_pull_request_lost_with_the_server(broker, front, topic):
 
 @pytest.fixture
 def queue(front, plain, topic):
-    target = Target(front.url, {})
-    found = plain.subscriber.get_subscription(subscription=target.subscription(Place(GROUP, topic)))
+    target = PubSubSettings(front.url, {})
+    found = plain.subscriber.get_subscription(subscription=target.subscription(ConsumerQueueId(GROUP, topic)))
     front.requests.clear()
-    with closing(PubSubQueue(Client(target), found, Partition(topic, 0))) as queue:
+    with closing(PubSubQueue(PubSubClient(target), found, Partition(topic, 0))) as queue:
         yield queue
 
 
@@ -443,7 +443,7 @@ def test_an_idle_wait_costs_two_requests_and_finds_a_replaced_subscription(queue
 
 def test_an_idle_worker_makes_360_requests_an_hour(front, topic, monkeypatch):
     """With the default wait. Each pull times out at once, and moves the reader's clock on by its time limit."""
-    now_s, made, call = 0.0, [], Client.call
+    now_s, made, call = 0.0, [], PubSubClient.call
 
     def timed(client, method, path, request, timeout_s=0.0):
         nonlocal now_s
@@ -452,8 +452,8 @@ def test_an_idle_worker_makes_360_requests_an_hour(front, topic, monkeypatch):
         return call(client, method, path, request, HANG_S)
 
     front.before["Pull"] = refuse(StatusCode.DEADLINE_EXCEEDED)
-    monkeypatch.setattr(Client, "call", timed)
-    monkeypatch.setattr("bothends.brokers.pubsub.server.LeasedReader", partial(LeasedReader, now=lambda: now_s))
+    monkeypatch.setattr(PubSubClient, "call", timed)
+    monkeypatch.setattr("bothends.brokers.pubsub.server.LeasedQueueReader", partial(LeasedQueueReader, now=lambda: now_s))
     with closing(open_broker(front.url)) as broker, closing(Taker(broker, GROUP, topic)) as taker:
         until(lambda: taker.poll() == [] and made[-1][0] >= 60 + 3_600)
     assert Counter(method for at_s, method in made if 60 <= at_s < 60 + 3_600) == {"pull": 180, "get_subscription": 180}
@@ -507,6 +507,6 @@ def test_a_stop_gives_a_key_back_in_order(broker, topic):
 def test_a_subscription_that_another_tool_has_made_gets_an_id_from_its_first_worker(broker, front, topic):
     front.changes = {"labels": {}}
     with broker.queues.server() as server:
-        assert server.state(Place(GROUP, topic)).id == ""
-        server.set_owner(Place(GROUP, topic), DatabaseId("1", "postgresql://db/shop"))
+        assert server.state(ConsumerQueueId(GROUP, topic)).id == ""
+        server.set_owner(ConsumerQueueId(GROUP, topic), DatabaseId("1", "postgresql://db/shop"))
     assert len(front.requests["UpdateSubscription"][-1].subscription.labels["bothends-id"]) == 32

@@ -6,15 +6,15 @@ from contextlib import ExitStack, closing, contextmanager
 import pytest
 
 from bothends.brokers import open_broker
-from bothends.brokers.pubsub.client import Client, Target
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.pubsub.client import PubSubClient, PubSubSettings
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.testing.conformance.queue_brokers import QueueConformance
 from tests.brokers.test_pubsub_front import Front
 
 
 def _call(broker, method, request):
     """Makes a request of the SDK as it is, with the endpoint and the credentials of the broker's URL."""
-    with closing(Client(Target(broker.url, {}))) as client:
+    with closing(PubSubClient(PubSubSettings(broker.url, {}))) as client:
         return client.call(method, "", request, 60)
 
 
@@ -35,12 +35,16 @@ class TestPubSub(QueueConformance):
             yield broker
 
     def write(self, broker, topic, bodies):
-        _call(broker, "publish", {"topic": Target(broker.url, {}).topic(topic), "messages": [{"data": one} for one in bodies]})
+        _call(
+            broker,
+            "publish",
+            {"topic": PubSubSettings(broker.url, {}).topic(topic), "messages": [{"data": one} for one in bodies]},
+        )
 
     @contextmanager
     def foreign_queue(self, broker, bodies):
-        target, name = Target(broker.url, {}), f"conformance-{uuid.uuid4().hex}"
-        path = target.subscription(Place("", f"queue:{name}"))
+        target, name = PubSubSettings(broker.url, {}), f"conformance-{uuid.uuid4().hex}"
+        path = target.subscription(ConsumerQueueId("", f"queue:{name}"))
         broker.create_topic(name, 1)
         _call(broker, "create_subscription", {"name": path, "topic": target.topic(name)})
         try:
@@ -51,13 +55,13 @@ class TestPubSub(QueueConformance):
             broker.delete_topic(name)
 
     def limit_deliveries(self, broker, group, topic, most):
-        target = Target(broker.url, {})
+        target = PubSubSettings(broker.url, {})
         policy = {"dead_letter_topic": target.topic(topic), "max_delivery_attempts": most}
         _call(
             broker,
             "update_subscription",
             {
-                "subscription": {"name": target.subscription(Place(group, topic)), "dead_letter_policy": policy},
+                "subscription": {"name": target.subscription(ConsumerQueueId(group, topic)), "dead_letter_policy": policy},
                 "update_mask": {"paths": ["dead_letter_policy"]},
             },
         )

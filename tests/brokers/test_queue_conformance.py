@@ -7,7 +7,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.testing.conformance.queue_brokers import QueueConformance
 
 
@@ -31,9 +31,9 @@ class TestMemoryQueue(QueueConformance):
     @contextmanager
     def foreign_queue(self, broker, bodies):
         name = f"queue:{uuid.uuid4().hex}"
-        broker.server.declare(Place("", name), ordered=False)
+        broker.server.declare(ConsumerQueueId("", name), ordered=False)
         broker.server.send(name, [Outgoing(name, b"key", body, []) for body in bodies])
         yield name
 
     def limit_deliveries(self, broker, group, topic, most):
-        broker.server.declare(Place(group, topic), deliveries_max=most)
+        broker.server.declare(ConsumerQueueId(group, topic), deliveries_max=most)

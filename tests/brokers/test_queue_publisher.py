@@ -6,7 +6,7 @@ from collections import defaultdict
 import pytest
 
 from bothends.brokers.contract import Outgoing
-from bothends.brokers.queue.contract import Encoded, Sending, digest_of
+from bothends.brokers.queue.contract import EncodedMessage, SendBatchSettings, digest_of
 from bothends.brokers.queue.publisher import QueuePublisher
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.members import reports_of
@@ -24,7 +24,7 @@ class Service:
         self.requests, self.accepted, self.faults = [], [], defaultdict(list, faults or {})
         self._lock = threading.Lock()
         self.publisher = QueuePublisher(
-            lambda: self, Sending(lambda record: Encoded(record, 100), 10, bytes_max, keys, threads)
+            lambda: self, SendBatchSettings(lambda record: EncodedMessage(record, 100), 10, bytes_max, keys, threads)
         )
 
     def send(self, topic, messages):

@@ -12,14 +12,14 @@ from pika.adapters.thread_safe_connection import Connection
 from bothends import ForeignJson, Service, event
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.testing.conformance.queue_brokers import Taker
 from bothends.worker import Worker
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 from bothends.worker.queue_prefetch import SOON_S, QueuePrefetch
 from tests.brokers import test_pubsub_conformance, test_servicebus_conformance
 from tests.brokers.plain_sqs import plain_queue, sdk
@@ -139,7 +139,7 @@ def test_clean_restarts_send_nothing_to_the_native_dead_letter_queue(sqs_url, tm
 def test_a_worker_that_stops_runs_what_it_has_taken_for_quick_handlers(tmp_path, topic_prefix, monkeypatch):
     monkeypatch.setattr("bothends.worker.worker.SOON_S", HANG_S)  # every handler is quick
     monkeypatch.setattr("bothends.worker.worker._FINISHING_SHARE", 0.9)
-    broker, place = open_broker(f"memqueue://{topic_prefix}"), Place("", "queue:mails")
+    broker, place = open_broker(f"memqueue://{topic_prefix}"), ConsumerQueueId("", "queue:mails")
     broker.server.declare(place, ordered=False)
     broker.server.send(place.topic, [Outgoing(place.topic, None, b'{"n": %d}' % n, []) for n in range(100)])
     messages = broker.server.stored(place).messages
@@ -183,7 +183,7 @@ PARTITION = Partition("t", 0)
 
 
 def worker_with(threads):
-    in_flight = InFlight(threads, 100, soon_s=1.0)
+    in_flight = InFlightTracker(threads, 100, soon_s=1.0)
     in_flight.assign([PARTITION])
     in_flight.mark_checked(in_flight.unchecked_assignment())
     return in_flight
@@ -221,7 +221,7 @@ def test_threads_are_not_left_idle_by_messages_that_wait_for_their_key():
 def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages():
     in_flight, now_s, batches = worker_with(1), 0.0, []
     for number in range(100):
-        in_flight.take_in_key(Lease(OrderingKey("t", True, b"%d" % number), "retrying", 1))
+        in_flight.take_in_key(BlockedKeyLease(OrderingKey("t", True, b"%d" % number), "retrying", 1))
     while len(batches) < 3 and now_s < 5:
         work = in_flight.hand_out(0, 100, now_s)
         take_in(in_flight, [None] * in_flight.count_records_to_fetch(now_s))  # the poll thread never finds the thread free
@@ -248,7 +248,7 @@ def test_gap_patience_does_not_run_out_while_a_retry_keeps_the_worker_from_askin
     """The missing version may be in the queue, and a key whose patience is over would run before it."""
     in_flight = worker_with(1)
     for key in (b"a", b"b"):
-        in_flight.take_in_key(Lease(OrderingKey("t", True, key), "retrying", 1))
+        in_flight.take_in_key(BlockedKeyLease(OrderingKey("t", True, key), "retrying", 1))
     first = in_flight.hand_out(0, 1, 0.0)
     assert (in_flight.count_records_to_fetch(0.0), in_flight.has_lasting_backlog()) == (
         1,

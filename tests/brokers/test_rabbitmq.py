@@ -20,14 +20,14 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Records
 from bothends.brokers.rabbitmq.connection import RabbitConnection
-from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
-from bothends.brokers.rabbitmq.topics import Notes, refusal_of
+from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
+from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, refusal_of
 from bothends.brokers.time_limit import poll_limit
 from bothends.codecs.cloudevents import from_record
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import Reader, publish, reports_of
+from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
 from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.brokers.patience import returned
 from tests.waiting import HANG_S, until
@@ -93,7 +93,7 @@ def test_a_plain_consumer_binds_a_queue_of_its_own(rabbitmq: Broker, topic: str,
 
 
 def test_messages_of_a_plain_producer_are_handled(rabbitmq: Broker, topic: str, plain: Connection, topic_prefix: str) -> None:
-    reader = Reader(rabbitmq, f"{topic_prefix}stock", topic)
+    reader = RecordingGroupMember(rabbitmq, f"{topic_prefix}stock", topic)
     channel = plain.channel()
     for number in range(20):
         properties = pika.BasicProperties(message_id=f"m{number}", app_id="legacy", content_type="application/json")
@@ -237,7 +237,7 @@ def test_a_known_topic_does_not_seem_deleted_when_its_note_comes_late(
     known = records.topic(topic)
     records._last.topics.forget(topic)  # as after a while: it asks anew
     with monkeypatch.context() as late:
-        late.setattr(Notes, "read", lambda *_: None)
+        late.setattr(RabbitMetadataStore, "read", lambda *_: None)
         assert records.topic(topic) == known is not None
 
 
@@ -253,19 +253,23 @@ def test_a_poll_checks_a_known_topic_with_one_request(topic: str, records: Any, 
 def test_a_note_that_comes_late_is_not_replaced(
     rabbitmq: Broker, topic: str, records: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def read(notes: Notes, name: str, *given: Any, **options: Any) -> bytes | None:
+    def read(notes: RabbitMetadataStore, name: str, *given: Any, **options: Any) -> bytes | None:
         """Finds nothing until the caller has written, or has given up."""
         return in_time(notes, name, *given, **options) if name in written else None
 
-    def send(notes: Notes, exchange: str, *bodies: bytes) -> None:
+    def send(notes: RabbitMetadataStore, exchange: str, *bodies: bytes) -> None:
         plain_send(notes, exchange, *bodies)
         written.add(exchange.removesuffix(".new"))
 
     group, first, written = f"{topic}.g", DatabaseId("a", "one"), set[str]()
-    before, in_time, plain_send = (rabbitmq.topic_ids([topic]), records.owner(group, first)), Notes.read, Notes.send
+    before, in_time, plain_send = (
+        (rabbitmq.topic_ids([topic]), records.owner(group, first)),
+        RabbitMetadataStore.read,
+        RabbitMetadataStore.send,
+    )
     with monkeypatch.context() as late:
-        late.setattr(Notes, "read", read)
-        late.setattr(Notes, "send", send)
+        late.setattr(RabbitMetadataStore, "read", read)
+        late.setattr(RabbitMetadataStore, "send", send)
         said = rabbitmq.create_topic(topic, 8), records.owner(group, DatabaseId("b", "other"))
     after = {topic: records.topic(topic).id}, records.owner(group, first)
     records.disown(group)
@@ -312,7 +316,7 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
     name = f"{topic_prefix}short"
     short = open_broker(amqp_url, retention_days=1 / 86_400, segment_mb=0.02)
     assert short.create_topic(name, 1)
-    reader = Reader(rabbitmq, f"{topic_prefix}slow", name)
+    reader = RecordingGroupMember(rabbitmq, f"{topic_prefix}slow", name)
     publish(rabbitmq, numbered(name, 0, 3))
     reader.ack(reader.read(3)[:1])
     reader.close()
@@ -332,7 +336,7 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
 
     until(cut)
     [left] = log_of(rabbitmq, name)
-    again = Reader(rabbitmq, f"{topic_prefix}slow", name)
+    again = RecordingGroupMember(rabbitmq, f"{topic_prefix}slow", name)
     with pytest.raises(PositionLost) as loss:
         until(lambda: again.poll() != [])
     assert (loss.value.position, loss.value.low) == (1, left.origin.offset)
@@ -346,11 +350,11 @@ def test_the_border_of_two_segments_is_no_loss(amqp_url: str, rabbitmq: Broker, 
     name, bodies = f"{topic_prefix}segments", [b"%d" % n * 12_000 for n in range(7)]
     with closing(open_broker(amqp_url, segment_mb=0.02)) as small:
         assert small.create_topic(name, 1)
-    with closing(Reader(rabbitmq, f"{topic_prefix}running", name)) as running:
+    with closing(RecordingGroupMember(rabbitmq, f"{topic_prefix}running", name)) as running:
         for count, body in enumerate(bodies, 1):
             publish(rabbitmq, [Outgoing(name, b"k", body, [])])
             running.read(count)
-            with closing(Reader(rabbitmq, f"{topic_prefix}restarted", name)) as restarted:
+            with closing(RecordingGroupMember(rabbitmq, f"{topic_prefix}restarted", name)) as restarted:
                 assert values(restarted.read(1)) == [body]
                 restarted.ack()
     assert values(running.records) == values(log_of(rabbitmq, name)) == bodies
@@ -362,13 +366,13 @@ def test_a_message_that_is_read_while_it_arrives_breaks_no_connection(amqp_url: 
     """The connection's thread is held at the point where it has handed over the message."""
     was_read = threading.Event()
 
-    class Held(Arrivals):
+    class Held(MessageArrivalCounter):
         def add(self) -> None:
             super().add()
             was_read.wait(HANG_S)
 
     with closing(RabbitConnection(pika.URLParameters(amqp_url))) as connection:
-        reader = StreamReader(connection, Partition(topic, 1), 0, "log", Held())
+        reader = RabbitStreamReader(connection, Partition(topic, 1), 0, "log", Held())
         publish(rabbitmq, [Outgoing(topic, b"k", b"paid", [])])
         until(lambda: values(reader.read(1)) == [b"paid"])
         was_read.set()
@@ -393,11 +397,11 @@ def test_a_note_that_is_removed_as_its_reader_leaves_breaks_no_connection(
             self.soon(close)
 
     with closing(RabbitConnection(pika.URLParameters(amqp_url), 20.0)) as writer:
-        Notes(writer).write(name, b"text")
+        RabbitMetadataStore(writer).write(name, b"text")
     with closing(Held(pika.URLParameters(amqp_url))) as connection:
-        assert Notes(connection).read(name) == b"text"
+        assert RabbitMetadataStore(connection).read(name) == b"text"
         assert closed.wait(HANG_S)
-        assert Notes(connection).read(name) is None
+        assert RabbitMetadataStore(connection).read(name) is None
 
 
 def test_a_stream_that_is_deleted_by_hand_is_named(rabbitmq: Broker, topic: str, plain: Connection, records: Records) -> None:
@@ -496,11 +500,14 @@ def test_a_network_that_swallows_everything_hangs_nobody(
     """A poll that hangs looks like a handler that hangs, and costs a message its life. So each wait ends with its poll."""
     lost: list[str] = []
     there = urlsplit(amqp_url)
-    proxies = Proxies({"broker": Address(str(there.hostname), there.port or 5672)})
+    proxies = ProxyProcessController({"broker": Address(str(there.hostname), there.port or 5672)})
     try:
         host, port = proxies.addresses["broker"]
         far = open_broker(there._replace(netloc=f"{there.username}:{there.password}@{host}:{port}").geturl())
-        reader, publisher = Reader(far.grouped(groups_store), f"{topic_prefix}stock", topic), far.publisher("test")
+        reader, publisher = (
+            RecordingGroupMember(far.grouped(groups_store), f"{topic_prefix}stock", topic),
+            far.publisher("test"),
+        )
         publisher.send(0, numbered(topic, 0, 20))
         assert reports_of(publisher, 1) == {0: {}}
         reader.read(20)

@@ -18,8 +18,8 @@ from bothends.brokers.contract import Broker, Outgoing, Partition, StartAt
 from bothends.brokers.log.log import Records, since
 from bothends.brokers.rabbitmq.connection import unavailable
 from bothends.brokers.rabbitmq.messages import message_of, record_of
-from bothends.brokers.rabbitmq.publishing import ConfirmedChannel
-from bothends.brokers.rabbitmq.topics import Retention, refusal_of
+from bothends.brokers.rabbitmq.publishing import PublisherConfirmChannel
+from bothends.brokers.rabbitmq.topics import StreamRetentionSettings, refusal_of
 from bothends.brokers.rabbitmq.wire import frames_of
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.requests import REPLY_QUEUE, TO_QUEUES
@@ -27,7 +27,7 @@ from bothends.core.retention import inbox_keep_s
 from bothends.core.retry import Retry
 from bothends.errors import ConfigError, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.neighbours import NeighbourConformance
 from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.waiting import HANG_S, until
@@ -86,19 +86,19 @@ def test_no_event_is_lost_if_another_relay_binds_a_new_exchange_before_the_confi
 ) -> None:
     assert records.append(numbered(topic, 0, 1), HANG_S) == {}
     declare_anew(plain, topic)
-    watcher, write = plain.channel(), ConfirmedChannel._write
+    watcher, write = plain.channel(), PublisherConfirmChannel._write
     queue = watcher.queue_declare("", exclusive=True).method.queue
     watcher.queue_bind(queue, topic, "#")
 
-    def write_and_let_another_publish(self: ConfirmedChannel, messages: Any) -> None:
-        monkeypatch.setattr(ConfirmedChannel, "_write", write)
+    def write_and_let_another_publish(self: PublisherConfirmChannel, messages: Any) -> None:
+        monkeypatch.setattr(PublisherConfirmChannel, "_write", write)
         watcher.basic_publish(*message_of(numbered(topic, 1, 2)[0], 0))  # the held thread could not send it
         until(lambda: watcher.basic_get(queue, auto_ack=True)[0] is not None)
         publish(rabbitmq, numbered(topic, 2, 3))
         to_no_queue = Outgoing(TO_QUEUES, None, b"", [(REPLY_QUEUE, b"nobody")])
         write(self, [frames_of(to_no_queue, 0, self._channel.channel_number, 4096)])
 
-    monkeypatch.setattr(ConfirmedChannel, "_write", write_and_let_another_publish)
+    monkeypatch.setattr(PublisherConfirmChannel, "_write", write_and_let_another_publish)
     assert records.append(numbered(topic, 1, 2), HANG_S) == {}
     assert values(log_of(rabbitmq, topic)) == [b"0", b"2", b"1"]
 
@@ -165,7 +165,7 @@ def test_no_event_is_lost_to_a_stream_that_is_declared_anew(
     declare_anew(plain, topic)
     assert records.append(numbered(topic, 0, 3), HANG_S) == {}
     channel.queue_delete(f"{topic}-0")
-    channel.queue_declare(f"{topic}-0", durable=True, arguments=Retention(7 * 86_400, 100).arguments())
+    channel.queue_declare(f"{topic}-0", durable=True, arguments=StreamRetentionSettings(7 * 86_400, 100).arguments())
     assert [error.reason for error in records.append(numbered(topic, 3, 5), HANG_S).values()] == ["unknown_topic"] * 2
     assert records.create(topic, 1)
     assert records.append(numbered(topic, 3, 5), HANG_S) == {}
@@ -195,7 +195,7 @@ def test_a_topic_that_is_made_anew_after_the_server_closed_its_watcher_has_a_new
 
 
 def test_a_stream_is_not_read_as_a_queue(rabbitmq: Broker, topic: str, topic_prefix: str) -> None:
-    reader = Reader(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")
+    reader = RecordingGroupMember(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")
     with closing(reader), pytest.raises(ConfigError, match=r"is a stream.*quorum queue"):
         until(reader.poll)
 
@@ -383,7 +383,9 @@ def test_a_message_whose_headers_nest_deeply_arrives(
     try:
         channel.basic_publish(topic, "order.placed", b"deep", properties)
         channel.basic_publish(topic, "order.placed", b"next")
-        with closing(Reader(rabbitmq, f"{topic_prefix}mails", topic if source == "topic" else f"queue:{queue}")) as reader:
+        with closing(
+            RecordingGroupMember(rabbitmq, f"{topic_prefix}mails", topic if source == "topic" else f"queue:{queue}")
+        ) as reader:
             until(lambda: reader.poll() and reader.records[-1].value == b"next")
     finally:
         channel.queue_delete(queue)

@@ -14,7 +14,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import Reader
+from bothends.testing.conformance.members import RecordingGroupMember
 from bothends.testing.conformance.topics import log_of, numbered
 from tests.brokers.nodes import Node, RabbitMQNode
 from tests.waiting import HANG_S, until
@@ -54,7 +54,7 @@ def test_what_was_confirmed_survives_a_kill_and_everybody_goes_on(node: Node, br
     node.up()
     topic, keys = f"{topic_prefix}killed", 11
     broker.create_topic(topic, 3)
-    reader, publisher = Reader(broker, f"{topic_prefix}stock", topic), broker.publisher("test")
+    reader, publisher = RecordingGroupMember(broker, f"{topic_prefix}stock", topic), broker.publisher("test")
     confirmed: set[int] = set()
     sent = 0
 
@@ -108,7 +108,7 @@ def test_a_server_that_neither_accepts_nor_refuses(node: Node, broker: Broker, t
 
         until(lambda: "takes no messages now" in refusal(lambda: records.append(batch, 0.1)))
         until(lambda: "takes no messages now" in refusal(lambda: relays.ping(1.0)))
-        reader = Reader(broker, f"{topic_prefix}stock", topic)
+        reader = RecordingGroupMember(broker, f"{topic_prefix}stock", topic)
         reader.read(10)
         reader.ack()
         reader.close()

@@ -14,15 +14,15 @@ import pytest
 
 from bothends import Service
 from bothends.admin import status
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.relay import Relay, RelaySettings
-from bothends.repairs.retentions import retentions_beside
-from bothends.runtime.purger import Purger
+from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.runtime.purger import RetentionPurger
 from bothends.stores import open_store
 from bothends.stores.faults import is_refusal
 from bothends.testing.conformance.topics import log_of, numbered
@@ -42,7 +42,7 @@ REFUSE = "create function refuse() returns trigger language plpgsql as $$ begin 
 
 
 class Site:
-    def __init__(self, desk: Desk, broker: Any, console: Console, caplog: pytest.LogCaptureFixture) -> None:
+    def __init__(self, desk: Desk, broker: Any, console: AdminSession, caplog: pytest.LogCaptureFixture) -> None:
         self.desk, self.broker, self.console, self.url, self._caplog = desk, broker, console, broker.url, caplog
 
     def health(self) -> dict[str, str]:
@@ -79,7 +79,7 @@ def site(pg_database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest
         desk.service = Service(desk.service.name, database=pg_database, broker=pg_database)
         desk.declare(lambda event, ctx: desk.note(ctx), topic="t")
         broker.create_topic("t", 1)
-        with closing(Console(of(desk.service))) as console:
+        with closing(AdminSession(of(desk.service))) as console:
             yield Site(desk, broker, console, caplog)
 
 
@@ -109,8 +109,8 @@ def test_a_worker_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: 
 def test_a_purge_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, table: str) -> None:
     sql(site.url, "update bothends_broker.segments set closes_at = now()")
     settings = replace(site.console.app.settings[site.desk.service.name], purge_grace_s=0.0, purge_interval_s=0.05)
-    retentions = retentions_beside(site.console.app, site.desk.service)
-    with site.refusing(table, Purger(site.desk.store, site.broker, [], settings, retentions).run) as mend:
+    retentions = retentions_sharing_tables(site.console.app, site.desk.service)
+    with site.refusing(table, RetentionPurger(site.desk.store, site.broker, [], settings, retentions).run) as mend:
         assert "purge" in site.is_told()
         mend()
         until(lambda: "refused" not in site.health())

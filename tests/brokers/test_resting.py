@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 
 from bothends.brokers import open_broker
-from bothends.brokers.embedded import FileLog
-from bothends.brokers.log.seat import Seat
-from bothends.brokers.redis import RedisRecords
+from bothends.brokers.embedded import SqliteRecordLog
+from bothends.brokers.log.seat import GroupMembership
+from bothends.brokers.redis import RedisRecordLog
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.stores import open_store
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.patience import LONG_S, be_patient, returned
 from tests.brokers.test_redis import server  # noqa: F401
@@ -31,7 +31,7 @@ REDIS, AMQP = (pytest.param(name, marks=pytest.mark.needs(name)) for name in ("r
 @pytest.fixture
 def broker(request: pytest.FixtureRequest, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     be_patient(monkeypatch)
-    monkeypatch.setattr(FileLog, "beat_s", LONG_S)
+    monkeypatch.setattr(SqliteRecordLog, "beat_s", LONG_S)
     monkeypatch.setattr(outages, "_outages", {})
     if kind == "embedded":
         url = f"embedded:///{tmp_path}/events.db"
@@ -51,14 +51,14 @@ def topic(broker: Any, kind: str, topic_prefix: str) -> Iterator[str]:
 
 @pytest.fixture
 def reader(broker: Any, topic: str) -> Iterator[Any]:
-    with closing(Reader(broker, "g", topic)) as made:
+    with closing(RecordingGroupMember(broker, "g", topic)) as made:
         made.ready(2)
-        if isinstance(seat := made.subscription._groups, Seat):  # type: ignore[attr-defined]
+        if isinstance(seat := made.subscription._groups, GroupMembership):  # type: ignore[attr-defined]
             until(lambda: is_confirmed(seat))
         yield made
 
 
-def is_confirmed(seat: Seat) -> bool:
+def is_confirmed(seat: GroupMembership) -> bool:
     """Returns whether two heartbeats leave the answer as it is. Another one would end a rest."""
     answer, beats = seat.answer, {seat.answered_at}
     until(lambda: beats.add(seat.answered_at) or len(beats) > 2)
@@ -71,7 +71,7 @@ def resting(reader: Any) -> Iterator[tuple[Future[bool], Callable[[], None]]]:
     needed, asked, ended = threading.Event(), threading.Event(), Future[bool]()
 
     def is_needed() -> bool:
-        if threading.current_thread().name == "bothends-alarm":
+        if threading.current_thread().name == "bothends-idle-waker":
             asked.set()
         return needed.is_set()
 
@@ -112,7 +112,7 @@ def test_a_record_between_the_poll_and_the_rest_is_not_slept_over(broker: Any, t
 
 @pytest.mark.parametrize("kind", [REDIS, AMQP])
 def test_another_member_ends_a_rest(broker: Any, topic: str, reader: Any) -> None:
-    with resting(reader) as (ended, _), closing(Reader(broker, "g", topic)) as other:
+    with resting(reader) as (ended, _), closing(RecordingGroupMember(broker, "g", topic)) as other:
         other.poll()
         assert ended.result(HANG_S)
 
@@ -132,33 +132,33 @@ def test_a_server_that_dies_ends_a_rest_and_is_reported(server: Any, broker: Any
 class TestEmbedded:
     def test_commits_of_others_end_no_rest(self, broker: Any, reader: Any, monkeypatch: pytest.MonkeyPatch) -> None:
         broker.create_topic("other", 1)
-        looks, all_ends = list[object](), FileLog.all_ends
-        monkeypatch.setattr(FileLog, "all_ends", lambda log: looks.append(log) or all_ends(log))
+        looks, all_ends = list[object](), SqliteRecordLog.all_ends
+        monkeypatch.setattr(SqliteRecordLog, "all_ends", lambda log: looks.append(log) or all_ends(log))
         with resting(reader) as (ended, _):
             until(lambda: [publish(broker, numbered("other", 0, 1))] and len(looks) > 3)
             assert not ended.done()
 
     def test_a_rest_ends_for_the_next_heartbeat(self, broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(FileLog, "beat_s", 0.05)
-        with closing(Reader(broker, "g", topic)) as reader:
+        monkeypatch.setattr(SqliteRecordLog, "beat_s", 0.05)
+        with closing(RecordingGroupMember(broker, "g", topic)) as reader:
             reader.ready(2)
             returned(lambda: until(lambda: reader.poll() == [] and reader.subscription.rest(LONG_S, bool)))  # type: ignore[attr-defined]
 
     def test_a_look_that_fails_ends_the_rest(self, reader: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-        def fail(log: FileLog) -> int:
+        def fail(log: SqliteRecordLog) -> int:
             raise PublishError("the file is damaged", blame=Blame.BROKER, reason="corrupt")
 
         with resting(reader) as (ended, _), monkeypatch.context() as patch:
-            patch.setattr(FileLog, "version", fail)
+            patch.setattr(SqliteRecordLog, "version", fail)
             assert ended.result(HANG_S)
 
     def test_a_member_looks_for_itself_if_the_watcher_has_another_file(
         self, broker: Any, topic: str, reader: Any, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """It has, once the log is deleted or the working directory is another. Then it ends each rest at once."""
-        waits, wait = list[object](), FileLog.wait
-        monkeypatch.setattr(FileLog, "all_ends", lambda log: {})
-        monkeypatch.setattr(FileLog, "wait", lambda log, version, _: waits.append(log) or wait(log, version, LONG_S))
+        waits, wait = list[object](), SqliteRecordLog.wait
+        monkeypatch.setattr(SqliteRecordLog, "all_ends", lambda log: {})
+        monkeypatch.setattr(SqliteRecordLog, "wait", lambda log, version, _: waits.append(log) or wait(log, version, LONG_S))
         until(lambda: reader.poll(timeout_s=0.0) == [] and reader.subscription._caught_up_at is not None)
         (thread := threading.Thread(target=reader.subscription.rest, args=(LONG_S, bool), daemon=True)).start()
         until(lambda: waits or not thread.is_alive())
@@ -187,8 +187,8 @@ class TestRedis:
         return f"{topic}:{record.origin.partition}"
 
     def test_streams_that_stay_as_they_are_are_not_read(self, reader: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-        reads, read = list[object](), RedisRecords._range
-        monkeypatch.setattr(RedisRecords, "_range", lambda *given: reads.append(given) or read(*given))
+        reads, read = list[object](), RedisRecordLog._range
+        monkeypatch.setattr(RedisRecordLog, "_range", lambda *given: reads.append(given) or read(*given))
 
         def rests_without_a_read() -> bool:
             reads.clear()

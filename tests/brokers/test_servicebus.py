@@ -17,7 +17,7 @@ from azure.servicebus import ServiceBusMessage
 from azure.servicebus.amqp import AmqpAnnotatedMessage
 
 from bothends.brokers.contract import Outgoing
-from bothends.brokers.queue.contract import Place, digest_of
+from bothends.brokers.queue.contract import ConsumerQueueId, digest_of
 from bothends.brokers.servicebus import ServiceBusBroker
 from bothends.brokers.servicebus import namespace as module
 from bothends.brokers.servicebus.namespace import Namespace, address_of
@@ -93,7 +93,7 @@ def test_without_a_key_all_clients_share_the_sdks_chain_of_credentials(monkeypat
 
 def test_names_that_the_service_forbids_or_confuses_stay_apart(broker: ServiceBusBroker) -> None:
     topic = f"_Test-{uuid.uuid4().hex[:12]}"
-    groups = ["stock", "Stock", "stock.", "s" * 100, "s" * 99 + "t", address_of(Place("Stock", topic)).subscription]
+    groups = ["stock", "Stock", "stock.", "s" * 100, "s" * 99 + "t", address_of(ConsumerQueueId("Stock", topic)).subscription]
     assert broker.create_topic(topic, 1)
     assert [broker.queues.create(group, topic) for group in groups] == [True] * 6
     broker.forget("s" * 100)

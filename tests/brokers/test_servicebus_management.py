@@ -250,7 +250,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Mock:
 def test_a_token_is_renewed_before_its_end_and_outlasts_a_failure(clock: Mock) -> None:
     first, second, away = token(1), token(2, timedelta(hours=2)), ClientAuthenticationError("Entra is away")
     entra = Mock(get_token=Mock(side_effect=[first, first, away, away, second]))
-    shared = module.SharedToken(entra)
+    shared = module.CachingTokenCredential(entra)
 
     def after(seconds: float) -> tuple[list[AccessToken], int]:
         clock.now_s += seconds
@@ -270,7 +270,7 @@ def test_no_connection_waits_for_a_renewal(clock: Mock) -> None:
         return second
 
     first, second, asked, answered = token(1), token(2), threading.Event(), threading.Event()
-    shared = module.SharedToken(entra := Mock(get_token=Mock(return_value=first)))
+    shared = module.CachingTokenCredential(entra := Mock(get_token=Mock(return_value=first)))
     shared.get_token("scope")
     clock.now_s, entra.get_token = clock.now_s + 3_400, slowly
     with ThreadPoolExecutor(1) as pool:

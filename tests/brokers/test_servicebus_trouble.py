@@ -10,9 +10,9 @@ from urllib.parse import urlsplit
 import pytest
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.queue.contract import Place, QueueLost
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost
 from bothends.brokers.servicebus import ServiceBusBroker
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.members import publish, until
 from bothends.testing.conformance.queue_brokers import Taker, events
@@ -22,14 +22,14 @@ __all__ = ["admin", "broker", "topic"]
 
 
 @pytest.fixture
-def proxies(broker: ServiceBusBroker) -> Iterator[Proxies]:
+def proxies(broker: ServiceBusBroker) -> Iterator[ProxyProcessController]:
     url = urlsplit(broker.url)
-    with closing(Proxies({"broker": Address(url.hostname or "", url.port or 0)})) as proxies:
+    with closing(ProxyProcessController({"broker": Address(url.hostname or "", url.port or 0)})) as proxies:
         yield proxies
 
 
 @pytest.fixture
-def far(broker: ServiceBusBroker, proxies: Proxies) -> Iterator[ServiceBusBroker]:
+def far(broker: ServiceBusBroker, proxies: ProxyProcessController) -> Iterator[ServiceBusBroker]:
     """The same broker, behind the proxy."""
     url = broker.url.replace(f":{urlsplit(broker.url).port}", f":{proxies.addresses['broker'].port}")
     with closing(ServiceBusBroker(url)) as far:
@@ -67,7 +67,7 @@ def test_messages_that_come_while_others_are_settled_keep_their_order(broker: Se
 
 
 def test_reading_goes_on_in_order_after_connections_break(
-    broker: ServiceBusBroker, far: ServiceBusBroker, proxies: Proxies, topic: str, admin: Any
+    broker: ServiceBusBroker, far: ServiceBusBroker, proxies: ProxyProcessController, topic: str, admin: Any
 ) -> None:
     """They break while the worker has messages, and while it waits for a session."""
     admin.update_subscription(topic, admin.get_subscription(topic, GROUP), lock_duration=timedelta(seconds=3))
@@ -86,7 +86,7 @@ def test_reading_goes_on_in_order_after_connections_break(
 
 
 def test_answers_may_take_longer_than_one_look_at_the_connection(
-    far: ServiceBusBroker, proxies: Proxies, topic: str, admin: Any
+    far: ServiceBusBroker, proxies: ProxyProcessController, topic: str, admin: Any
 ) -> None:
     proxies.delay("broker", 0.15)
     publish(far, events(topic, 0, 3, keys=1))
@@ -96,11 +96,13 @@ def test_answers_may_take_longer_than_one_look_at_the_connection(
         until(lambda: taker.ack(taker.poll()) or not counts(topic, GROUP).active_message_count, "all are settled")
 
 
-def test_a_silent_service_is_an_outage_and_no_empty_queue(far: ServiceBusBroker, proxies: Proxies, topic: str) -> None:
+def test_a_silent_service_is_an_outage_and_no_empty_queue(
+    far: ServiceBusBroker, proxies: ProxyProcessController, topic: str
+) -> None:
     record = events(topic, 0, 1)[0]
     with closing(far.open_server()) as server, closing(far.open_sender()) as sender:
         sender.send(topic, [far.sending().encode(record).message])
-        reader = server.reader(Place(GROUP, topic), Partition(topic, 0), lambda: None)
+        reader = server.reader(ConsumerQueueId(GROUP, topic), Partition(topic, 0), lambda: None)
         proxies.silence("broker", "answers")
         with pytest.raises(PublishError) as caught:
             sender.send(topic, [far.sending().encode(record).message])
@@ -115,14 +117,14 @@ def test_a_silent_service_is_an_outage_and_no_empty_queue(far: ServiceBusBroker,
 
 
 def test_a_subscription_that_is_made_anew_during_an_outage_is_noticed(
-    broker: ServiceBusBroker, far: ServiceBusBroker, proxies: Proxies, topic: str
+    broker: ServiceBusBroker, far: ServiceBusBroker, proxies: ProxyProcessController, topic: str
 ) -> None:
     """A new topic numbers its messages from 1 again, so they must not pass for those of the old one."""
     with closing(Taker(far, GROUP, topic)) as taker:
         publish(broker, events(topic, 0, 1))
         before = taker.drain(1)[0]
     with closing(far.open_server()) as server:
-        reader = server.reader(Place(GROUP, topic), Partition(topic, 0), lambda: None)
+        reader = server.reader(ConsumerQueueId(GROUP, topic), Partition(topic, 0), lambda: None)
         proxies.cut("broker")
         until(lambda: not reader.take(1) and reader.problem, "the reader reports the outage")
         broker.delete_topic(topic)

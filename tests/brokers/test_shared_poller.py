@@ -12,8 +12,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.errors import PositionLost
 from bothends.stores.groups import GroupRows
-from bothends.stores.postgresql.log_connection import LogConnection
-from bothends.testing.conformance.members import Reader, publish
+from bothends.stores.postgresql.log_connection import BrokerDatabaseConnection
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_many_members import Process, member_of, process, sent, url  # noqa: F401
@@ -56,7 +56,9 @@ def test_one_statement_reads_for_all_and_one_stores_their_positions(process: Pro
     readers = [process.reader(topic) for topic in topics * 2]
     watched, stores, store_all = Watched(process), [], GroupRows.store_all
     monkeypatch.setattr(GroupRows, "store_all", lambda rows, *given: stores.append(len(given[0])) or store_all(rows, *given))
-    monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", LONG_S)  # a heartbeat would store positions too
+    monkeypatch.setattr(
+        "bothends.brokers.log.groups.SqlConsumerGroupStore.beat_s", LONG_S
+    )  # a heartbeat would store positions too
     before = process.sent.count("read")
     assert watched.poll() == [0] * 4
     publish(process.broker, numbered(topics[0], 0, 3) + numbered(topics[1], 0, 1))
@@ -78,13 +80,13 @@ def test_one_statement_reads_for_all_and_one_stores_their_positions(process: Pro
 
 
 def test_a_lost_notification_and_a_new_member_are_noticed(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
-    reader, notifications = process.reader(topic := process.topic(2)), LogConnection.notifications
-    monkeypatch.setattr(LogConnection, "notifications", lambda *given: notifications(*given) * 0)
+    reader, notifications = process.reader(topic := process.topic(2)), BrokerDatabaseConnection.notifications
+    monkeypatch.setattr(BrokerDatabaseConnection, "notifications", lambda *given: notifications(*given) * 0)
     watched = Watched(process)
     publish(process.broker, numbered(topic, 0, 1))
     watched.wait()
     assert watched.poll() == [1]
-    with closing(Reader(process.broker, member_of(reader).group, topic)) as other:
+    with closing(RecordingGroupMember(process.broker, member_of(reader).group, topic)) as other:
         other.poll()
         until(lambda: watched.readers[0].subscription.poller() is None)
         assert reader.taken == [], "only its own poll revokes"

@@ -22,13 +22,13 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.queue.contract import Place
-from bothends.brokers.sqs.client import Account, Clients, error_of
+from bothends.brokers.queue.contract import ConsumerQueueId
+from bothends.brokers.sqs.client import AwsClientCache, AwsClientFactory, error_of
 from bothends.brokers.sqs.layout import queue_name, topic_name
 from bothends.brokers.sqs.messages import BYTES_MAX, encode, record_of
 from bothends.brokers.sqs.traffic import SqsQueue
 from bothends.codecs.cloudevents import from_record
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import publish, reports_of
 from bothends.testing.conformance.queue_brokers import Taker, events
@@ -80,15 +80,15 @@ class Wire:
 
 @pytest.fixture
 def wire(monkeypatch: pytest.MonkeyPatch) -> Wire:
-    wire, make = Wire(), Account.client
+    wire, make = Wire(), AwsClientFactory.client
 
-    def client(account: Account, service: str, timeout_s: float) -> Any:
+    def client(account: AwsClientFactory, service: str, timeout_s: float) -> Any:
         made = make(account, service, timeout_s)
         made.meta.events.register("before-parameter-build", wire.note)
         made.meta.events.register("before-call", wire.answer)
         return made
 
-    monkeypatch.setattr(Account, "client", client)
+    monkeypatch.setattr(AwsClientFactory, "client", client)
     return wire
 
 
@@ -106,8 +106,8 @@ def prepared(wire: Wire) -> Iterator[Any]:
 
 
 @pytest.fixture
-def place(broker: Any) -> Iterator[Place]:
-    place = Place(f"t{uuid.uuid4().hex[:8]}.stock", f"t{uuid.uuid4().hex[:8]}.events")
+def place(broker: Any) -> Iterator[ConsumerQueueId]:
+    place = ConsumerQueueId(f"t{uuid.uuid4().hex[:8]}.stock", f"t{uuid.uuid4().hex[:8]}.events")
     broker.create_topic(place.topic, 1)
     broker.queues.create(*place)
     yield place
@@ -115,7 +115,7 @@ def place(broker: Any) -> Iterator[Place]:
     broker.delete_topic(place.topic)
 
 
-def set_attributes(broker: Any, place: Place, **attributes: str) -> None:
+def set_attributes(broker: Any, place: ConsumerQueueId, **attributes: str) -> None:
     with sdk(broker, "sqs") as sqs:
         sqs.set_queue_attributes(QueueUrl=sqs.get_queue_url(QueueName=queue_name(place))["QueueUrl"], Attributes=attributes)
 
@@ -164,12 +164,12 @@ def test_the_account_is_asked_for_once_if_the_url_names_none(wire: Wire) -> None
 def test_names_are_allowed_and_differ() -> None:
     names = ["a.b", "a-b", "a_b", "a--b", "a", "b", "a-", "-b", "x" * 100, "x" * 99 + "y"]
     names.append(topic_name("a_b").removesuffix(".fifo").replace("_", "."))
-    queues = {queue_name(Place(group, topic)) for group in names for topic in names}
+    queues = {queue_name(ConsumerQueueId(group, topic)) for group in names for topic in names}
     assert len(queues) == len(names) ** 2
     assert all(re.fullmatch(r"[\w-]{1,75}\.fifo", name) for name in queues)
     assert len({topic_name(name) for name in names}) == len(names)
     assert len(topic_name("_" * 249)) == 256
-    assert queue_name(Place("shop.stock", "shop.events")) == "shop_stock--shop_events.fifo"
+    assert queue_name(ConsumerQueueId("shop.stock", "shop.events")) == "shop_stock--shop_events.fifo"
 
 
 # Messages
@@ -192,7 +192,9 @@ def test_an_entry_keeps_the_limits_of_sns_and_comes_back_exactly(key: bytes | No
 
 
 @pytest.mark.parametrize("odd", ["\U0001f600", "\U00020bb7", "\t", "\x7f", "\x85"], ids=ascii)
-def test_what_sns_refuses_in_attributes_travels_as_earlier_releases_read_it(broker: Any, place: Place, odd: str) -> None:
+def test_what_sns_refuses_in_attributes_travels_as_earlier_releases_read_it(
+    broker: Any, place: ConsumerQueueId, odd: str
+) -> None:
     value = f"é{odd}".encode()
     headers = [*ENVELOPE[:1], ("ce_id", value), *ENVELOPE[2:], ("ce_subject", value), (odd, b"1")]
     record = Outgoing(place.topic, value, value, headers)
@@ -238,7 +240,7 @@ def test_a_message_that_is_not_understood_arrives_as_it_is(body: str, attributes
     assert (found.value, dict(found.headers)) == (body.encode(), {name: value.encode() for name, value in attributes.items()})
 
 
-def test_the_plain_sdk_reads_an_event(broker: Any, place: Place) -> None:
+def test_the_plain_sdk_reads_an_event(broker: Any, place: ConsumerQueueId) -> None:
     publish(broker, [Outgoing(place.topic, b"17", b'{"order_id":17}', [*ENVELOPE, ("raw", b"\xff")])])
     with sdk(broker, "sqs") as sqs:
         (message,) = sqs.receive_message(
@@ -274,10 +276,14 @@ def test_events_of_other_programs_are_read_from_their_fifo_queue_in_order(broker
     assert (found[0].id, found[1].id, str(uuid.UUID(found[2].id))) == ("m1", "m2", found[2].id)
 
 
-def test_a_notification_of_sns_is_unwrapped_unless_it_is_an_events_body(broker: Any, place: Place) -> None:
+def test_a_notification_of_sns_is_unwrapped_unless_it_is_an_events_body(broker: Any, place: ConsumerQueueId) -> None:
     inner = json.dumps({"Type": "Notification", "TopicArn": "t", "MessageId": "1", "Message": "inner"}).encode()
     arn = topic_arn(broker, place.topic)
-    with plain_queue(broker, [], fifo=True) as name, sdk(broker, "sns") as sns, closing(Clients(broker.account)) as clients:
+    with (
+        plain_queue(broker, [], fifo=True) as name,
+        sdk(broker, "sns") as sns,
+        closing(AwsClientCache(broker.account)) as clients,
+    ):
         sns.subscribe(TopicArn=arn, Protocol="sqs", Endpoint=clients.arn("sqs", name.removeprefix("queue:")))
         publish(broker, [Outgoing(place.topic, b"k", inner, ENVELOPE)])
         sent = sns.publish(
@@ -293,7 +299,9 @@ def test_a_notification_of_sns_is_unwrapped_unless_it_is_an_events_body(broker: 
 # Topics and queues
 
 
-def test_a_queue_is_made_with_its_policy_raw_delivery_and_the_longest_retention(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_queue_is_made_with_its_policy_raw_delivery_and_the_longest_retention(
+    broker: Any, place: ConsumerQueueId, wire: Wire
+) -> None:
     (topic,), (queue,), (subscription,) = wire.of("CreateTopic"), wire.of("CreateQueue"), wire.of("Subscribe")
     assert subscription["Endpoint"].endswith(f":{queue['QueueName']}")
     assert json.loads(queue["Attributes"]["Policy"])["Statement"] == [
@@ -311,7 +319,7 @@ def test_a_queue_is_made_with_its_policy_raw_delivery_and_the_longest_retention(
     assert (described["SNS topic"], described["SQS queue"]) == (topic["Attributes"], queue["Attributes"])
 
 
-def test_the_listed_rights_cover_the_requests_of_a_relay_and_a_worker(broker: Any, place: Place, wire: Wire) -> None:
+def test_the_listed_rights_cover_the_requests_of_a_relay_and_a_worker(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     rights = {
         action.partition(":")[2]
         for one in broker.queues.resources(place.topic, [place.group])
@@ -329,7 +337,7 @@ def test_the_listed_rights_cover_the_requests_of_a_relay_and_a_worker(broker: An
     assert all(re.fullmatch(r"[\w .:/=+@-]{1,256}", value) for value in wire.of("TagQueue")[0]["Tags"].values())
 
 
-def test_what_keeps_events_from_a_queue_stops_its_worker_and_is_repaired(broker: Any, place: Place) -> None:
+def test_what_keeps_events_from_a_queue_stops_its_worker_and_is_repaired(broker: Any, place: ConsumerQueueId) -> None:
     with sdk(broker, "sns") as sns:
         (found,) = sns.list_subscriptions_by_topic(TopicArn=topic_arn(broker, place.topic))["Subscriptions"]
         for said, harm in {
@@ -347,7 +355,7 @@ def test_what_keeps_events_from_a_queue_stops_its_worker_and_is_repaired(broker:
     assert "SSE-SQS" in broker.queues.state(*place).broken
 
 
-def test_risks_are_named_and_other_statements_of_a_policy_stay(broker: Any, place: Place, wire: Wire) -> None:
+def test_risks_are_named_and_other_statements_of_a_policy_stay(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     other = {"Effect": "Allow", "Principal": "*", "Action": "sqs:GetQueueUrl", "Resource": "*"}
     set_attributes(broker, place, MaximumMessageSize="1024", Policy=json.dumps({"Statement": other}))
     assert broker.queues.create(*place)
@@ -357,13 +365,13 @@ def test_risks_are_named_and_other_statements_of_a_policy_stay(broker: Any, plac
     assert [risk.rule for risk in broker.queues.state(*place).risks] == ["sqs-message-size", "sqs-subscription"]
 
 
-def change_statement(broker: Any, place: Place, wire: Wire, *changes: dict[str, Any]) -> None:
+def change_statement(broker: Any, place: ConsumerQueueId, wire: Wire, *changes: dict[str, Any]) -> None:
     (made,) = json.loads(wire.of("CreateQueue")[0]["Attributes"]["Policy"])["Statement"]
     set_attributes(broker, place, Policy=json.dumps({"Statement": [made | one for one in changes]}))
 
 
 def test_a_policy_that_names_the_topic_and_another_queue_is_broken_and_is_repaired(
-    broker: Any, place: Place, wire: Wire, caplog: pytest.LogCaptureFixture
+    broker: Any, place: ConsumerQueueId, wire: Wire, caplog: pytest.LogCaptureFixture
 ) -> None:
     change_statement(broker, place, wire, {"Resource": "arn:aws:sqs:us-east-1:000000000000:other.fifo"})
     assert re.search("no statement.*topics create.*60 s", broker.queues.state(*place).broken)
@@ -371,7 +379,7 @@ def test_a_policy_that_names_the_topic_and_another_queue_is_broken_and_is_repair
     assert (broker.queues.state(*place).broken, caplog.text.count("60 s")) == ("", 1)
 
 
-def test_topics_create_tells_how_long_a_repaired_policy_takes(broker: Any, place: Place, tmp_path: Path) -> None:
+def test_topics_create_tells_how_long_a_repaired_policy_takes(broker: Any, place: ConsumerQueueId, tmp_path: Path) -> None:
     service, _, consumer = place.group.partition(".")
     (tmp_path / "shop.py").write_text(
         f"from bothends import Service\nshop = Service({service!r}, database='sqlite:///shop.db')\n"
@@ -390,7 +398,7 @@ def test_topics_create_tells_how_long_a_repaired_policy_takes(broker: Any, place
     assert (done.returncode, "up to 60 s" in done.stderr) == (0, True), done
 
 
-def test_a_denial_is_broken_and_is_left_to_its_author(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_denial_is_broken_and_is_left_to_its_author(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     change_statement(broker, place, wire, {}, {"Effect": "Deny", "Principal": "*"})
     assert "denies" in broker.queues.state(*place).broken
     with pytest.raises(ConfigError, match="denies"):
@@ -398,7 +406,7 @@ def test_a_denial_is_broken_and_is_left_to_its_author(broker: Any, place: Place,
     assert len(wire.of("SetQueueAttributes")) == 1
 
 
-def test_wildcards_are_matched_and_what_cannot_be_judged_stops_nothing(broker: Any, place: Place, wire: Wire) -> None:
+def test_wildcards_are_matched_and_what_cannot_be_judged_stops_nothing(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     change_statement(broker, place, wire, {"Condition": {"ArnLike": {"aws:SourceArn": "arn:aws:sns:*:*:*_events.fifo"}}})
     assert (broker.queues.state(*place).risks, broker.queues.create(*place)) == ((), False)
     ours = {"ArnEquals": {"aws:SourceArn": wire.of("Subscribe")[0]["TopicArn"]}}
@@ -409,7 +417,9 @@ def test_wildcards_are_matched_and_what_cannot_be_judged_stops_nothing(broker: A
     assert not broker.queues.create(*place)
 
 
-def test_a_statement_that_may_be_meant_for_others_does_not_keep_ours_out(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_statement_that_may_be_meant_for_others_does_not_keep_ours_out(
+    broker: Any, place: ConsumerQueueId, wire: Wire
+) -> None:
     change_statement(broker, place, wire, {"Principal": "*", "Condition": {"StringEquals": {"aws:SourceVpce": "vpce-1"}}})
     assert [broker.queues.create(*place) for _ in range(2)] == [True, False]
     theirs, ours = json.loads(wire.of("SetQueueAttributes")[-1]["Attributes"]["Policy"])["Statement"]
@@ -420,19 +430,19 @@ def test_a_statement_that_may_be_meant_for_others_does_not_keep_ours_out(broker:
     )
 
 
-def test_a_redrive_policy_without_a_count_has_the_default_of_sqs(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_redrive_policy_without_a_count_has_the_default_of_sqs(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     wire.answers["GetQueueAttributes"].append(
         {"Attributes": {"MessageRetentionPeriod": "60", "RedrivePolicy": '{"deadLetterTargetArn": "arn:1"}'}}
     )
     assert broker.queues.state(*place).deliveries_max == 10
 
 
-def test_a_topic_that_takes_less_than_add_allows_is_a_risk(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_topic_that_takes_less_than_add_allows_is_a_risk(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     wire.answers["GetTopicAttributes"].append({"Attributes": {"MaximumMessageSize": "1024"}})
     assert [[risk.rule for risk in broker.risks(place.topic)] for _ in range(2)] == [["message-size"], []]
 
 
-def test_a_half_made_queue_counts_as_missing_until_it_is_completed(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_half_made_queue_counts_as_missing_until_it_is_completed(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     wire.refuse("Subscribe", "Throttled")
     with pytest.raises(PublishError, match="Throttled"):
         broker.queues.create(f"{place.group}2", place.topic)
@@ -442,7 +452,7 @@ def test_a_half_made_queue_counts_as_missing_until_it_is_completed(broker: Any, 
     broker.forget(f"{place.group}2")
 
 
-def test_a_subscription_is_found_on_a_later_page(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_subscription_is_found_on_a_later_page(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     (made,) = wire.of("Subscribe")
     wire.answers["ListSubscriptionsByTopic"] += [
         {"Subscriptions": [], "NextToken": "2"},
@@ -453,7 +463,7 @@ def test_a_subscription_is_found_on_a_later_page(broker: Any, place: Place, wire
     assert wire.of("ListSubscriptionsByTopic")[-1]["NextToken"] == "2"
 
 
-def test_the_age_of_the_backlog_is_the_newest_value_of_cloudwatch(broker: Any, place: Place, wire: Wire) -> None:
+def test_the_age_of_the_backlog_is_the_newest_value_of_cloudwatch(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     publish(broker, events(place.topic, 0, 1))
     now = datetime.now(UTC)
     wire.answers["GetMetricStatistics"].append(
@@ -513,7 +523,7 @@ def test_failed_entries_of_deletions_and_renewals_are_told_apart(prepared: Any, 
     }
     wire.answers["DeleteMessageBatch"].append(mixed)
     wire.answers["ChangeMessageVisibilityBatch"] += [mixed, {"Successful": []}]
-    with closing(SqsQueue(Clients(prepared.account), "q", Partition("t", 0))) as queue:
+    with closing(SqsQueue(AwsClientCache(prepared.account), "q", Partition("t", 0))) as queue:
         assert (queue.settle("abcd"), queue.extend("abcd")) == (["c", "d"], ["b"])
         with pytest.raises(PublishError, match="not renewed"):
             queue.extend("a")
@@ -555,14 +565,14 @@ def test_a_server_that_never_answers_is_the_brokers_fault() -> None:
 
 
 @pytest.fixture
-def proxies(sqs_url: str) -> Iterator[Proxies]:
+def proxies(sqs_url: str) -> Iterator[ProxyProcessController]:
     url = urlsplit(sqs_url)
-    with closing(Proxies({"broker": Address(url.hostname or "", url.port or 0)})) as proxies:
+    with closing(ProxyProcessController({"broker": Address(url.hostname or "", url.port or 0)})) as proxies:
         yield proxies
 
 
 @pytest.fixture
-def far(sqs_url: str, proxies: Proxies, wire: Wire) -> Iterator[Any]:
+def far(sqs_url: str, proxies: ProxyProcessController, wire: Wire) -> Iterator[Any]:
     """The same broker, behind the proxy."""
     url = sqs_url.replace(f":{urlsplit(sqs_url).port}", f":{proxies.addresses['broker'].port}")
     with closing(open_broker(url, wait_s=1, lease_s=2)) as far:
@@ -570,7 +580,7 @@ def far(sqs_url: str, proxies: Proxies, wire: Wire) -> Iterator[Any]:
 
 
 def test_broker_that_neither_accepts_nor_refuses(
-    broker: Any, far: Any, proxies: Proxies, place: Place, wire: Wire, monkeypatch: pytest.MonkeyPatch
+    broker: Any, far: Any, proxies: ProxyProcessController, place: ConsumerQueueId, wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bothends.brokers.sqs.traffic.PATIENT_S", 0.2)
     proxies.silence("broker", "answers")
@@ -586,7 +596,7 @@ def test_broker_that_neither_accepts_nor_refuses(
 
 
 def test_pull_request_lost_with_the_server(
-    broker: Any, far: Any, proxies: Proxies, place: Place, wire: Wire, monkeypatch: pytest.MonkeyPatch
+    broker: Any, far: Any, proxies: ProxyProcessController, place: ConsumerQueueId, wire: Wire, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """No answer comes, and the connection stays open."""
     monkeypatch.setattr("bothends.brokers.sqs.traffic._ANSWER_S", 0.5)
@@ -601,7 +611,7 @@ def test_pull_request_lost_with_the_server(
         assert [one.value for one in taker.drain(10)] == [b"%d" % n for n in range(10)]
 
 
-def test_a_thousand_events_need_few_requests(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_thousand_events_need_few_requests(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     """The least is 100 of each kind. The worker's first and last requests may be empty."""
     wire.requests.clear()
     publish(broker, events(place.topic, 0, 1000, keys=500))
@@ -614,7 +624,7 @@ def test_a_thousand_events_need_few_requests(broker: Any, place: Place, wire: Wi
         assert len(set(groups)) == len(groups) <= 10
 
 
-def test_an_idle_worker_makes_only_long_polls(broker: Any, place: Place, wire: Wire) -> None:
+def test_an_idle_worker_makes_only_long_polls(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     """With the default of 20 s that makes 180 requests an hour."""
     with closing(Taker(broker, *place)) as taker:
         until(lambda: taker.poll() is not None and wire.of("ReceiveMessage"))
@@ -624,6 +634,6 @@ def test_an_idle_worker_makes_only_long_polls(broker: Any, place: Place, wire: W
     assert asked == {("ReceiveMessage", 1, 15)}
 
 
-def test_a_filter_policy_is_a_risk(broker: Any, place: Place, wire: Wire) -> None:
+def test_a_filter_policy_is_a_risk(broker: Any, place: ConsumerQueueId, wire: Wire) -> None:
     wire.answers["GetSubscriptionAttributes"].append({"Attributes": {"RawMessageDelivery": "true", "FilterPolicy": '{"a":1}'}})
     assert [risk.rule for risk in broker.queues.state(*place).risks] == ["sqs-filter"]

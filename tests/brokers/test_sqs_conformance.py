@@ -10,7 +10,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.sqs.layout import queue_name
 from bothends.testing.conformance.queue_brokers import QueueConformance
 from tests.brokers.plain_sqs import plain_queue, sdk, topic_arn
@@ -55,7 +55,8 @@ class TestSqs(QueueConformance):
         broker.delete_topic(f"{topic}.dead")
         with sdk(broker, "sqs") as sqs:
             url, dead = (
-                sqs.get_queue_url(QueueName=queue_name(Place(group, name)))["QueueUrl"] for name in (topic, f"{topic}.dead")
+                sqs.get_queue_url(QueueName=queue_name(ConsumerQueueId(group, name)))["QueueUrl"]
+                for name in (topic, f"{topic}.dead")
             )
             arn = sqs.get_queue_attributes(QueueUrl=dead, AttributeNames=["QueueArn"])["Attributes"]["QueueArn"]
             sqs.set_queue_attributes(

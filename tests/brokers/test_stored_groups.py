@@ -19,13 +19,13 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, StartAt
 from bothends.brokers.log import seat as seats
-from bothends.brokers.log.groups import GroupsConnection
-from bothends.brokers.log.log import Member
-from bothends.brokers.log.memberships import Memberships
+from bothends.brokers.log.groups import GroupDatabaseConnection
+from bothends.brokers.log.log import ConsumerGroupMember
+from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.stores import Store, open_store
-from bothends.stores.groups import LogPosition
+from bothends.stores.groups import GroupPartitionOffset
 from bothends.stores.steps import Sql, run
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from tests.brokers.patience import LONG_S, returned, running
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
 from tests.waiting import HANG_S, until
@@ -83,9 +83,9 @@ def process(redis_url: str, store: Store, topic: str) -> Iterator[subprocess.Pop
         yield process
 
 
-def replacement(broker: Broker, store: Store, topic: str) -> Reader:
+def replacement(broker: Broker, store: Store, topic: str) -> RecordingGroupMember:
     """Ends the lease of the other member, and returns a member that has its partitions."""
-    reader = Reader(broker, topic, topic)
+    reader = RecordingGroupMember(broker, topic, topic)
     with closing(store.connect_groups()) as connection:
 
         def lease_ends() -> None:
@@ -131,8 +131,8 @@ def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: 
 
 def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: Any, store: Store, topic: str) -> None:
     """With ``at_most_once`` a poll delivers the records whose position is stored, and the successor would deliver them too."""
-    member, successor = (Member(topic, "the name", (topic,), StartAt()) for _ in range(2))
-    with closing(Memberships(store, broker.open_records).seat(at_most_once=True)) as seat:
+    member, successor = (ConsumerGroupMember(topic, "the name", (topic,), StartAt()) for _ in range(2))
+    with closing(GroupMembershipManager(store, broker.open_records).seat(at_most_once=True)) as seat:
         seat.join(member)
         held = until(lambda: seat.beat(member, ()).held)
         assert seat.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
@@ -147,7 +147,7 @@ def test_a_position_from_before_a_failover_is_not_stored_after_it(
     broker: Any, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch, pooled: bool
 ) -> None:
     """The standby has the member's epoch, but not the effects of what it has settled since. No heartbeat tells it in time."""
-    members = Memberships(store, broker.open_records)
+    members = GroupMembershipManager(store, broker.open_records)
 
     def runs_on(server):
         def ask():
@@ -165,15 +165,15 @@ def test_a_position_from_before_a_failover_is_not_stored_after_it(
         return [lag.position for lag in broker.lag(topic, [topic])]
 
     runs_on("primary")
-    monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", LONG_S)
-    member = Member(topic, "the name", (topic,), StartAt())
+    monkeypatch.setattr("bothends.brokers.log.groups.SqlConsumerGroupStore.beat_s", LONG_S)
+    member = ConsumerGroupMember(topic, "the name", (topic,), StartAt())
     with closing(members.seat(at_most_once=False)) as seat:
         seat.join(member)
         before = until(lambda: seat.beat(member, ()).held)
         assert store_at(before, 3) == [3, 3]
         runs_on("standby")
         assert store_at(before, 8) == [3, 3]
-        monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", 0.01)
+        monkeypatch.setattr("bothends.brokers.log.groups.SqlConsumerGroupStore.beat_s", 0.01)
         assert store_at(before, 8) == [3, 3]
         until(lambda: all(claim.epoch != before[one].epoch for one, claim in seat.beat(member, ()).held.items()))
         after = seat.beat(member, ()).held
@@ -194,8 +194,11 @@ def test_the_first_answer_of_another_server_confirms_no_claim(
 
     monkeypatch.setattr(store.sessions, "server", ask)
     monkeypatch.setattr(type(store.groups), "_server", "null")
-    monkeypatch.setattr("bothends.brokers.log.groups.GroupsInRows.beat_s", LONG_S)
-    members, member = Memberships(store, broker.open_records), Member(topic, "the name", (topic,), StartAt())
+    monkeypatch.setattr("bothends.brokers.log.groups.SqlConsumerGroupStore.beat_s", LONG_S)
+    members, member = (
+        GroupMembershipManager(store, broker.open_records),
+        ConsumerGroupMember(topic, "the name", (topic,), StartAt()),
+    )
     with closing(members.seat(at_most_once=False)) as seat:
         seat.join(member)
         before = until(lambda: seat.beat(member, ()).held)
@@ -214,9 +217,11 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     broker: Broker, store: Store, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A poll that hangs would look like a handler that hangs, and a healthy message would die for it."""
-    asking, ask = set[str](), GroupsConnection.run
-    monkeypatch.setattr(GroupsConnection, "run", lambda *given: asking.add(threading.current_thread().name) or ask(*given))
-    reader = Reader(broker, topic, topic)
+    asking, ask = set[str](), GroupDatabaseConnection.run
+    monkeypatch.setattr(
+        GroupDatabaseConnection, "run", lambda *given: asking.add(threading.current_thread().name) or ask(*given)
+    )
+    reader = RecordingGroupMember(broker, topic, topic)
     reader.read(40)
     holder = store.connect_groups()
     holder.begin()
@@ -258,7 +263,7 @@ def test_members_are_alive_while_a_handler_holds_the_database(
     broker.create_topic(topic_prefix, 1)
     holder = store.connect()
     holder.begin()
-    reader = Reader(broker, topic_prefix, topic_prefix)
+    reader = RecordingGroupMember(broker, topic_prefix, topic_prefix)
     reader.ready(1)
     publish(broker, [Outgoing(topic_prefix, b"k", b"", [])])
     reader.read(1)
@@ -284,7 +289,8 @@ def test_members_lock_positions_in_one_order(pg15_url: str) -> None:  # noqa: F8
     operator.begin()
     operator.execute(Sql(f"select from {positions} where group_name = 'g' and number = 0 for update"))
     storing = threading.Thread(
-        target=run, args=(store.groups.store("g", [LogPosition("log", number, 0, 1) for number in range(count)]), member)
+        target=run,
+        args=(store.groups.store("g", [GroupPartitionOffset("log", number, 0, 1) for number in range(count)]), member),
     )
     storing.start()
     until(

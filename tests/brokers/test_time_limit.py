@@ -22,22 +22,22 @@ from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers import kafka, open_broker, time_limit
 from bothends.brokers.contract import Outgoing, Partition, StartAt
-from bothends.brokers.embedded import LogFile
+from bothends.brokers.embedded import SqliteLogConnection
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka import client as kafka_client
 from bothends.brokers.kafka import positions as kafka_positions
-from bothends.brokers.kafka.positions import Positions, committed
+from bothends.brokers.kafka.positions import GroupOffsetStore, committed
 from bothends.brokers.log import subscription
 from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.brokers.queue import subscription as queue_subscription
 from bothends.brokers.rabbitmq import queues, reading
 from bothends.brokers.rabbitmq import records as rabbit_records
 from bothends.brokers.time_limit import POLL_S, poll_limit, stopping_when, time_left
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.runtime.supervisor import SILENCE_S
-from bothends.testing.conformance.members import Reader, publish
+from bothends.testing.conformance.members import RecordingGroupMember, publish
 from tests.brokers.patience import LONG_S, returned
 
 
@@ -98,7 +98,7 @@ def test_slow_answers_do_not_add_up_in_one_poll(
     broker = open_broker(f"memory://{topic_prefix}")
     broker.create_topic("t", partitions)
     publish(broker, [Outgoing("t", b"k%d" % n, b"", []) for n in range(500)])
-    reader = Reader(broker, "g", "t")
+    reader = RecordingGroupMember(broker, "g", "t")
     assert longest(clock, reader.poll, lambda: len(reader.records) == 500) < SILENCE_S
 
 
@@ -120,7 +120,7 @@ def test_a_connection_that_is_lost_in_a_poll_is_not_waited_for_twice(
     monkeypatch.setattr(MemoryBroker, "open_records", lambda _: log)
     broker = open_broker(f"memory://{topic_prefix}")
     broker.create_topic("t", 3)
-    reader = Reader(broker, "g", "t")
+    reader = RecordingGroupMember(broker, "g", "t")
     assert longest(clock, reader.poll, lambda: next(log.reads) > 5) < SILENCE_S
 
 
@@ -161,7 +161,7 @@ def test_a_position_is_stored_within_a_second(clock: Clock, topic_prefix: str) -
     broker = open_broker(f"memory://{topic_prefix}")
     broker.create_topic("t", 1)
     publish(broker, [Outgoing("t", b"k", b"", [])] * 10)
-    reader = Reader(broker, "g", "t")
+    reader = RecordingGroupMember(broker, "g", "t")
     reader.ack(reader.read(10)[:7])
     clock.sleep(1.0)
     reader.poll(timeout_s=0)
@@ -190,7 +190,9 @@ def test_a_read_succeeds_after_earlier_answers_have_used_up_the_poll(
         near.create_topic(topic, 1)
         stack.callback(near.delete_topic, topic)
         publish(near, [Outgoing(topic, b"k", b"v", [])])
-        proxies = stack.enter_context(closing(Proxies({"broker": Address(str(there.hostname), there.port or 0)})))
+        proxies = stack.enter_context(
+            closing(ProxyProcessController({"broker": Address(str(there.hostname), there.port or 0)}))
+        )
         proxies.delay("broker", 0.01)
         netloc = there.netloc.replace(f"{there.hostname}:{there.port}", "{}:{}".format(*proxies.addresses["broker"]))
         far: Any = stack.enter_context(closing(open_broker(there._replace(netloc=netloc).geturl())))
@@ -212,7 +214,7 @@ def test_a_slow_consumer_of_rabbitmq_opens_each_stream_once(
         stack.enter_context(closing(broker)).create_topic(topic, 2)
         stack.callback(broker.delete_topic, topic)
         records = stack.enter_context(closing(broker.open_records()))
-        opened = stack.enter_context(patch.object(rabbit_records, "StreamReader", wraps=reading.StreamReader))
+        opened = stack.enter_context(patch.object(rabbit_records, "RabbitStreamReader", wraps=reading.RabbitStreamReader))
         with poll_limit(0.0):
             for number in (0, 1, 0, 1):
                 records.read(Partition(topic, number), 0, 1)
@@ -223,7 +225,7 @@ def test_a_stream_that_sends_slowly_delivers_what_has_arrived(monkeypatch: pytes
     """Closing it would drop these messages, and the next reader would get no further."""
     monkeypatch.setattr(reading, "ANSWER_S", 0.0)
     monkeypatch.setattr(reading, "ends_of", lambda *_: [(0, 100)])
-    reader = reading.StreamReader(Mock(), Partition("t", 0), 0, "log", reading.Arrivals())
+    reader = reading.RabbitStreamReader(Mock(), Partition("t", 0), 0, "log", reading.MessageArrivalCounter())
     reader._add(1, record := Record(RecordPosition("t", 0, 0), b"k", b"v", [], 0))
     assert reader.read(50) == [record]
     with pytest.raises(PublishError, match="sent nothing"):
@@ -269,7 +271,7 @@ def test_a_kafka_member_finds_the_first_positions_of_many_topics_in_one_poll(clo
     client: Any = Client()
     given = [Partition(f"t{number}", 7) for number in range(20)]
     with poll_limit(0.1):
-        found = Positions(client, {}, "g", None).starting(given, StartAt("latest"), {one.topic: 8 for one in given})
+        found = GroupOffsetStore(client, {}, "g", None).starting(given, StartAt("latest"), {one.topic: 8 for one in given})
     assert list(found) == given
     assert next(requests) < 6 * len(given)
 
@@ -318,7 +320,7 @@ def test_a_kafka_commit_does_not_wait_for_a_broker_that_is_silent(clock: Clock) 
     client: Any = Client()
     began_s = clock.now_s
     with poll_limit(0.1), pytest.raises(KafkaException):
-        Positions(client, {}, "g", None).commit({Partition("t", 0): 1}, wait=True)
+        GroupOffsetStore(client, {}, "g", None).commit({Partition("t", 0): 1}, wait=True)
     assert clock.now_s - began_s < SILENCE_S
 
 
@@ -338,7 +340,7 @@ def test_a_request_takes_no_longer_than_its_poll(
 ) -> None:
     """Alone the request would hang."""
     monkeypatch.setattr(time_limit, "POLL_S", 0.1)
-    holder = LogFile(f"{tmp_path}/events.log")
+    holder = SqliteLogConnection(f"{tmp_path}/events.log")
     broker: Any = open_broker(
         {
             "amqp": f"amqp://{silent}/?stack_timeout={LONG_S}",

@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from bothends.admin import status, webhook
-from bothends.admin.alerts import Alerts
-from bothends.admin.console import Console
+from bothends.admin.alerts import AlertMonitor
+from bothends.admin.console import AdminSession
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.app import load
 from bothends.errors import ConfigError
@@ -68,12 +68,12 @@ def receiver(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Receive
 class Watch:
     def __init__(self, receiver: Receiver) -> None:
         self.receiver, self.now, self.app = receiver, 0.0, load("shop")
-        self.alerts = Alerts(self.app, status_hooks(), clock=lambda: self.now)
+        self.alerts = AlertMonitor(self.app, status_hooks(), clock=lambda: self.now)
 
     def after(self, seconds: float, outbox: Any = None, **consumer: Any) -> list[str]:
         """What the receiver gets from a look so much later, with these numbers changed."""
         self.now += seconds
-        with closing(Console(self.app)) as console:
+        with closing(AdminSession(self.app)) as console:
             numbers = status.read(console, None, status_hooks())
         numbers["outboxes"][0].update(outbox or {})
         numbers["consumers"] = [one | consumer for one in numbers["consumers"]]
@@ -145,7 +145,7 @@ def test_an_outbox_that_keeps_up_is_not_slow(watch: Watch, shelf: Shelf) -> None
 
 def test_alerts_wait_for_their_receiver_in_order(receiver: Receiver, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webhook, "WAITING_MAX", 3)
-    hook = webhook.Webhook(receiver.url)
+    hook = webhook.AlertWebhookSender(receiver.url)
     for id_ in ("one too many", "refused", "first", "second"):
         hook.add({"id": id_})
     receiver.failures = [400, 0, 302, 503, 429]
@@ -167,7 +167,7 @@ def test_the_address_is_a_secret(receiver: Receiver, bothends: Cli) -> None:
     assert "s3cret" not in bothends("config")
     for url in ("file:///s3cret", "https://host/s3cret x", "https://host:s3cret/", "s3cret", "http://a..b/s3cret"):
         with pytest.raises(ConfigError) as caught:
-            webhook.Webhook(url)
+            webhook.AlertWebhookSender(url)
         assert "s3cret" not in str(caught.value)
 
 

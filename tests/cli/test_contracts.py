@@ -10,7 +10,7 @@ import pydantic
 import pytest
 
 from bothends.codecs.schemas import json_schema
-from bothends.core.compatibility import Compat, breaks
+from bothends.core.compatibility import SchemaCompatibilityMode, breaks
 from tests.cli.conftest import Cli
 
 HEAD = "from dataclasses import dataclass\nfrom bothends import Service, event\n"
@@ -78,7 +78,7 @@ def schema(field: tuple[Any, ...], kind: str) -> dict[str, Any]:
     ],
 )
 def test_a_break_is_named(kind: str, old: Any, new: Any, backward: str | None, forward: str | None) -> None:
-    for compat, expected in zip(Compat, ({backward}, {forward}, {backward, forward}), strict=True):
+    for compat, expected in zip(SchemaCompatibilityMode, ({backward}, {forward}, {backward, forward}), strict=True):
         assert set(breaks(schema(old, kind), schema(new, kind), compat, 1)) == expected - {None}
 
 

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from bothends.core.capped_counts import AtLeast
+from bothends.core.capped_counts import CappedCount
 from bothends.core.display import amount
 from bothends.web.formats import amount as page_amount
 from bothends.web.formats import number
@@ -105,7 +105,7 @@ def test_a_list_that_is_cut_says_so(bothends, shelf, line):
 
 
 def test_a_sum_with_a_count_that_has_stopped_is_not_exact_either():
-    total = sum([1, AtLeast(10_000), 2])
+    total = sum([1, CappedCount(10_000), 2])
     assert (total, amount(total, "key"), page_amount(total, "key"), number(total)) == (
         10_003,
         "10003+ keys",

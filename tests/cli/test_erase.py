@@ -11,7 +11,7 @@ from itertools import count
 import pytest
 
 from bothends import RequestFailed
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.erasure import give_up, removal
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.codecs import erased
@@ -152,7 +152,7 @@ def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_nex
         shop.shelf.sql(f"update {{s}}.{table} set key_digest = null")
     monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
     driver = shop.shelf.connection.driver
-    transact = Database.transact
+    transact = AdminDatabase.transact
     with closing(type(driver)(":memory:")) as saved:
         driver.backup(saved)
         for survived in count():
@@ -165,7 +165,7 @@ def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_nex
 
             saved.backup(driver)
             with monkeypatch.context() as patch, suppress(AssertionError):
-                patch.setattr(Database, "transact", dying)
+                patch.setattr(AdminDatabase, "transact", dying)
                 shop.erase(KEY, "--unhandled")
                 break
             assert shop.erase(KEY, "--unhandled")["erased"]
@@ -468,10 +468,12 @@ def test_another_applications_messages_are_given_up_only_in_a_named_topic(shop):
 
 @pytest.mark.parametrize("has_run", [False, True])
 def test_a_task_is_erased_by_its_id(shop, has_run):
-    call = tasks.Call("t1", "shop", "shop.tasks.default", "tasks", json.dumps({"task": "a.b", "args": [SECRET], "kwargs": {}}))
+    call = tasks.TaskCallRow(
+        "t1", "shop", "shop.tasks.default", "tasks", json.dumps({"task": "a.b", "args": [SECRET], "kwargs": {}})
+    )
     shop.shelf.run(tasks.add(shop.store.admin, call, unique_key=b"u", after_s=0.0, keep_s=60.0))
     if has_run:
-        shop.shelf.run(tasks.end(shop.store.admin, "shop", "t1", tasks.Progress("succeeded", value=SECRET)))
+        shop.shelf.run(tasks.end(shop.store.admin, "shop", "t1", tasks.TaskCallProgress("succeeded", value=SECRET)))
     assert states(shop.erase("t1", "--unhandled")["given_up"]) == ["awaited"] * (not has_run)
     assert shop.tables_with(SECRET) == set()
     found = shop.shelf.run(tasks.read(shop.store, "shop", "t1"))
@@ -485,7 +487,7 @@ def test_a_task_is_erased_by_its_id(shop, has_run):
 def test_calls_of_tasks_that_have_a_key_are_named_and_stay_until_they_are_erased_by_their_ids(shop):
     def enqueue(id, *args, **kwargs):
         text = json.dumps({"task": "a.b", "args": args, "kwargs": kwargs, "priority": 7})
-        call = tasks.Call(id, "shop", "shop.tasks.default", "tasks", text)
+        call = tasks.TaskCallRow(id, "shop", "shop.tasks.default", "tasks", text)
         shop.shelf.run(tasks.add(shop.store.admin, call, unique_key=None, after_s=0.0, keep_s=60.0))
 
     def named(*options, status=3):

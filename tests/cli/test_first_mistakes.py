@@ -14,7 +14,7 @@ from bothends import ConfigError, Service
 from bothends.endpoints.grpc import IdempotencyInterceptor
 from bothends.endpoints.http import IdempotencyMiddleware
 from bothends.endpoints.webhooks import StandardWebhooks, StripeWebhooks
-from bothends.stores.common.sequences import Entity
+from bothends.stores.common.sequences import VersionedEntityKey
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP, Cli
 
@@ -87,7 +87,7 @@ def test_contracts_miss_an_upcaster(bothends: Cli, project: Path) -> None:
 
 
 def test_an_early_version_is_listed_with_its_entity(bothends: Cli, shelf: Shelf) -> None:
-    key = Entity("orders.events", "bike#7").gap_key(50, ("orders", "m1")).key
+    key = VersionedEntityKey("orders.events", "bike#7").gap_key(50, ("orders", "m1")).key
     shelf.block(key, "gap")
     shelf.sql("update {s}.blocked_keys set keyed = false")
     listed = bothends("keys", "list")

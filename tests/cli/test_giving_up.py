@@ -10,7 +10,7 @@ import pytest
 from bothends import RequestFailed, running
 from bothends.admin.outbox import request
 from bothends.app import load
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores.common.requests import add_request
 from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP
@@ -102,7 +102,7 @@ def test_a_request_that_is_discarded_in_the_outbox_has_failed(bothends, shelf, p
     (project / "shop.py").write_text(ASKING.replace('replies="inventory', 'source="orders", replies="inventory'))
     shelf.held(1, state)
     shelf.run(add_request(shelf.admin, "orders", "h1", type="order.created", hash=b"", timeout_s=3600))
-    shelf.run(request(shelf.admin, 1, "discard", Actor("anna")))
+    shelf.run(request(shelf.admin, 1, "discard", AuditActor("anna")))
     assert bothends.json("requests", "show", "h1")[0]["state"] == told
 
 

@@ -7,7 +7,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.message import RecordPosition
 from bothends.stores import warnings
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from tests.cli.conftest import SHOP
 
 JOB = 'inventory.job("count", cron="30 2 * * *"{more})(lambda run: None)\n'
@@ -150,7 +150,7 @@ def test_a_thousand_neighbours_hide_no_consumer(bothends, shelf):
 
 def test_a_warning_of_an_old_worker_has_the_new_name(bothends, shelf, project):
     (project / "shop.py").write_text(SHOP.replace('consumer("stock",', 'consumer("stock", aliases=["store"],'))
-    shelf.run(warnings.note(shelf.admin, "inventory.store", Trouble("not_purged", "what", "fix"), 3600.0))
+    shelf.run(warnings.note(shelf.admin, "inventory.store", HealthProblem("not_purged", "what", "fix"), 3600.0))
     assert [one["where"] for one in bothends.json("status")["warnings"]] == ["inventory.stock"]
 
 

@@ -6,13 +6,13 @@ import json
 
 import pytest
 
-from bothends.core.limits import Use
+from bothends.core.limits import AppliedLimit
 from bothends.stores.common.limits import read_slots
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers
 from bothends.stores.steps import run
 from tests.cli.conftest import SHOP
 
-ACME = Use.of_value("tenant", "acme", is_secret=False)
+ACME = AppliedLimit.of_value("tenant", "acme", is_secret=False)
 
 
 @pytest.fixture(autouse=True)

@@ -18,7 +18,7 @@ from bothends.cli.output import ask
 from bothends.core.redaction import Redactor
 from bothends.stores.rows import pack_headers
 from bothends.telemetry import logs
-from bothends.telemetry.logs import TextFormatter
+from bothends.telemetry.logs import TextLogFormatter
 from bothends.web.bodies import body_of
 
 STEERING = "\x1b]0;title\x07\x1b[2J\x9b2J\u202e"
@@ -59,7 +59,7 @@ def test_a_question_does_not_steer_the_terminal(capsys, monkeypatch):
 
 def test_a_traceback_in_a_text_log_does_not_steer_the_terminal():
     record = logging.makeLogRecord({"name": "shop", "msg": "failed", "exc_info": (ValueError, ValueError(STEERING), None)})
-    assert_inert(TextFormatter().format(record))
+    assert_inert(TextLogFormatter().format(record))
 
 
 def test_a_body_with_unusual_characters_is_shown_as_text(bothends, shelf):
@@ -182,7 +182,7 @@ def test_a_reason_does_not_steer_the_terminal_from_a_metric(bothends, shelf):
 
 
 def test_a_message_steers_no_terminal_and_forges_no_line_in_the_applications_own_log(caplog):
-    with logs.about(dict, lambda text: text.replace("two\nlines", "[redacted]")):
+    with logs.LogFieldsContext(dict, lambda text: text.replace("two\nlines", "[redacted]")):
         logs.get("worker").warning("run_failed", id=STEERING, error="no\nERROR forged", key="two\nlines")
     [record] = caplog.records
     assert_inert(record.getMessage())

@@ -14,8 +14,8 @@ from bothends.admin.console import console
 from bothends.app import load
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing
-from bothends.brokers.queue.contract import Place
-from bothends.brokers.queue.memory import MemoryServer
+from bothends.brokers.queue.contract import ConsumerQueueId
+from bothends.brokers.queue.memory import MemoryQueueServer
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.errors import Blame, PublishError
 from bothends.stores import open_store
@@ -27,7 +27,7 @@ from tests.cli.conftest import SHOP
 from tests.waiting import HANG_S, until
 
 TOPIC = "orders.events"
-PLACE = Place("inventory.stock", TOPIC)
+PLACE = ConsumerQueueId("inventory.stock", TOPIC)
 
 
 @pytest.fixture
@@ -131,8 +131,8 @@ def test_a_queue_that_was_made_anew_is_reported(bothends, broker):
 
 
 def test_a_backlog_that_the_broker_does_not_count_is_unknown_and_needs_a_worker(bothends, broker, monkeypatch):
-    state = MemoryServer.state
-    monkeypatch.setattr(MemoryServer, "state", lambda *given: state(*given)._replace(waiting=None, oldest_s=None))
+    state = MemoryQueueServer.state
+    monkeypatch.setattr(MemoryQueueServer, "state", lambda *given: state(*given)._replace(waiting=None, oldest_s=None))
     broker.create_topic(TOPIC, 1)
     broker.queues.create(*PLACE)
     assert (lag(bothends), list(findings())) == (None, ["no_worker"])
@@ -153,9 +153,9 @@ def test_health_is_red_at_half_the_retention(bothends, broker):
 
 
 def test_a_worker_tells_the_age_that_the_broker_does_not(bothends, broker, monkeypatch):
-    state = MemoryServer.state
+    state = MemoryQueueServer.state
     bothends("topics", "create")
-    monkeypatch.setattr(MemoryServer, "state", lambda *given: state(*given)._replace(oldest_s=None))
+    monkeypatch.setattr(MemoryQueueServer, "state", lambda *given: state(*given)._replace(oldest_s=None))
     monkeypatch.setattr(
         "bothends.worker.queue_prefetch.QueuePrefetch.expects_more", lambda *_: True
     )  # stands for a backlog that lasts
@@ -300,7 +300,7 @@ def test_checks_need_no_right_to_list_queues(bothends, broker, monkeypatch):
         raise PublishError("access denied", blame=Blame.TOPIC, reason="denied")
 
     bothends("topics", "create")
-    monkeypatch.setattr(MemoryServer, "places", deny)
+    monkeypatch.setattr(MemoryQueueServer, "places", deny)
     bothends("topics", "check")
     assert "are not looked for: access denied" in bothends.err
     assert "the right to list queues" in " ".join(bothends("doctor", status=1).split())

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.codecs.requests import Reply
+from bothends.codecs.requests import EncodedReply
 from bothends.stores import open_store
 from bothends.stores.common.requests import add_request, record_reply
 from bothends.stores.steps import run
@@ -48,7 +48,7 @@ def test_requests_are_shown_with_late_and_duplicate_replies(bothends: Cli, proje
         for id, timeout_s in (("late", -100), ("lost", -200), ("open", 3_600)):
             run(add_request(store.admin, "shop", id, type="stock.reserve", hash=b"", timeout_s=timeout_s), connection)
         for _ in range(2):
-            run(record_reply(store.admin, "shop", "late", Reply("stock.reserved", 1, b'{"left":3}')), connection)
+            run(record_reply(store.admin, "shop", "late", EncodedReply("stock.reserved", 1, b'{"left":3}')), connection)
     assert [(row["state"], row["late"], row["duplicates"]) for row in bothends.json("requests", "list")] == [
         ("waiting", False, 0),
         ("answered", True, 1),

@@ -16,7 +16,7 @@ import psycopg
 import pytest
 
 from bothends.admin.health import findings
-from bothends.core.start_markers import Call
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.stores.steps import run
 from bothends.system.processes import lives, this_process
 from bothends.wiring import status_hooks
@@ -26,7 +26,7 @@ from tests.cli.test_processes import Running
 from tests.waiting import HANG_S, freeze, until
 
 
-def begin(shelf: Shelf, *ids: str, age_s: float, call: Call | None = None, worker: str | None = None) -> None:
+def begin(shelf: Shelf, *ids: str, age_s: float, call: StartMarkerCallInfo | None = None, worker: str | None = None) -> None:
     names, said = json.dumps([["orders", id] for id in ids]), call.encoded() if call else ""
     number = run(
         shelf.store.inbox.mark_start(
@@ -40,8 +40,8 @@ def begin(shelf: Shelf, *ids: str, age_s: float, call: Call | None = None, worke
 def test_the_command_lists_the_longest_first(bothends: Cli, shelf: Shelf) -> None:
     assert (bothends("running"), bothends.json("running", "--consumer", "stock")) == ("nothing runs\n", [])
     begin(shelf, "a", "b", age_s=0.0, worker="elsewhere/1:7:7")
-    begin(shelf, "m1", age_s=7_200.0, call=Call("orders", "m1", "order.\x1b[2Jcreated", b"[red]o-1", 2))
-    begin(shelf, "m2", "m3", "m4", age_s=3_600.0, call=Call("orders", "m2", "order.created", None, 1, 3))
+    begin(shelf, "m1", age_s=7_200.0, call=StartMarkerCallInfo("orders", "m1", "order.\x1b[2Jcreated", b"[red]o-1", 2))
+    begin(shelf, "m2", "m3", "m4", age_s=3_600.0, call=StartMarkerCallInfo("orders", "m2", "order.created", None, 1, 3))
     head, *lines = (line.split("\t") for line in bothends("running").splitlines())
     assert head == ["running for", "consumer", "name", "key", "attempt", "message", "worker"]
     assert [line[3:] for line in lines] == [
@@ -58,7 +58,12 @@ def test_the_command_lists_the_longest_first(bothends: Cli, shelf: Shelf) -> Non
 def test_status_counts_the_runs_and_health_names_a_long_one(bothends: Cli, shelf: Shelf) -> None:
     assert [(one["running"], one["long_runs"]) for one in bothends.json("status")["consumers"]] == [(0, [])]
     for number in range(7):
-        begin(shelf, f"m{number}", age_s=600.0 * (number + 1), call=Call("orders", f"m{number}", "order.created", b"k", 1))
+        begin(
+            shelf,
+            f"m{number}",
+            age_s=600.0 * (number + 1),
+            call=StartMarkerCallInfo("orders", f"m{number}", "order.created", b"k", 1),
+        )
     numbers = bothends.json("status")
     [stock] = numbers["consumers"]
     assert (stock["running"], [one["message_id"] for one in stock["long_runs"]]) == (7, ["m6", "m5", "m4", "m3", "m2"])

@@ -13,10 +13,10 @@ from bothends import Service
 from bothends.app import load
 from bothends.brokers import open_broker
 from bothends.errors import ConfigError
-from bothends.repairs.retentions import retentions_beside
+from bothends.repairs.retentions import retentions_sharing_tables
 from bothends.runtime import purger
 from bothends.stores import open_store, warnings
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from bothends.worker.registration import register
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
@@ -44,7 +44,9 @@ def test_a_purge_that_fails_is_a_warning_until_one_succeeds(bothends: Cli, shelf
     stops = rounds()
     events: Any = SimpleNamespace(wait=lambda _: next(stops), is_set=lambda: False, set=lambda: None)
     app = load("shop")
-    purger.Purger(shelf.store, None, [], app.settings["inventory"], retentions_beside(app, app.services[0])).run(events, events)
+    purger.RetentionPurger(
+        shelf.store, None, [], app.settings["inventory"], retentions_sharing_tables(app, app.services[0])
+    ).run(events, events)
     assert _warned(bothends) == []
 
 
@@ -79,5 +81,5 @@ def test_a_warning_that_has_ended_or_is_another_applications_is_left_out(
     place: str,
     lasts_s: float,
 ) -> None:
-    shelf.run(warnings.note(shelf.admin, place, Trouble("some", "what", "fix"), lasts_s))
+    shelf.run(warnings.note(shelf.admin, place, HealthProblem("some", "what", "fix"), lasts_s))
     assert _warned(bothends) == []

@@ -6,9 +6,9 @@ from bothends.core.circuit import (
     HOLD_S,
     PACE_MAX,
     TRIP_KEYS,
-    Circuit,
     CircuitState,
-    FailedCall,
+    HandlerCircuitBreaker,
+    OutageFailedRun,
     after_failure,
     after_step,
     after_success,
@@ -16,15 +16,17 @@ from bothends.core.circuit import (
     split_circuit_name,
     with_probe,
 )
-from bothends.core.limits import Use
+from bothends.core.limits import AppliedLimit
 
 CLOSED, OPEN, RESUMING = CircuitState
-ACME = circuit_name("hook.due", Use.of_value("", "acme", is_secret=False))
+ACME = circuit_name("hook.due", AppliedLimit.of_value("", "acme", is_secret=False))
 
 
 def fail(circuit, *keys, now_s=0.0, has_untried=False, **failed):
     for key in keys:
-        circuit = after_failure(circuit, FailedCall(str(key), "stripe", **failed), now_s, delay_s=1.0, has_untried=has_untried)
+        circuit = after_failure(
+            circuit, OutageFailedRun(str(key), "stripe", **failed), now_s, delay_s=1.0, has_untried=has_untried
+        )
     return circuit
 
 
@@ -33,12 +35,12 @@ def succeed(circuit, now_s=0.0, *, was_answered=False):
 
 
 def tripped(**failed):
-    return fail(Circuit.new(0.0), *range(TRIP_KEYS), **failed)
+    return fail(HandlerCircuitBreaker.new(0.0), *range(TRIP_KEYS), **failed)
 
 
 def test_it_trips_only_on_several_keys_without_a_success_between():
-    assert fail(Circuit.new(0.0), *["a"] * 100).state is CLOSED
-    nearly = fail(Circuit.new(0.0), *range(TRIP_KEYS - 1))
+    assert fail(HandlerCircuitBreaker.new(0.0), *["a"] * 100).state is CLOSED
+    nearly = fail(HandlerCircuitBreaker.new(0.0), *range(TRIP_KEYS - 1))
     assert nearly.state is CLOSED
     assert fail(succeed(nearly), "last").state is CLOSED
     assert fail(nearly, "last").state is OPEN
@@ -99,6 +101,6 @@ def test_after_an_unknown_outcome_only_an_answered_call_is_a_success():
 
 
 def test_a_name_tells_its_handler_and_value():
-    secret = circuit_name("a #b", Use.of_value("", "anna@example.org", is_secret=True))
+    secret = circuit_name("a #b", AppliedLimit.of_value("", "anna@example.org", is_secret=True))
     assert [split_circuit_name(name) for name in ("hook.due", ACME)] == [("hook.due", None), ("hook.due", "acme")]
     assert (split_circuit_name(secret)[0], "anna" in secret) == ("a #b", False)

@@ -18,11 +18,11 @@ from bothends.core.consuming import (
     HandlerTimeout,
     OutcomeUnknown,
     SwallowedError,
+    decide_crash,
+    decide_failure,
     describe_error,
     fingerprint,
     history_with,
-    judge,
-    judge_crash,
     plain,
 )
 from bothends.core.retry import DELAY_MAX_S
@@ -61,40 +61,40 @@ class Overloaded(CityNotServed):
 )
 def test_what_an_exception_means(error: BaseException, fate: str, reason: str) -> None:
     retry = Retry(permanent=[CityNotServed], transient=[Overloaded])
-    failure = judge(retry, error, attempts=0)
+    failure = decide_failure(retry, error, attempts=0)
     assert (failure.fate, failure.reason, failure.attempts) == (fate, reason, 1)
 
 
 @pytest.mark.parametrize(("attempts", "runs"), [(1, 1), (2, 2), (5, 5), (None, None)])
 def test_attempts_are_runs_in_all(attempts: int | None, runs: int | None) -> None:
     retry = Retry(attempts)
-    fates = [judge(retry, ValueError(), attempts=n).fate for n in range(10)]
+    fates = [decide_failure(retry, ValueError(), attempts=n).fate for n in range(10)]
     assert fates == (["retry"] * 10 if runs is None else ["retry"] * (runs - 1) + ["dead"] * (11 - runs))
 
 
 def test_delays_grow_are_capped_and_follow_retry_after() -> None:
     retry = Retry(None)
-    assert [judge(retry, ValueError(), attempts=n).delay_s for n in range(5)] == [1, 2, 4, 8, 16]
-    assert judge(retry, ValueError(), attempts=0, jitter=0.999).delay_s == pytest.approx(0.75, abs=0.01)
-    assert judge(retry, ValueError(), attempts=5_000).delay_s == 300
-    assert judge(retry, RetryAfter(90), attempts=0).delay_s == 90
+    assert [decide_failure(retry, ValueError(), attempts=n).delay_s for n in range(5)] == [1, 2, 4, 8, 16]
+    assert decide_failure(retry, ValueError(), attempts=0, jitter=0.999).delay_s == pytest.approx(0.75, abs=0.01)
+    assert decide_failure(retry, ValueError(), attempts=5_000).delay_s == 300
+    assert decide_failure(retry, RetryAfter(90), attempts=0).delay_s == 90
     for strange in (float("inf"), 1e300):
-        assert judge(retry, RetryAfter(strange), attempts=0).delay_s == DELAY_MAX_S
+        assert decide_failure(retry, RetryAfter(strange), attempts=0).delay_s == DELAY_MAX_S
     for strange in (-5, float("nan"), "soon"):
-        assert judge(retry, RetryAfter(strange), attempts=0).delay_s == 0  # type: ignore[arg-type]
+        assert decide_failure(retry, RetryAfter(strange), attempts=0).delay_s == 0  # type: ignore[arg-type]
 
 
 def test_hold_is_a_matter_of_the_policy_and_of_unknown_outcomes() -> None:
-    assert judge(Retry(then="hold"), Permanent("no"), attempts=0).hold
-    assert not judge(Retry(then="hold"), ValueError(), attempts=0).hold
-    assert not judge(Retry(), Permanent("no"), attempts=0).hold
-    assert judge(Retry(), OutcomeUnknown("?"), attempts=0).hold
+    assert decide_failure(Retry(then="hold"), Permanent("no"), attempts=0).hold
+    assert not decide_failure(Retry(then="hold"), ValueError(), attempts=0).hold
+    assert not decide_failure(Retry(), Permanent("no"), attempts=0).hold
+    assert decide_failure(Retry(), OutcomeUnknown("?"), attempts=0).hold
 
 
 def test_crashes_have_a_limit_of_their_own() -> None:
-    assert judge_crash(Retry(crashes=2), attempts=0, crashes=1) is None
-    assert judge_crash(Retry(crashes=None), attempts=0, crashes=1_000) is None
-    dead = judge_crash(Retry(crashes=2, then="hold"), attempts=3, crashes=2)
+    assert decide_crash(Retry(crashes=2), attempts=0, crashes=1) is None
+    assert decide_crash(Retry(crashes=None), attempts=0, crashes=1_000) is None
+    dead = decide_crash(Retry(crashes=2, then="hold"), attempts=3, crashes=2)
     assert dead is not None
     assert (dead.fate, dead.reason, dead.attempts, dead.crashes, dead.hold) == ("dead", "worker_lost", 3, 2, True)
 
@@ -119,11 +119,11 @@ def test_what_is_written_down_is_bounded_whatever_the_error() -> None:
         deep(200)
     history = "[]"
     for n in range(60):
-        failure = judge(Retry(None), caught.value, attempts=n, history=history)
+        failure = decide_failure(Retry(None), caught.value, attempts=n, history=history)
         history = failure.history
     assert len(failure.error) <= ERROR_MAX
     assert len(history) < HISTORY_MAX * (ERROR_MAX + TRACEBACK_MAX + 200) * 2
-    assert len(judge(Retry(), Permanent("x", reason="r" * 500), attempts=0).reason) == REASON_MAX
+    assert len(decide_failure(Retry(), Permanent("x", reason="r" * 500), attempts=0).reason) == REASON_MAX
 
 
 def test_an_error_that_cannot_be_printed_is_still_an_error() -> None:
@@ -131,7 +131,7 @@ def test_an_error_that_cannot_be_printed_is_still_an_error() -> None:
         def __str__(self) -> str:
             raise RuntimeError
 
-    failure = judge(Retry(), Broken(), attempts=0)
+    failure = decide_failure(Retry(), Broken(), attempts=0)
     assert failure.error.startswith("Broken: (its text cannot be read")
     assert describe_error(KeyError()) == "KeyError"
 
@@ -181,7 +181,7 @@ def test_a_fingerprint_does_not_depend_on_the_depth_of_a_recursion() -> None:
 
 
 def _kept(error: BaseException) -> str:
-    return str(json.loads(judge(Retry(), error, attempts=0).history)[0]["traceback"])
+    return str(json.loads(decide_failure(Retry(), error, attempts=0).history)[0]["traceback"])
 
 
 def test_a_traceback_begins_at_its_first_line_and_has_no_frames_of_this_package() -> None:
@@ -215,9 +215,11 @@ def test_a_chain_of_errors_is_kept_within_the_limit_from_cause_to_end(text: str)
 
 def test_in_a_group_of_errors_the_decisive_one_counts() -> None:
     group = ExceptionGroup("a TaskGroup's", [ValueError("x"), ExceptionGroup("inner", [RetryAfter(600)])])
-    assert judge(Retry(), group, attempts=0).delay_s == 600
-    failure = judge(Retry(), ExceptionGroup("a TaskGroup's", [ValueError("x"), Permanent("no", reason="declined")]), attempts=0)
+    assert decide_failure(Retry(), group, attempts=0).delay_s == 600
+    failure = decide_failure(
+        Retry(), ExceptionGroup("a TaskGroup's", [ValueError("x"), Permanent("no", reason="declined")]), attempts=0
+    )
     assert (failure.fate, failure.reason, failure.error) == ("dead", "declined", "Permanent: no")
-    assert judge(Retry(permanent=[KeyError]), ExceptionGroup("", [KeyError("x")]), attempts=0).fate == "dead"
+    assert decide_failure(Retry(permanent=[KeyError]), ExceptionGroup("", [KeyError("x")]), attempts=0).fate == "dead"
     two = ExceptionGroup("two", [KeyError("x"), ValueError("y")])
-    assert judge(Retry(), two, attempts=0).error.startswith("ExceptionGroup: two")
+    assert decide_failure(Retry(), two, attempts=0).error.startswith("ExceptionGroup: two")

@@ -9,7 +9,7 @@ import pytest
 
 from bothends import Permanent, Retry, RetryAfter
 from bothends.core import error_texts
-from bothends.core.consuming import judge
+from bothends.core.consuming import decide_failure
 from bothends.core.error_texts import TRACEBACK_MAX, describe_error, quote_error, traceback_of
 from bothends.core.redaction import SEARCHED_MAX, Redactor
 from bothends.errors import Undecodable
@@ -44,10 +44,10 @@ def everything_told(error, hide):
     stream = io.StringIO()
     logging.getLogger().handlers.clear()  # pytest would capture lone surrogates, which its worker processes cannot report
     logs.setup("text", "info", stream)
-    with logs.about(dict, hide):
+    with logs.LogFieldsContext(dict, hide):
         logs.get().error("failed", error=error, text=str(error))
         logging.getLogger("shop").error("%s", error, exc_info=error)
-    return judge(Retry(), error, attempts=0, hide=hide).history + stream.getvalue()
+    return decide_failure(Retry(), error, attempts=0, hide=hide).history + stream.getvalue()
 
 
 @pytest.mark.usefixtures("process_logging")
@@ -115,7 +115,7 @@ def test_only_so_many_errors_and_notes_are_read():
         nested = ExceptionGroup("", [nested] * 8)
     wide, notes = ExceptionGroup("", [Counted() for _ in range(5_000)]), noted(KeyError(), *[Counted()] * 5_000)
     for error in (chain, nested, caused(circle, circle), wide, notes):
-        assert len(judge(Retry(), error, attempts=0).history) < 2 * TRACEBACK_MAX
+        assert len(decide_failure(Retry(), error, attempts=0).history) < 2 * TRACEBACK_MAX
     assert len(read) < 100
 
 
@@ -125,4 +125,4 @@ def test_a_subclass_that_skips_our_constructor_is_judged(kind, fate):
         def __init__(self):
             pass
 
-    assert judge(Retry(), Own(), attempts=0).fate == fate
+    assert decide_failure(Retry(), Own(), attempts=0).fate == fate

@@ -7,21 +7,21 @@ import uuid
 
 import pytest
 
-from bothends.core.limit_lateness import Lateness
-from bothends.core.limit_slots import Counter, Demand, allot
-from bothends.core.limit_turns import Turns
-from bothends.core.limits import Limit, Rate, Use, text_of_value
+from bothends.core.limit_lateness import RateSlotLatenessTracker
+from bothends.core.limit_slots import LimitCounterState, LimitSlotRequest, allot
+from bothends.core.limit_turns import SharedLimitTurns
+from bothends.core.limits import AppliedLimit, Limit, RateLimit, text_of_value
 from bothends.errors import ConfigError
 
 NOW = 1_800_000_000.0
-API, ANNA, BEN = Use("api"), Use("tenant", "a"), Use("tenant", "b")
+API, ANNA, BEN = AppliedLimit("api"), AppliedLimit("tenant", "a"), AppliedLimit("tenant", "b")
 
 
 @pytest.mark.parametrize(
     ("text", "rate"), [("100/s", (100, 1)), ("5/10s", (5, 10)), ("6/min", (6, 60)), ("1/31d", (1, 2678400))]
 )
 def test_a_rate_is_a_number_for_a_time(text, rate):
-    assert Rate.parse(text) == rate
+    assert RateLimit.parse(text) == rate
 
 
 @pytest.mark.parametrize(
@@ -55,19 +55,19 @@ def test_values_are_the_same_in_every_process_and_odd_ones_are_not_shown():
     with pytest.raises(TypeError):
         text_of_value(object())
     for text in ("a:b", "x" * 10_000, "\0", "\ud800", ""):
-        use = Use.of_value("tenant", text, is_secret=False)
-        assert Use.of_line(use.line) == use
+        use = AppliedLimit.of_value("tenant", text, is_secret=False)
+        assert AppliedLimit.of_line(use.line) == use
         assert use.label == (text if text == "a:b" else "")
 
 
 @pytest.mark.parametrize("text", ["1/s", "10/s", "333/s", "100/min"])
 @pytest.mark.parametrize("paces", [False, True])
 def test_no_sliding_window_has_too_many_runs_although_they_begin_late(text, paces):
-    rate, chance = Rate.parse(text), random.Random(text)
+    rate, chance = RateLimit.parse(text), random.Random(text)
     now_s, slot_at, runs = NOW, 0.0, []
     while len(runs) < 6 * rate.runs + 20:
-        demands = [Demand(key, [API]) for key in range(chance.choice([1, 50]))]
-        found = allot(demands, {API.counter: Counter(rate, math.inf, slot_at, paces)}, now_s, pace_s=2.0, grace_s=0.0)
+        demands = [LimitSlotRequest(key, [API]) for key in range(chance.choice([1, 50]))]
+        found = allot(demands, {API.counter: LimitCounterState(rate, math.inf, slot_at, paces)}, now_s, pace_s=2.0, grace_s=0.0)
         slot_at = found.slots.get(API.counter, slot_at)
         runs += [found.start_s + chance.choice([0, rate.late_s * 0.99]) for _ in range(found.decided - len(found.refused))]
         now_s += chance.random() * rate.burst_s / 2
@@ -78,44 +78,48 @@ def test_no_sliding_window_has_too_many_runs_although_they_begin_late(text, pace
 
 def test_a_message_takes_all_its_slots_or_none_and_its_key_waits_with_it():
     counters = {
-        API.counter: Counter(Rate(1000, 1.0), math.inf, 0.0),
-        ANNA.counter: Counter(None, 0, 0.0),
-        BEN.counter: Counter(None, 1, 0.0),
+        API.counter: LimitCounterState(RateLimit(1000, 1.0), math.inf, 0.0),
+        ANNA.counter: LimitCounterState(None, 0, 0.0),
+        BEN.counter: LimitCounterState(None, 1, 0.0),
     }
-    demands = [Demand(1, [ANNA, API]), Demand(1, [BEN, API]), Demand(2, [BEN, API])]
+    demands = [LimitSlotRequest(1, [ANNA, API]), LimitSlotRequest(1, [BEN, API]), LimitSlotRequest(2, [BEN, API])]
     found = allot(demands, counters, NOW, pace_s=2.0, grace_s=0.0)
     assert (found.decided, found.refused) == (3, {0: ANNA, 1: ANNA})
     assert found.slots == {API.counter: NOW, BEN.counter: NOW}
 
 
 def test_no_slot_is_given_out_far_ahead():
-    counters = {API.counter: Counter(Rate(1, 3600.0), math.inf, NOW, paces=True)}
-    found = allot([Demand(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0)
+    counters = {API.counter: LimitCounterState(RateLimit(1, 3600.0), math.inf, NOW, paces=True)}
+    found = allot([LimitSlotRequest(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0)
     assert (found.decided, found.slots) == (0, {})
     assert found.paced_by == (API, pytest.approx(NOW + 3600 * 1.04, abs=0.01))
 
 
 def test_a_clock_that_was_set_back_stops_nothing():
-    assert Counter(Rate(10, 1.0), math.inf, NOW + 30 * 86_400).find_ready_time(NOW) == NOW
+    assert LimitCounterState(RateLimit(10, 1.0), math.inf, NOW + 30 * 86_400).find_ready_time(NOW) == NOW
 
 
 def test_a_free_slot_of_running_is_used_at_once():
-    counters = {API.counter: Counter(None, 1, NOW, paces=True)}
-    assert allot([Demand(1, [API]), Demand(2, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == NOW
+    counters = {API.counter: LimitCounterState(None, 1, NOW, paces=True)}
+    assert (
+        allot([LimitSlotRequest(1, [API]), LimitSlotRequest(2, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == NOW
+    )
 
 
 def test_a_slot_that_is_owed_is_not_taken_ahead_and_the_others_are_used():
     def count_runs(counter):
-        return allot([Demand(key, [API]) for key in range(50)], {API.counter: counter}, NOW, pace_s=2.0, grace_s=0.0).decided
+        return allot(
+            [LimitSlotRequest(key, [API]) for key in range(50)], {API.counter: counter}, NOW, pace_s=2.0, grace_s=0.0
+        ).decided
 
-    slow, fast = (Counter(Rate(runs, 1.0), math.inf, NOW - 0.05, paces=True) for runs in (10, 1000))
+    slow, fast = (LimitCounterState(RateLimit(runs, 1.0), math.inf, NOW - 0.05, paces=True) for runs in (10, 1000))
     assert (count_runs(slow), count_runs(slow._replace(owed=1))) == (1, 0)
     assert count_runs(fast._replace(owed=1)) == count_runs(fast) - 1 > 0
-    assert Counter(None, 3, 0.0, owed=1).count_room(NOW, NOW) == 2
+    assert LimitCounterState(None, 3, 0.0, owed=1).count_room(NOW, NOW) == 2
 
 
 def test_a_delay_that_all_runs_have_soon_costs_no_slots():
-    lateness = Lateness()
+    lateness = RateSlotLatenessTracker()
     forfeited = [lateness.forfeits_slot(number, 0.3, 0.04) for number in range(60)]
     assert forfeited[0]
     assert not any(forfeited[40:])
@@ -128,12 +132,12 @@ def count_runs_beside_a_slow_consumer(shared, own, order):
     uses = {1: [API], 2: [API, ANNA][::order]}
     rates, slots, ends = {API: shared.rate, ANNA: own.rate}, {API: 0.0, ANNA: 0.0}, {API: [], ANNA: []}
     free = {API: shared.free, ANNA: own.free}
-    turns = dict.fromkeys(rates, Turns.parse("[]"))
+    turns = dict.fromkeys(rates, SharedLimitTurns.parse("[]"))
     runs = {1: 0, 2: 0}
     for step in range(6_000):
         now, consumer = NOW + step / 200, 1 + step % 2
         counters = {
-            use.counter: Counter(
+            use.counter: LimitCounterState(
                 rates[use],
                 free[use] - sum(end > now for end in ends[use][-20:]),
                 slots[use],
@@ -144,21 +148,25 @@ def count_runs_beside_a_slow_consumer(shared, own, order):
             )
             for use in uses[consumer]
         }
-        found = allot([Demand(1, uses[consumer])], counters, now, pace_s=0.08, grace_s=0.0)
+        found = allot([LimitSlotRequest(1, uses[consumer])], counters, now, pace_s=0.08, grace_s=0.0)
         runs[consumer] += found.decided
         for use in uses[consumer]:
             if found.decided:
                 slots[use] = found.slots[use.counter]
                 ends[use].append(found.start_s + (1.0 if use == ANNA else 0.05))
-                turns[use] = Turns.parse(turns[use].encode_served(consumer, now))
+                turns[use] = SharedLimitTurns.parse(turns[use].encode_served(consumer, now))
             elif use.counter in found.list_refusing():
-                turns[use] = Turns.parse(turns[use].encode_refused(consumer, now) or turns[use].text)
+                turns[use] = SharedLimitTurns.parse(turns[use].encode_refused(consumer, now) or turns[use].text)
     return runs
 
 
 @pytest.mark.parametrize("order", [1, -1])
-@pytest.mark.parametrize("own", [Counter(Rate(1, 1.0), math.inf, 0), Counter(None, 1, 0)], ids=["rate", "running"])
-@pytest.mark.parametrize("shared", [Counter(Rate(20, 1.0), math.inf, 0), Counter(None, 1, 0)], ids=["rate", "running"])
+@pytest.mark.parametrize(
+    "own", [LimitCounterState(RateLimit(1, 1.0), math.inf, 0), LimitCounterState(None, 1, 0)], ids=["rate", "running"]
+)
+@pytest.mark.parametrize(
+    "shared", [LimitCounterState(RateLimit(20, 1.0), math.inf, 0), LimitCounterState(None, 1, 0)], ids=["rate", "running"]
+)
 def test_a_consumer_that_waits_for_its_own_limit_leaves_a_shared_one_to_others(shared, own, order):
     runs = count_runs_beside_a_slow_consumer(shared, own, order)
     assert runs[2] >= 25
@@ -168,24 +176,24 @@ def test_a_consumer_that_waits_for_its_own_limit_leaves_a_shared_one_to_others(s
 @pytest.mark.parametrize(("is_shared", "start_s"), [(False, pytest.approx(NOW + 1.04, abs=0.001)), (True, None)])
 def test_a_shared_rate_is_not_moved_ahead_to_the_slot_of_a_slower_limit(is_shared, start_s):
     counters = {
-        API.counter: Counter(Rate(20, 1.0), math.inf, NOW, paces=True, is_shared=is_shared),
-        ANNA.counter: Counter(Rate(1, 1.0), math.inf, NOW, paces=True),
+        API.counter: LimitCounterState(RateLimit(20, 1.0), math.inf, NOW, paces=True, is_shared=is_shared),
+        ANNA.counter: LimitCounterState(RateLimit(1, 1.0), math.inf, NOW, paces=True),
     }
-    assert allot([Demand(1, [API, ANNA])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == start_s
-    assert allot([Demand(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).decided == 1
+    assert allot([LimitSlotRequest(1, [API, ANNA])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == start_s
+    assert allot([LimitSlotRequest(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).decided == 1
 
 
 def test_a_consumer_that_was_served_before_the_clock_was_set_back_gets_its_turn():
-    turns = Turns.parse(Turns.parse("[]").encode_served(1, NOW + 86_400))
-    turns = Turns.parse(turns.encode_served(2, NOW))
+    turns = SharedLimitTurns.parse(SharedLimitTurns.parse("[]").encode_served(1, NOW + 86_400))
+    turns = SharedLimitTurns.parse(turns.encode_served(2, NOW))
     for consumer in (1, 2):
-        turns = Turns.parse(turns.encode_refused(consumer, NOW))
+        turns = SharedLimitTurns.parse(turns.encode_refused(consumer, NOW))
     assert (turns.count_before(1, NOW), turns.count_before(2, NOW)) == (0, 1)
 
 
 def test_a_counter_forgets_the_consumers_that_have_not_asked_for_longest():
-    turns = Turns.parse("[]")
+    turns = SharedLimitTurns.parse("[]")
     for consumer in range(1, 251):
-        turns = Turns.parse(turns.encode_served(consumer, NOW + consumer))
-        turns = Turns.parse(turns.encode_refused(0, NOW + consumer))
+        turns = SharedLimitTurns.parse(turns.encode_served(consumer, NOW + consumer))
+        turns = SharedLimitTurns.parse(turns.encode_refused(0, NOW + consumer))
     assert set(turns.by_consumer) == {0, *range(52, 251)}

@@ -2,9 +2,9 @@
 
 import pytest
 
-from bothends.core.liveness import Heartbeat, SessionWatch
+from bothends.core.liveness import FrozenSessionDetector, SessionHeartbeat
 
-STILL = Heartbeat("a", 7, 4.0)
+STILL = SessionHeartbeat("a", 7, 4.0)
 
 
 @pytest.mark.parametrize(
@@ -17,12 +17,12 @@ STILL = Heartbeat("a", 7, 4.0)
     ],
 )
 def test_a_session_is_frozen_only_after_a_whole_lease_was_watched_without_a_gap(lease_s, times, first):
-    watch = SessionWatch(lease_s)
+    watch = FrozenSessionDetector(lease_s)
     assert next(now_s for now_s in times if watch.expired([STILL], now_s) == [STILL]) == first
 
 
 def test_a_renewal_or_an_absence_starts_the_lease_again():
-    watch = SessionWatch(4)
+    watch = FrozenSessionDetector(4)
     for now_s in range(12):
-        beating, returning = Heartbeat("b", now_s // 4, 4.0), [Heartbeat("c", 1, 4.0)] * (now_s % 5 != 4)
+        beating, returning = SessionHeartbeat("b", now_s // 4, 4.0), [SessionHeartbeat("c", 1, 4.0)] * (now_s % 5 != 4)
         assert watch.expired([STILL, beating, *returning], now_s) == [STILL] * (now_s >= 4)

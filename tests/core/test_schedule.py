@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from bothends import ConfigError, Retry, Service
-from bothends.core.schedule import Schedule
+from bothends.core.schedule import JobSchedule
 
 
 def at(text: str) -> int:
@@ -23,7 +23,7 @@ def at(text: str) -> int:
     ],
 )
 def test_clock_changes_neither_drop_nor_repeat_a_run(cron: str, start: str, expected: list[str]) -> None:
-    schedule, last_s = Schedule("j", every=None, cron=cron, timezone="Europe/Madrid", missed="latest"), at(start)
+    schedule, last_s = JobSchedule("j", every=None, cron=cron, timezone="Europe/Madrid", missed="latest"), at(start)
     for planned_s in map(at, expected):
         assert schedule.after(last_s) == planned_s
         assert schedule.due(0, planned_s) == schedule.due(0, planned_s + 3599) == planned_s
@@ -43,7 +43,9 @@ def test_clock_changes_neither_drop_nor_repeat_a_run(cron: str, start: str, expe
     ],
 )
 def test_missed_runs_follow_the_policy(missed: Any, now_s: int, expected: int | None) -> None:
-    assert Schedule("j", every=timedelta(seconds=1000), cron=None, timezone="UTC", missed=missed).due(1000, now_s) == expected
+    assert (
+        JobSchedule("j", every=timedelta(seconds=1000), cron=None, timezone="UTC", missed=missed).due(1000, now_s) == expected
+    )
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.sources import AGAIN, Facts, Slot, over_budget, plan
+from bothends.core.sources import AGAIN, ReplicationSlotState, WalPrerequisites, over_budget, plan
 
-GOOD = Facts(
+GOOD = WalPrerequisites(
     version=150_000,
     logical=True,
     recovering=False,
@@ -17,7 +17,7 @@ GOOD = Facts(
     slot=None,
     position=None,
 )
-SLOT = Slot(here=True, confirmed=100, retained=10, lost=False)
+SLOT = ReplicationSlotState(here=True, confirmed=100, retained=10, lost=False)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_a_slot_whose_publication_was_changed_is_not_trusted() -> None:
 @pytest.mark.parametrize(
     ("slot", "position"), [(SLOT, 99), (SLOT, None), (SLOT._replace(lost=True), 100), (SLOT._replace(here=False), 100)]
 )
-def test_a_slot_that_somebody_moved_is_not_trusted(slot: Slot, position: int | None) -> None:
+def test_a_slot_that_somebody_moved_is_not_trusted(slot: ReplicationSlotState, position: int | None) -> None:
     """A slot that was dropped and made again skips what lies between, without a word (debezium#3970)."""
     found = plan(GOOD._replace(slot=slot, position=position), keeps=True, messages=False)
     assert found.action == "recreate"

@@ -5,9 +5,9 @@ import pickle
 
 import pytest
 
-from bothends.core.consuming import HandlerTimeout, judge
+from bothends.core.consuming import HandlerTimeout, decide_failure
 from bothends.core.retry import Retry
-from bothends.core.unavailability import Unavailability, Wait, as_outage, find_unavailability, wait_in
+from bothends.core.unavailability import MessageOutageWait, UnavailableSystem, as_outage, find_unavailability, wait_in
 from bothends.errors import NotSent, Permanent, RetryAfter, Transient, Unavailable
 
 
@@ -48,7 +48,7 @@ def test_which_system_an_error_calls_unavailable(retry, error, system):
 )
 def test_retry_after_is_bounded(given, seconds):
     error = pickle.loads(pickle.dumps(Unavailable("stripe", retry_after=given)))
-    assert find_unavailability(Retry(), error) == Unavailability("stripe", seconds)
+    assert find_unavailability(Retry(), error) == UnavailableSystem("stripe", seconds)
 
 
 @pytest.mark.parametrize(
@@ -64,8 +64,10 @@ def test_excused_runs_share_one_entry_and_count_only_time_in_which_the_message_w
     error = Unavailable("stripe")
     for at in ("2026-01-01T00:00:00Z", "2026-01-01T00:00:30Z", "2026-01-09T00:00:00Z"):
         wait = wait_in(history, at=at, redrives=0, untried_max_s=3600)
-        failure = as_outage(judge(Retry(1), error, attempts=0, history=history, at=at), error, wait, is_excused=True, delay_s=1)
+        failure = as_outage(
+            decide_failure(Retry(1), error, attempts=0, history=history, at=at), error, wait, is_excused=True, delay_s=1
+        )
         history = failure.history
     assert (failure.fate, failure.attempts, failure.reason, len(json.loads(history))) == ("retry", 0, "unavailable", 1)
-    assert wait == Wait(runs=3, waited_s=3630)
-    assert wait_in(history, at=at, redrives=1, untried_max_s=3600) == Wait(runs=1, redrives=1)
+    assert wait == MessageOutageWait(runs=3, waited_s=3630)
+    assert wait_in(history, at=at, redrives=1, untried_max_s=3600) == MessageOutageWait(runs=1, redrives=1)

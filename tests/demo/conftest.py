@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import RUN
 from bothends.demo.names import SERVICES
 from bothends.demo.shop import Connection
@@ -16,28 +16,28 @@ from tests.conftest import fresh_database
 POSTGRESQL = pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))
 
 
-def table(deployment: Deployment, db: Connection, service: str, name: str) -> str:
+def table(deployment: DemoDeployment, db: Connection, service: str, name: str) -> str:
     return name if isinstance(db, sqlite3.Connection) else f'"{deployment.schema_of(service)}".{name}'
 
 
-def outbox(deployment: Deployment, db: Connection, service: str) -> str:
+def outbox(deployment: DemoDeployment, db: Connection, service: str) -> str:
     return table(deployment, db, service, "bothends_outbox" if isinstance(db, sqlite3.Connection) else "outbox")
 
 
 @pytest.fixture(scope="package", params=["sqlite", POSTGRESQL])  # it has connections, which tests of the explorer would see
-def prepared(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
+def prepared(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[DemoDeployment]:
     with ExitStack() as stack:
         url = None
         if request.param == "postgresql":
             url = stack.enter_context(fresh_database(request.getfixturevalue("postgresql_url")))
-        deployment = Deployment(RUN, tmp_path_factory.mktemp("deployment"), url)
+        deployment = DemoDeployment(RUN, tmp_path_factory.mktemp("deployment"), url)
         deployment.prepare_databases()
         yield deployment
         deployment.close()
 
 
 @pytest.fixture
-def deployment(prepared: Deployment) -> Deployment:
+def deployment(prepared: DemoDeployment) -> DemoDeployment:
     for service in SERVICES:
         with prepared.connected(service) as db:
             for name in prepared.shops[service].tables:
@@ -47,9 +47,9 @@ def deployment(prepared: Deployment) -> Deployment:
 
 
 @pytest.fixture
-def fresh_deployment(tmp_path: Path) -> Iterator[Deployment]:
+def fresh_deployment(tmp_path: Path) -> Iterator[DemoDeployment]:
     """On SQLite, with a broker's log."""
-    deployment = Deployment(RUN, tmp_path)
+    deployment = DemoDeployment(RUN, tmp_path)
     deployment.prepare()
     yield deployment
     deployment.close()

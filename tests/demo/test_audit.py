@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.demo.audit import Charge, Findings, LoggedEffect, Sums, audit, plain_sums
+from bothends.demo.audit import DemoAuditFindings, GatewayCharge, LoggedEffect, Sums, audit, plain_sums
 from bothends.demo.export import read_export, write_export
 from bothends.demo.orders import Order
 from bothends.demo.seeded import make_orders
@@ -20,10 +20,10 @@ CONFIRMED = "analytics.confirmations"
 class Run:
     orders: list[Order]
     effects: dict[str, list[LoggedEffect]]
-    charges: list[Charge]
+    charges: list[GatewayCharge]
     sums: dict[str, Sums]
 
-    def audit(self) -> Findings:
+    def audit(self) -> DemoAuditFindings:
         return audit(self.orders, self.effects, self.charges, self.sums, only_charged=frozenset({CONFIRMED}))
 
     def renumber(self, consumer: str) -> None:
@@ -37,11 +37,11 @@ def run() -> Run:
     charged = {o.invoice for o in orders if o.charge}
     effects = {consumer: list(rows) for consumer in CONSUMERS}
     effects[CONFIRMED] = [row for row in rows if row.invoice in charged]
-    charges = [Charge(*o.charge) for o in orders if o.charge]
+    charges = [GatewayCharge(*o.charge) for o in orders if o.charge]
     return Run(orders, effects, charges, dict(plain_sums(orders)))
 
 
-def counts(findings: Findings) -> dict[str, int]:
+def counts(findings: DemoAuditFindings) -> dict[str, int]:
     names = ("lost", "double_effects", "order_violations", "unexpected", "wrong_sums")
     return {name: getattr(findings, name) for name in names if getattr(findings, name)}
 
@@ -126,7 +126,7 @@ def _another_amount(run: Run) -> None:
 
 
 def _stranger(run: Run) -> None:
-    run.charges.append(Charge("charge-unknown", Decimal(1)))
+    run.charges.append(GatewayCharge("charge-unknown", Decimal(1)))
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from bothends.cli import run
-from bothends.demo.deployment import Deployment
-from bothends.demo.run import Options
+from bothends.demo.deployment import DemoDeployment
+from bothends.demo.run import DemoOptions
 
 
 @pytest.fixture(autouse=True)
@@ -14,7 +14,7 @@ def nothing_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise AssertionError("the demo was started")
 
-    monkeypatch.setattr("bothends.demo.run.Deployment", refuse)
+    monkeypatch.setattr("bothends.demo.run.DemoDeployment", refuse)
 
 
 @pytest.mark.parametrize(
@@ -66,12 +66,12 @@ def test_passwords_are_not_shown(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_the_source_is_handed_on(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    asked: list[Options] = []
+    asked: list[DemoOptions] = []
 
     class Asked(Exception):
         pass
 
-    def remember(options: Options, report: object) -> None:
+    def remember(options: DemoOptions, report: object) -> None:
         asked.append(options)
         raise Asked
 
@@ -80,5 +80,5 @@ def test_the_source_is_handed_on(monkeypatch: pytest.MonkeyPatch, tmp_path: Path
         assert run(["demo", "--source", source, "--database", "postgres://u@h/d"]) == 1
     assert run(["demo"]) == 1
     assert [options.relay_source for options in asked] == ["auto", "poll", "wal", "message", "auto"]
-    deployment = Deployment("demo-1a", tmp_path, "postgresql://h/d", "kafka://k:1", relay_source="message")
+    deployment = DemoDeployment("demo-1a", tmp_path, "postgresql://h/d", "kafka://k:1", relay_source="message")
     assert deployment.environ({})["BOTHENDS_RELAY_SOURCE"] == "message"

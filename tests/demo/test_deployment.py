@@ -10,12 +10,12 @@ import psycopg
 import pytest
 
 from bothends.demo import names
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.leftovers import sweep
 from bothends.demo.proxies import Address
-from bothends.stores.postgresql.wal.pgoutput import PgOutput
-from bothends.stores.postgresql.wal.replication import Replication
-from bothends.stores.postgresql.wal.slots import SlotSteps, publication_of
+from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
+from bothends.stores.postgresql.wal.replication import ReplicationConnection
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, publication_of
 from bothends.stores.steps import Sql, run
 from tests.waiting import HANG_S, until
 
@@ -29,7 +29,7 @@ def test_names_of_runs_differ_and_fit_a_group_prefix() -> None:
 
 
 def test_every_service_has_a_database_of_its_own(tmp_path: Path) -> None:
-    deployment = Deployment("demo-1a", tmp_path)
+    deployment = DemoDeployment("demo-1a", tmp_path)
     assert len({deployment.database_of(service) for service in names.SERVICES}) == 4
     assert deployment.embedded_broker
     assert deployment.broker_url == f"embedded:///{tmp_path}/log.db"
@@ -38,13 +38,13 @@ def test_every_service_has_a_database_of_its_own(tmp_path: Path) -> None:
 
 
 def test_servers_have_no_lock_files(tmp_path: Path) -> None:
-    deployment = Deployment("demo-1a", tmp_path, "postgresql://a@db/x", "kafka://k:9092")
+    deployment = DemoDeployment("demo-1a", tmp_path, "postgresql://a@db/x", "kafka://k:9092")
     assert (deployment.lock_files("broker"), deployment.lock_files("database")) == ([], [])
     assert not deployment.embedded_broker
 
 
 def test_processes_get_the_proxies_addresses_and_the_demo_the_servers(tmp_path: Path) -> None:
-    deployment = Deployment("demo-1a", tmp_path, "postgresql://a@db:5433/x", "kafka://k:9092")
+    deployment = DemoDeployment("demo-1a", tmp_path, "postgresql://a@db:5433/x", "kafka://k:9092")
     proxies = {"database": Address("127.0.0.1", 4001), "broker": Address("127.0.0.1", 4002)}
     environ = deployment.environ(proxies)
     for service in names.SERVICES:
@@ -56,28 +56,28 @@ def test_processes_get_the_proxies_addresses_and_the_demo_the_servers(tmp_path: 
 
 
 def test_a_long_folder_leaves_the_sockets_where_they_are(tmp_path: Path) -> None:
-    deployment = Deployment("demo-1a", tmp_path / ("x" * 60))
+    deployment = DemoDeployment("demo-1a", tmp_path / ("x" * 60))
     assert "BOTHENDS_RUNTIME_DIR" not in deployment.environ({})
 
 
-def test_preparing_twice_changes_nothing(fresh_deployment: Deployment) -> None:
+def test_preparing_twice_changes_nothing(fresh_deployment: DemoDeployment) -> None:
     fresh_deployment.prepare()
     assert fresh_deployment.sums() == {}
     assert fresh_deployment.broker.topic(fresh_deployment.topics["orders"]).partitions == 8
 
 
 @pytest.fixture
-def on_servers(tmp_path: Path, pg_database: str, kafka_url: str) -> Iterator[Deployment]:
-    with closing(Deployment(names.new_run(), tmp_path, pg_database, kafka_url)) as deployment:
+def on_servers(tmp_path: Path, pg_database: str, kafka_url: str) -> Iterator[DemoDeployment]:
+    with closing(DemoDeployment(names.new_run(), tmp_path, pg_database, kafka_url)) as deployment:
         yield deployment
 
 
-def logs_of(deployment: Deployment) -> set[str]:
+def logs_of(deployment: DemoDeployment) -> set[str]:
     """Makes the slots and publications of the orders' outbox, as relays do; the slots' names."""
     connection = deployment.store("orders").connect()
     made: set[str] = set()
     for messages in (False, True):
-        steps = SlotSteps(deployment.schema_of("orders"), messages=messages)
+        steps = ReplicationSlotSteps(deployment.schema_of("orders"), messages=messages)
         run(steps.publish(), connection)
         made.add(run(steps.name(), connection))
     for slot in made:
@@ -86,8 +86,8 @@ def logs_of(deployment: Deployment) -> set[str]:
     return made
 
 
-def test_nothing_stays_on_servers_and_others_are_left_alone(on_servers: Deployment, pg_database: str) -> None:
-    other = Deployment(names.new_run(), on_servers.folder, pg_database, on_servers.broker_url)
+def test_nothing_stays_on_servers_and_others_are_left_alone(on_servers: DemoDeployment, pg_database: str) -> None:
+    other = DemoDeployment(names.new_run(), on_servers.folder, pg_database, on_servers.broker_url)
     on_servers.prepare()
     other.prepare()
     logs_of(on_servers)
@@ -117,7 +117,7 @@ def slots(url: str) -> set[str]:
         }
 
 
-def end(deployment: Deployment) -> None:
+def end(deployment: DemoDeployment) -> None:
     """What the server sees of a run that is killed; waits until it has seen it."""
     assert deployment.database
     with psycopg.connect(deployment.database) as db:
@@ -128,9 +128,9 @@ def end(deployment: Deployment) -> None:
         assert ended.fetchall() == [(True,)]
 
 
-def test_slots_of_runs_that_were_killed_are_swept(on_servers: Deployment, pg_database: str) -> None:
+def test_slots_of_runs_that_were_killed_are_swept(on_servers: DemoDeployment, pg_database: str) -> None:
     """Not those of a run that goes on, nor what others have in the same database, nor one that is read."""
-    other = Deployment(names.new_run(), on_servers.folder, pg_database)
+    other = DemoDeployment(names.new_run(), on_servers.folder, pg_database)
     on_servers.prepare_databases()
     other.prepare_databases()
     mine, theirs = logs_of(on_servers), logs_of(other)
@@ -143,19 +143,19 @@ def test_slots_of_runs_that_were_killed_are_swept(on_servers: Deployment, pg_dat
     assert slots(pg_database) == theirs | {"be_somebody_else"}
     read = min(theirs)
     end(other)
-    reader = Replication(pg_database, "still reading")
-    reader.start(read, 0, "any", PgOutput("", messages=True, covers=None))
+    reader = ReplicationConnection(pg_database, "still reading")
+    reader.start(read, 0, "any", PgOutputDecoder("", messages=True, covers=None))
     until(lambda: reader.answer() is not None)
     assert set(sweep(pg_database)) == theirs - {read}
     reader.close()
     other.close()
 
 
-def test_removing_what_was_never_made_is_fine(on_servers: Deployment) -> None:
+def test_removing_what_was_never_made_is_fine(on_servers: DemoDeployment) -> None:
     on_servers.remove()
 
 
-def test_one_database_url_serves_all_services_in_schemas(on_servers: Deployment) -> None:
+def test_one_database_url_serves_all_services_in_schemas(on_servers: DemoDeployment) -> None:
     on_servers.prepare_databases()
     for service in names.SERVICES:
         with on_servers.connected(service) as db:

@@ -16,16 +16,16 @@ import pytest
 
 from bothends import NOT_DONE, NotSent, Permanent
 from bothends.demo import wallet as wallet_module
-from bothends.demo.audit import Charge
-from bothends.demo.gateway import Gateway, read_charges
-from bothends.demo.wallet import Wallet
+from bothends.demo.audit import GatewayCharge
+from bothends.demo.gateway import DemoPaymentGateway, read_charges
+from bothends.demo.wallet import PaymentGatewayClient
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
 
 @contextmanager
-def running(ledger: Path, **options: float) -> Iterator[Gateway]:
-    gateway = Gateway(ledger, **{"late_every": 10**9, **options})  # type: ignore[arg-type]
+def running(ledger: Path, **options: float) -> Iterator[DemoPaymentGateway]:
+    gateway = DemoPaymentGateway(ledger, **{"late_every": 10**9, **options})  # type: ignore[arg-type]
     thread = threading.Thread(target=gateway.serve_forever, kwargs={"poll_interval": 0.01})
     thread.start()
     try:
@@ -50,31 +50,34 @@ def ledger(tmp_path: Path) -> Path:
 
 def test_a_key_charges_once_however_often_it_comes(ledger: Path) -> None:
     with running(ledger) as gateway:
-        wallet = Wallet(gateway.url)
+        wallet = PaymentGatewayClient(gateway.url)
         receipts = {wallet.charge("charge-1", Decimal("15.30")) for _ in range(3)}
         assert len(receipts) == 1
         assert wallet.charge("charge-2", Decimal("15.30")) not in receipts
-        assert read_charges(ledger) == [Charge("charge-1", Decimal("15.30")), Charge("charge-2", Decimal("15.30"))]
+        assert read_charges(ledger) == [
+            GatewayCharge("charge-1", Decimal("15.30")),
+            GatewayCharge("charge-2", Decimal("15.30")),
+        ]
 
 
 def test_a_key_charges_once_when_many_come_at_once(ledger: Path) -> None:
     with running(ledger) as gateway, ThreadPoolExecutor(16) as pool:
-        receipts = list(pool.map(lambda _: Wallet(gateway.url).charge("charge-1", Decimal(1)), range(50)))
+        receipts = list(pool.map(lambda _: PaymentGatewayClient(gateway.url).charge("charge-1", Decimal(1)), range(50)))
     assert len(set(receipts)) == 1
     assert len(read_charges(ledger)) == 1
 
 
 def test_a_key_with_another_amount_is_refused(ledger: Path) -> None:
     with running(ledger) as gateway:
-        Wallet(gateway.url).charge("charge-1", Decimal(1))
+        PaymentGatewayClient(gateway.url).charge("charge-1", Decimal(1))
         with pytest.raises(Permanent, match="used for 1 before"):
-            Wallet(gateway.url).charge("charge-1", Decimal(2))
-    assert read_charges(ledger) == [Charge("charge-1", Decimal(1))]
+            PaymentGatewayClient(gateway.url).charge("charge-1", Decimal(2))
+    assert read_charges(ledger) == [GatewayCharge("charge-1", Decimal(1))]
 
 
 def test_what_became_of_a_charge_can_be_found_out(ledger: Path) -> None:
     with running(ledger) as gateway:
-        wallet = Wallet(gateway.url)
+        wallet = PaymentGatewayClient(gateway.url)
         key = "refund-C5/36 379?é%41\u4e00"
         assert wallet.find(key) is NOT_DONE
         receipt = wallet.charge(key, Decimal(1))
@@ -84,12 +87,12 @@ def test_what_became_of_a_charge_can_be_found_out(ledger: Path) -> None:
 
 def test_a_late_answer_comes_after_the_charge(ledger: Path) -> None:
     with running(ledger, late_every=1, late_s=100) as gateway:
-        wallet = Wallet(gateway.url)
+        wallet = PaymentGatewayClient(gateway.url)
         wallet._connected().sock.settimeout(0.2)  # for the first call only, after which the wallet connects anew
         with pytest.raises(TimeoutError):
             wallet.charge("charge-1", Decimal(1))
         until(lambda: wallet.find("charge-1") is not NOT_DONE)
-        assert read_charges(ledger) == [Charge("charge-1", Decimal(1))]
+        assert read_charges(ledger) == [GatewayCharge("charge-1", Decimal(1))]
         receipt = wallet.find("charge-1")
         assert receipt == wallet.charge("charge-1", Decimal(1))  # only the first answer is late
     assert len(read_charges(ledger)) == 1
@@ -97,7 +100,7 @@ def test_a_late_answer_comes_after_the_charge(ledger: Path) -> None:
 
 def test_nobody_there_means_nothing_was_sent() -> None:
     with reserved_port() as nobody, pytest.raises(NotSent):
-        Wallet(f"http://127.0.0.1:{nobody}").charge("charge-1", Decimal(1))
+        PaymentGatewayClient(f"http://127.0.0.1:{nobody}").charge("charge-1", Decimal(1))
 
 
 @pytest.mark.parametrize(
@@ -135,8 +138,8 @@ def test_the_gateway_is_a_process_that_ends_with_its_parent(ledger: Path) -> Non
         text=True,
     )
     assert process.stdout is not None
-    wallet = Wallet(process.stdout.readline().strip())
+    wallet = PaymentGatewayClient(process.stdout.readline().strip())
     wallet.charge("charge-1", Decimal("2.50"))
     process.communicate(timeout=HANG_S)
     assert process.returncode == 0
-    assert read_charges(ledger) == [Charge("charge-1", Decimal("2.50"))]
+    assert read_charges(ledger) == [GatewayCharge("charge-1", Decimal("2.50"))]

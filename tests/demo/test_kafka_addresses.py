@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.demo.kafka_addresses import Rewriter
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.kafka_addresses import KafkaAddressRewriter
+from bothends.demo.proxies import Address, ProxyProcessController
 from tests.waiting import HANG_S, until
 
 
@@ -42,7 +42,7 @@ def metadata(hosts: list[tuple[str, int]], version: int = 8) -> bytes:
     return throttle + struct.pack("!i", len(hosts)) + brokers + b"the rest, untouched"
 
 
-def both(rewriter: Rewriter, asked: bytes, answered: bytes) -> bytes:
+def both(rewriter: KafkaAddressRewriter, asked: bytes, answered: bytes) -> bytes:
     assert rewriter.request(asked) == asked
     return rewriter.answer(answered)
 
@@ -50,7 +50,7 @@ def both(rewriter: Rewriter, asked: bytes, answered: bytes) -> bytes:
 @pytest.mark.parametrize("version", [1, 3, 8])
 def test_metadata_names_the_proxy(version: int) -> None:
     hosts = [("kafka-1", 9092), ("kafka-2.example", 9093)]
-    got = both(Rewriter(moved), request(3, version, 7), answer(7, metadata(hosts, version)))
+    got = both(KafkaAddressRewriter(moved), request(3, version, 7), answer(7, metadata(hosts, version)))
     assert got == answer(7, metadata([moved(*host) for host in hosts], version))
 
 
@@ -60,13 +60,13 @@ def test_a_coordinator_is_the_proxy(version: int) -> None:
         head = struct.pack("!ih", 0, 0) + struct.pack("!h", -1) if version else struct.pack("!h", 0)
         return head + struct.pack("!i", 1) + text(host) + struct.pack("!i", port)
 
-    got = both(Rewriter(moved), request(10, version, 9), answer(9, body("kafka-1", 9092)))
+    got = both(KafkaAddressRewriter(moved), request(10, version, 9), answer(9, body("kafka-1", 9092)))
     assert got == answer(9, body("proxy-of-kafka-1", 19092))
 
 
 def test_no_coordinator_yet_stays_so() -> None:
     body = struct.pack("!ih", 0, 15) + text("not available") + struct.pack("!i", -1) + text("") + struct.pack("!i", -1)
-    assert both(Rewriter(moved), request(10, 2, 9), answer(9, body)) == answer(9, body)
+    assert both(KafkaAddressRewriter(moved), request(10, 2, 9), answer(9, body)) == answer(9, body)
 
 
 ROWS = [(0, 3, 13), (1, 4, 17), (3, 0, 13), (10, 0, 6), (18, 0, 4), (60, 0, 2)]
@@ -83,17 +83,17 @@ def versions(rows: list[tuple[int, int, int]], flexible: bool, error: int = 0) -
 
 @pytest.mark.parametrize(("version", "flexible"), [(0, False), (2, False), (3, True), (4, True)])
 def test_versions_are_lowered_to_what_can_be_read(version: int, flexible: bool) -> None:
-    got = both(Rewriter(moved), request(18, version, 1), answer(1, versions(ROWS, flexible)))
+    got = both(KafkaAddressRewriter(moved), request(18, version, 1), answer(1, versions(ROWS, flexible)))
     assert got == answer(1, versions(LOWERED, flexible))
 
 
 def test_a_version_that_the_broker_does_not_know_is_answered_in_the_oldest_format() -> None:
-    got = both(Rewriter(moved), request(18, 4, 1), answer(1, versions(ROWS, False, error=35)))
+    got = both(KafkaAddressRewriter(moved), request(18, 4, 1), answer(1, versions(ROWS, False, error=35)))
     assert got == answer(1, versions(LOWERED, False, error=35))
 
 
 def test_the_answer_to_a_fetch_passes_untouched_even_if_it_looks_like_metadata() -> None:
-    rewriter = Rewriter(moved)
+    rewriter = KafkaAddressRewriter(moved)
     fetched = answer(5, metadata([("kafka-1", 9092)]))  # looks like one, but a fetch was asked
     assert both(rewriter, request(1, 17, 5), fetched) == fetched
 
@@ -106,7 +106,7 @@ def test_a_stream_is_rewritten_alike_in_pieces_of_any_size(asked: list[tuple[int
     expected = b"".join(
         answer(n, metadata([moved(*hosts[0])]) + rest if api == 3 else rest) for n, (api, rest) in enumerate(asked)
     )
-    rewriter = Rewriter(moved)
+    rewriter = KafkaAddressRewriter(moved)
     assert b"".join(map(rewriter.request, _pieces(sent, data))) == sent
     assert b"".join(map(rewriter.answer, _pieces(answers, data))) == expected
 
@@ -119,7 +119,7 @@ def _pieces(whole: bytes, data: st.DataObject) -> list[bytes]:
 @pytest.mark.parametrize("data", [b"GET / HTTP/1.1\r\n\r\n", struct.pack("!i", -1) + b"\0" * 20])
 def test_what_is_not_kafka_is_refused(data: bytes) -> None:
     with pytest.raises(ValueError, match="not a Kafka frame"):
-        Rewriter(moved).request(data)
+        KafkaAddressRewriter(moved).request(data)
 
 
 def test_kafkas_clients_stay_behind_the_proxy(kafka_url: str, topic_prefix: str) -> None:
@@ -127,7 +127,7 @@ def test_kafkas_clients_stay_behind_the_proxy(kafka_url: str, topic_prefix: str)
     from confluent_kafka.admin import AdminClient, NewTopic
 
     parts = urlsplit(kafka_url)
-    proxies = Proxies({"broker": Address(str(parts.hostname), parts.port or 9092)}, kafka=["broker"])
+    proxies = ProxyProcessController({"broker": Address(str(parts.hostname), parts.port or 9092)}, kafka=["broker"])
     here = proxies.addresses["broker"]
     client: dict[str, Any] = {"bootstrap.servers": f"{here.host}:{here.port}", "log_level": 0}
     admin = AdminClient(client)

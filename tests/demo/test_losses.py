@@ -7,15 +7,15 @@ import pytest
 
 from bothends.codecs.manifests import topic_for
 from bothends.demo.audit import LoggedEffect, audit, plain_sums
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.faults import LOST_RUN, lost_positions
 from bothends.demo.losses import naming_errors
-from bothends.demo.lossy_relay import Dropped, read_dropped
-from bothends.demo.report import Display
-from bothends.demo.result import DemoResult, LossResult
+from bothends.demo.lossy_relay import DroppedRecords, read_dropped
+from bothends.demo.report import DemoProgressDisplay
+from bothends.demo.result import DemoResult, EventLossResult
 from bothends.demo.seeded import make_orders
 
-DROPPED = Dropped({"a", "b", "c"}, {1: ["a", "z"]})
+DROPPED = DroppedRecords({"a", "b", "c"}, {1: ["a", "z"]})
 
 
 @pytest.mark.parametrize("orders", [1, 2, 11, 1_000])
@@ -33,9 +33,9 @@ def test_a_run_and_single_ones_are_lost() -> None:
 
 def test_a_line_that_is_being_written_is_not_read(tmp_path: Path) -> None:
     ledger = tmp_path / "dropped.jsonl"
-    assert read_dropped(ledger) == Dropped(set(), {})
+    assert read_dropped(ledger) == DroppedRecords(set(), {})
     ledger.write_text('{"event": "a"}\n{"event": "a"}\n{"manifest": 1, "ids": ["a"]}\n{"event": "b')
-    assert read_dropped(ledger) == Dropped({"a"}, {1: ["a"]})
+    assert read_dropped(ledger) == DroppedRecords({"a"}, {1: ["a"]})
 
 
 @pytest.mark.parametrize(
@@ -58,12 +58,18 @@ def test_exactly_what_was_dropped_must_be_named(
 
 @pytest.mark.parametrize(
     ("loss", "ok"),
-    [(LossResult(dropped=3, late=2), True), (LossResult(named_wrongly=1), False), (LossResult(not_named=1), False)],
+    [
+        (EventLossResult(dropped=3, late=2), True),
+        (EventLossResult(named_wrongly=1), False),
+        (EventLossResult(not_named=1), False),
+    ],
 )
-def test_late_events_are_ok_and_wrong_names_are_not(loss: LossResult, ok: bool, capsys: pytest.CaptureFixture[str]) -> None:
+def test_late_events_are_ok_and_wrong_names_are_not(
+    loss: EventLossResult, ok: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
     result = DemoResult(loss=loss)
     result.judge(settled=True)
-    with Display(as_json=True) as report:
+    with DemoProgressDisplay(as_json=True) as report:
         report.show(result)
     out, err = capsys.readouterr()
     assert (json.loads(out)["ok"], json.loads(out)["loss"]["late"]) == (ok, loss.late)
@@ -79,7 +85,7 @@ def test_only_events_that_were_redriven_as_late_may_be_out_of_order() -> None:
     assert found.order_violations == 1 + 2
 
 
-def test_other_runs_keep_nothing_and_have_no_new_topic_or_key(fresh_deployment: Deployment) -> None:
+def test_other_runs_keep_nothing_and_have_no_new_topic_or_key(fresh_deployment: DemoDeployment) -> None:
     assert not fresh_deployment.environ({})["DEMO_OUTBOX_KEEP"]
     assert {fresh_deployment.broker.topic(topic_for(topic)).state for topic in fresh_deployment.topics.values()} == {"missing"}
     assert "loss" not in DemoResult().to_json()

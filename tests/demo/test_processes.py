@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.demo.processes import RESTARTS_MAX, Fleet, Process, children_of
+from bothends.demo.processes import RESTARTS_MAX, DemoProcess, DemoProcessGroup, children_of
 from tests.waiting import HANG_S, until
 
 # A supervisor with one child: both live until they are told to end.
@@ -24,8 +24,8 @@ SUPERVISOR = (
 
 
 @pytest.fixture
-def fleet(tmp_path: Path) -> Iterator[Fleet]:
-    fleet = Fleet(tmp_path)
+def fleet(tmp_path: Path) -> Iterator[DemoProcessGroup]:
+    fleet = DemoProcessGroup(tmp_path)
     yield fleet
     for process in fleet.processes.values():
         if process.running is not None:
@@ -35,18 +35,18 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
             process.running.wait(HANG_S)
 
 
-def started(fleet: Fleet, tmp_path: Path, program: str = SUPERVISOR) -> Process:
+def started(fleet: DemoProcessGroup, tmp_path: Path, program: str = SUPERVISOR) -> DemoProcess:
     process = fleet.add("work-stock", ["x"], os.environ, tmp_path)
     process.command = [sys.executable, "-c", program]
     process.start()
     return process
 
 
-def ready(process: Process) -> bool:
+def ready(process: DemoProcess) -> bool:
     return {"event": "ready"} in list(process.log_lines())
 
 
-def pid_of(process: Process) -> int:
+def pid_of(process: DemoProcess) -> int:
     assert process.running is not None
     return process.running.pid
 
@@ -54,8 +54,8 @@ def pid_of(process: Process) -> int:
 DEMO = """
 import os, signal, sys
 from pathlib import Path
-from bothends.demo.processes import Fleet
-fleet = Fleet(Path(sys.argv[1]))
+from bothends.demo.processes import DemoProcessGroup
+fleet = DemoProcessGroup(Path(sys.argv[1]))
 process = fleet.add("work-stock", ["x"], os.environ, Path(sys.argv[1]))
 process.command = [sys.executable, "-c", sys.argv[2]]
 process.tied = True
@@ -94,7 +94,7 @@ class Always(random.Random):
         return self._value
 
 
-def test_children_are_found(fleet: Fleet, tmp_path: Path) -> None:
+def test_children_are_found(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path)
     until(lambda: ready(process))
     (child,) = children_of(pid_of(process))
@@ -102,7 +102,7 @@ def test_children_are_found(fleet: Fleet, tmp_path: Path) -> None:
     assert children_of(child) == []
 
 
-def test_a_killed_supervisor_is_started_again(fleet: Fleet, tmp_path: Path) -> None:
+def test_a_killed_supervisor_is_started_again(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path)
     until(lambda: ready(process))
     first = pid_of(process)
@@ -118,7 +118,7 @@ def test_a_killed_supervisor_is_started_again(fleet: Fleet, tmp_path: Path) -> N
         os.kill(pid, signal.SIGKILL)
 
 
-def test_a_killed_child_is_its_supervisors_business(fleet: Fleet, tmp_path: Path) -> None:
+def test_a_killed_child_is_its_supervisors_business(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path)
     until(lambda: ready(process))
     (child,) = children_of(pid_of(process))
@@ -130,7 +130,7 @@ def test_a_killed_child_is_its_supervisors_business(fleet: Fleet, tmp_path: Path
     assert process.started == 1
 
 
-def test_who_dies_on_and_on_ends_the_run(fleet: Fleet, tmp_path: Path) -> None:
+def test_who_dies_on_and_on_ends_the_run(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path, "raise SystemExit('no such database')")
 
     def die_on() -> None:
@@ -143,7 +143,7 @@ def test_who_dies_on_and_on_ends_the_run(fleet: Fleet, tmp_path: Path) -> None:
         die_on()
 
 
-def test_wrong_configuration_is_not_tried_twice(fleet: Fleet, tmp_path: Path) -> None:
+def test_wrong_configuration_is_not_tried_twice(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path, "import sys; print('wrong URL'); sys.exit(2)")
     assert process.running is not None
     process.running.wait(HANG_S)
@@ -151,7 +151,7 @@ def test_wrong_configuration_is_not_tried_twice(fleet: Fleet, tmp_path: Path) ->
         fleet.tend()
 
 
-def test_stopping_is_a_sigterm_and_nobody_is_started_again(fleet: Fleet, tmp_path: Path) -> None:
+def test_stopping_is_a_sigterm_and_nobody_is_started_again(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path)
     until(lambda: ready(process))
     fleet.stop()
@@ -161,7 +161,7 @@ def test_stopping_is_a_sigterm_and_nobody_is_started_again(fleet: Fleet, tmp_pat
     assert process.started == 1
 
 
-def test_who_does_not_stop_is_killed(fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_who_does_not_stop_is_killed(fleet: DemoProcessGroup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.demo.processes.STOP_S", 0.05)
     program = (
         "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN);"
@@ -175,7 +175,7 @@ def test_who_does_not_stop_is_killed(fleet: Fleet, tmp_path: Path, monkeypatch: 
     assert process.running.returncode == -signal.SIGKILL
 
 
-def test_log_lines_are_the_json_ones(fleet: Fleet, tmp_path: Path) -> None:
+def test_log_lines_are_the_json_ones(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     process = started(fleet, tmp_path, 'print(\'{"a":1}\\nTraceback\\n{broken\\n{"b":2}\')')
     assert process.running is not None
     process.running.wait(HANG_S)

@@ -10,10 +10,10 @@ import psycopg
 import pytest
 
 from bothends.demo.app import order_event
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import OrderCancelled, OrderCreated, OrderLine
 from bothends.demo.orders import Order
-from bothends.demo.producer import ProducerShare, Source, place_all
+from bothends.demo.producer import DemoOrderSource, ProducerOrderShard, place_all
 from bothends.demo.seeded import make_orders
 from bothends.demo.shop import Connection, open_database
 from tests.demo.conftest import outbox
@@ -52,7 +52,7 @@ class BrokenPostgres(psycopg.Connection[Any]):
         return super().execute(text, *values, **options)
 
 
-def broken(deployment: Deployment, after: bool) -> Connection:
+def broken(deployment: DemoDeployment, after: bool) -> Connection:
     if deployment.database is None:
         lite = sqlite3.connect(deployment.file_of("orders"), isolation_level=None, factory=BrokenLite)
         lite.after = after
@@ -62,27 +62,27 @@ def broken(deployment: Deployment, after: bool) -> Connection:
     return postgres
 
 
-def rows(deployment: Deployment) -> tuple[int, int]:
+def rows(deployment: DemoDeployment) -> tuple[int, int]:
     """Orders and events."""
     with deployment.connected("orders") as db:
         (events,) = db.execute(f"select count(*) from {outbox(deployment, db, 'orders')}").fetchone()  # type: ignore[arg-type,misc]
         return deployment.shops["orders"].count_orders(db), int(events)
 
 
-def test_every_order_and_one_event_each(deployment: Deployment) -> None:
+def test_every_order_and_one_event_each(deployment: DemoDeployment) -> None:
     assert place_all(iter(ORDERS), lambda: deployment.connect("orders")) == 0
     assert rows(deployment) == (60, 60)
 
 
 @pytest.mark.parametrize("after", [False, True])
-def test_an_unanswered_commit_is_looked_up(deployment: Deployment, after: bool) -> None:
+def test_an_unanswered_commit_is_looked_up(deployment: DemoDeployment, after: bool) -> None:
     connections = iter([broken(deployment, after), deployment.connect("orders")])
     found = place_all(iter(ORDERS), lambda: next(connections))
     assert found == (1 if after else 0)
     assert rows(deployment) == (60, 60)
 
 
-def test_a_commit_that_ends_after_the_look_up_is_met_as_a_conflict(deployment: Deployment) -> None:
+def test_a_commit_that_ends_after_the_look_up_is_met_as_a_conflict(deployment: DemoDeployment) -> None:
     """The order is there, and the look-up did not see it: the primary key does."""
     with deployment.connected("orders") as db:
         deployment.shops["orders"].place(db, ORDERS[9].invoice, ORDERS[9].key, "", ORDERS[9].total)
@@ -96,8 +96,8 @@ def test_a_database_that_stays_away_is_an_error(tmp_path: Path) -> None:
 
 
 def test_shares_are_whole_customers_in_order() -> None:
-    source = Source([], 3, 500)
-    shares = [list(ProducerShare(source, n, 3, "").orders()) for n in range(3)]
+    source = DemoOrderSource([], 3, 500)
+    shares = [list(ProducerOrderShard(source, n, 3, "").orders()) for n in range(3)]
     assert all(shares)
     keys = [{order.key for order in share} for share in shares]
     assert len(keys[0] | keys[1] | keys[2]) == sum(map(len, keys))
@@ -106,11 +106,11 @@ def test_shares_are_whole_customers_in_order() -> None:
 
 
 def test_a_share_survives_its_command_line(tmp_path: Path) -> None:
-    share = ProducerShare(Source([str(tmp_path / "a b.csv")], 3, 500), 1, 2, "sqlite:////tmp/x.db")
-    assert ProducerShare.from_json(share.to_json()) == share
+    share = ProducerOrderShard(DemoOrderSource([str(tmp_path / "a b.csv")], 3, 500), 1, 2, "sqlite:////tmp/x.db")
+    assert ProducerOrderShard.from_json(share.to_json()) == share
 
 
-def test_two_processes_place_what_one_would(deployment: Deployment) -> None:
+def test_two_processes_place_what_one_would(deployment: DemoDeployment) -> None:
     environ = deployment.environ({})
     processes = [
         subprocess.Popen(
@@ -118,7 +118,7 @@ def test_two_processes_place_what_one_would(deployment: Deployment) -> None:
                 sys.executable,
                 "-m",
                 "bothends.demo.producer",
-                ProducerShare(Source([], 3, 60), n, 2, deployment.database_of("orders")).to_json(),
+                ProducerOrderShard(DemoOrderSource([], 3, 60), n, 2, deployment.database_of("orders")).to_json(),
             ],
             env=environ,
         )

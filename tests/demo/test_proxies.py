@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 import pytest
 
 from bothends.demo.deployment import address_of, moved
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
@@ -53,8 +53,8 @@ def echo() -> Iterator[Echo]:
 
 
 @pytest.fixture
-def proxies(echo: Echo) -> Iterator[Proxies]:
-    one = Proxies({"database": echo.address, "other": echo.address})
+def proxies(echo: Echo) -> Iterator[ProxyProcessController]:
+    one = ProxyProcessController({"database": echo.address, "other": echo.address})
     yield one
     one.close()
 
@@ -72,7 +72,7 @@ def exchange(connection: socket.socket, text: bytes) -> bytes:
     return heard
 
 
-def is_silent(connection: socket.socket, proxies: Proxies) -> bool:
+def is_silent(connection: socket.socket, proxies: ProxyProcessController) -> bool:
     """One loop serves all proxies. When a new connection has its answer, that loop has seen all that was sent before."""
     assert say(proxies.addresses["other"], b"after") == b"AFTER"
     connection.setblocking(False)
@@ -94,11 +94,11 @@ def is_broken(connection: socket.socket) -> bool:
         return True
 
 
-def test_bytes_pass_both_ways(proxies: Proxies) -> None:
+def test_bytes_pass_both_ways(proxies: ProxyProcessController) -> None:
     assert say(proxies.addresses["database"], b"hello") == b"HELLO"
 
 
-def test_much_passes_without_being_kept(proxies: Proxies) -> None:
+def test_much_passes_without_being_kept(proxies: ProxyProcessController) -> None:
     text = b"abcdefgh" * 500_000
     with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         sender = threading.Thread(target=connection.sendall, args=(text,))
@@ -112,7 +112,7 @@ def test_much_passes_without_being_kept(proxies: Proxies) -> None:
     assert heard == len(text)
 
 
-def test_a_cut_breaks_and_refuses_and_leaves_others_alone(proxies: Proxies) -> None:
+def test_a_cut_breaks_and_refuses_and_leaves_others_alone(proxies: ProxyProcessController) -> None:
     with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.cut("database")
@@ -125,13 +125,13 @@ def test_a_cut_breaks_and_refuses_and_leaves_others_alone(proxies: Proxies) -> N
     assert say(proxies.addresses["database"], b"e") == b"E"
 
 
-def test_a_cut_keeps_the_port(proxies: Proxies) -> None:
+def test_a_cut_keeps_the_port(proxies: ProxyProcessController) -> None:
     proxies.cut("database")
     with socket.socket() as another, pytest.raises(OSError, match="in use"):
         another.bind(proxies.addresses["database"])
 
 
-def test_a_drop_resets_and_lets_in_again(proxies: Proxies) -> None:
+def test_a_drop_resets_and_lets_in_again(proxies: ProxyProcessController) -> None:
     with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.drop("database")
@@ -139,7 +139,7 @@ def test_a_drop_resets_and_lets_in_again(proxies: Proxies) -> None:
     assert say(proxies.addresses["database"], b"b") == b"B"
 
 
-def test_a_turn_resets_and_leads_there_from_now_on(proxies: Proxies, echo: Echo) -> None:
+def test_a_turn_resets_and_leads_there_from_now_on(proxies: ProxyProcessController, echo: Echo) -> None:
     other = Echo()
     try:
         with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
@@ -155,7 +155,7 @@ def test_a_turn_resets_and_leads_there_from_now_on(proxies: Proxies, echo: Echo)
         other.close()
 
 
-def test_delayed_bytes_come_late_whole_and_in_order(proxies: Proxies, echo: Echo) -> None:
+def test_delayed_bytes_come_late_whole_and_in_order(proxies: ProxyProcessController, echo: Echo) -> None:
     with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.delay("database", 3600)
@@ -179,7 +179,7 @@ def test_delayed_bytes_come_late_whole_and_in_order(proxies: Proxies, echo: Echo
     assert heard == text.upper()
 
 
-def test_a_delayed_end_comes_after_what_was_sent_before_it(proxies: Proxies) -> None:
+def test_a_delayed_end_comes_after_what_was_sent_before_it(proxies: ProxyProcessController) -> None:
     proxies.delay("database", 0.05)
     with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         connection.sendall(b"end")
@@ -189,7 +189,7 @@ def test_a_delayed_end_comes_after_what_was_sent_before_it(proxies: Proxies) -> 
     assert heard == b"END"
 
 
-def test_silent_answers_are_lost_and_their_connection_is_reset_at_the_end(proxies: Proxies, echo: Echo) -> None:
+def test_silent_answers_are_lost_and_their_connection_is_reset_at_the_end(proxies: ProxyProcessController, echo: Echo) -> None:
     with (
         socket.create_connection(proxies.addresses["database"], HANG_S) as robbed,
         socket.create_connection(proxies.addresses["database"], HANG_S) as idle,
@@ -205,7 +205,7 @@ def test_silent_answers_are_lost_and_their_connection_is_reset_at_the_end(proxie
         assert exchange(idle, b"b") == b"B"
 
 
-def test_silent_requests_do_not_arrive(proxies: Proxies, echo: Echo) -> None:
+def test_silent_requests_do_not_arrive(proxies: ProxyProcessController, echo: Echo) -> None:
     proxies.silence("database", "requests")
     with socket.create_connection(proxies.addresses["database"], HANG_S) as robbed:
         robbed.sendall(b"lost")
@@ -216,7 +216,7 @@ def test_silent_requests_do_not_arrive(proxies: Proxies, echo: Echo) -> None:
     assert b"lost" not in echo.heard
 
 
-def test_silence_hides_that_the_other_side_has_ended(proxies: Proxies, echo: Echo) -> None:
+def test_silence_hides_that_the_other_side_has_ended(proxies: ProxyProcessController, echo: Echo) -> None:
     with socket.create_connection(proxies.addresses["database"], HANG_S) as connection:
         assert exchange(connection, b"a") == b"A"
         proxies.silence("database", "answers")
@@ -230,14 +230,14 @@ def test_silence_hides_that_the_other_side_has_ended(proxies: Proxies, echo: Ech
 def test_a_server_that_is_not_there_shows_as_a_closed_connection() -> None:
     with (
         reserved_port() as nobody,
-        closing(Proxies({"database": Address("127.0.0.1", nobody)})) as proxies,
+        closing(ProxyProcessController({"database": Address("127.0.0.1", nobody)})) as proxies,
         suppress(ConnectionResetError),
         socket.create_connection(proxies.addresses["database"], HANG_S) as connection,
     ):
         assert connection.recv(1) == b""
 
 
-def test_an_unknown_name_is_an_error(proxies: Proxies) -> None:
+def test_an_unknown_name_is_an_error(proxies: ProxyProcessController) -> None:
     with pytest.raises(OSError, match="unknown"):
         proxies.cut("broker")
 

@@ -2,8 +2,8 @@ import json
 
 import pytest
 
-from bothends.demo.audit import Findings
-from bothends.demo.report import Display
+from bothends.demo.audit import DemoAuditFindings
+from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.result import DemoResult
 
 FIXED = [
@@ -33,7 +33,7 @@ def good() -> DemoResult:
 def test_the_last_line_is_one_object_with_the_fixed_keys(capsys: pytest.CaptureFixture[str]) -> None:
     result = good()
     result.judge(settled=True)
-    with Display(as_json=True) as report:
+    with DemoProgressDisplay(as_json=True) as report:
         report.phase("auditing")
         report.note("50%  SIGKILL relay-1 (child, pid 4)")
         report.progress(0.5)
@@ -49,7 +49,7 @@ def test_the_last_line_is_one_object_with_the_fixed_keys(capsys: pytest.CaptureF
 def test_people_get_a_table_and_no_json(capsys: pytest.CaptureFixture[str]) -> None:
     result = good()
     result.judge(settled=True)
-    with Display(as_json=False) as report:
+    with DemoProgressDisplay(as_json=False) as report:
         report.show(result)
     out, err = capsys.readouterr()
     assert "ok: nothing lost" in out
@@ -59,7 +59,7 @@ def test_people_get_a_table_and_no_json(capsys: pytest.CaptureFixture[str]) -> N
 
 def test_the_report_ends_with_what_was_survived_and_with_no_rate(capsys: pytest.CaptureFixture[str]) -> None:
     """Orders per second would mostly measure restarts. Readers would take it for the speed of bothends."""
-    with Display(as_json=False) as report:
+    with DemoProgressDisplay(as_json=False) as report:
         report.show(DemoResult(events=2000, kills=5, duplicates=1777, lost=1, double_effects=2))
     out = capsys.readouterr().out
     assert out.splitlines()[-2:] == ["2,000 orders, 5 kills, 1,777 duplicates dropped: 1 lost, 2 doubled", "not ok"]
@@ -74,7 +74,7 @@ def test_one_of_anything_wrong_is_not_ok(name: str, capsys: pytest.CaptureFixtur
     setattr(result, name, 1)
     result.judge(settled=True)
     assert not result.ok
-    with Display(as_json=False) as report:
+    with DemoProgressDisplay(as_json=False) as report:
         report.show(result)
     assert "not ok" in capsys.readouterr().out
 
@@ -86,7 +86,7 @@ def test_what_has_not_settled_is_not_ok() -> None:
 
 
 def test_findings_are_taken_over_with_their_examples() -> None:
-    findings = Findings()
+    findings = DemoAuditFindings()
     findings.note("lost", "no effect of 536365")
     findings.note("wrong_sums", "product 'x'", 2)
     result = good()

@@ -18,12 +18,12 @@ from bothends.demo.audit import plain_sums
 from bothends.demo.export import read_export
 from bothends.demo.faults import lost_positions
 from bothends.demo.orders import COLUMNS, Order
-from bothends.demo.producer import Source
-from bothends.demo.report import Display
-from bothends.demo.run import Options, _Run, run_demo
+from bothends.demo.producer import DemoOrderSource
+from bothends.demo.report import DemoProgressDisplay
+from bothends.demo.run import DemoOptions, _DemoRun, run_demo
 from bothends.demo.seeded import make_orders
 from bothends.stores import open_store
-from bothends.stores.postgresql.wal.slots import SlotSteps
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import run
 from tests.waiting import HANG_S
 
@@ -236,18 +236,20 @@ def test_what_is_kept_on_a_server_keeps_no_slot_and_what_killed_runs_left_goes(
     with psycopg.connect(pg_database, autocommit=True) as db:
         db.execute("create schema demo_0123abcd_orders")
         connection = open_store(pg_database).connect()
-        slot = run(SlotSteps("demo_0123abcd_orders").name(), connection)
+        slot = run(ReplicationSlotSteps("demo_0123abcd_orders").name(), connection)
         connection.close()
         db.execute("select pg_create_logical_replication_slot(%s, 'pgoutput')", [slot])
-        with Display(as_json=True) as report:
-            result = run_demo(Options(Source([], 1, 20), "none", pg_database, keep=True, relay_source="wal"), report)
+        with DemoProgressDisplay(as_json=True) as report:
+            result = run_demo(
+                DemoOptions(DemoOrderSource([], 1, 20), "none", pg_database, keep=True, relay_source="wal"), report
+            )
         assert result.ok
         assert f"dropped {slot}" in capsys.readouterr().err.replace("\n", "")
         assert db.execute("select nspname from pg_namespace where nspname like %s", [f"%{result.run[5:]}%"]).fetchall()
         assert db.execute("select slot_name from pg_replication_slots where database = current_database()").fetchall() == []
 
 
-class Crippled(_Run):
+class Crippled(_DemoRun):
     """Without the workers of payments: nothing is ever charged."""
 
     def _begin(self) -> None:
@@ -264,9 +266,9 @@ class Crippled(_Run):
 def test_what_never_settles_is_not_ok_and_says_what_waits(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("bothends.demo.run._Run", Crippled)
-    with Display(as_json=True) as report:
-        result = run_demo(Options(Source([], 1, 30), "none"), report)
+    monkeypatch.setattr("bothends.demo.run._DemoRun", Crippled)
+    with DemoProgressDisplay(as_json=True) as report:
+        result = run_demo(DemoOptions(DemoOrderSource([], 1, 30), "none"), report)
         report.show(result)
     charged = sum(order.charge is not None for order in make_orders(1, 30))
     assert not result.ok
@@ -278,7 +280,7 @@ def test_what_never_settles_is_not_ok_and_says_what_waits(
 def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     """The audit looks at what the databases hold: here they are falsified before it does."""
 
-    class Falsified(_Run):
+    class Falsified(_DemoRun):
         def _audit(self, settled: bool) -> None:
             with self._deployment.connected("inventory") as db:
                 db.execute("update stock set units = units + 1 where product = (select min(product) from stock)")
@@ -288,9 +290,9 @@ def test_a_worker_that_adds_twice_is_found_out(monkeypatch: pytest.MonkeyPatch) 
                 )
             super()._audit(settled)
 
-    monkeypatch.setattr("bothends.demo.run._Run", Falsified)
-    with Display(as_json=True) as report:
-        result = run_demo(Options(Source([], 1, 30), "none"), report)
+    monkeypatch.setattr("bothends.demo.run._DemoRun", Falsified)
+    with DemoProgressDisplay(as_json=True) as report:
+        result = run_demo(DemoOptions(DemoOrderSource([], 1, 30), "none"), report)
     assert (result.ok, result.double_effects, result.wrong_sums, result.lost) == (False, 1, 1, 0)
 
 

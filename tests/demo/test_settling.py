@@ -9,21 +9,21 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Lag
 from bothends.config.settings import Source
-from bothends.demo.backlog import Waiting, behind, look
-from bothends.demo.deployment import Deployment
+from bothends.demo.backlog import PendingWorkCounts, behind, count_pending
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import RUN
-from bothends.demo.forgetful import Forgetting
+from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.producer import place_all
 from bothends.demo.seeded import make_orders
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import SourceChanged
+from bothends.relay.events import RelaySourceChanged
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 
 ORDERS = make_orders(5, 40)
 
 
-def relay_all(deployment: Deployment) -> None:
+def relay_all(deployment: DemoDeployment) -> None:
     """An ordinary relay, until the outbox is empty."""
     broker = open_broker(deployment.broker_url)
     stop = threading.Event()
@@ -31,7 +31,7 @@ def relay_all(deployment: Deployment) -> None:
     thread = threading.Thread(target=relay.run, args=(stop,))
     thread.start()
     try:
-        until(lambda: look(deployment).outbox == 0)
+        until(lambda: count_pending(deployment).outbox == 0)
     finally:
         stop.set()
         thread.join(HANG_S)
@@ -39,7 +39,7 @@ def relay_all(deployment: Deployment) -> None:
     assert not thread.is_alive()
 
 
-def ids(deployment: Deployment) -> Counter[str]:
+def ids(deployment: DemoDeployment) -> Counter[str]:
     topic = deployment.topics["orders"]
     found: Counter[str] = Counter()
     for partition in range(deployment.broker.topic(topic).partitions):
@@ -48,28 +48,28 @@ def ids(deployment: Deployment) -> Counter[str]:
     return found
 
 
-def test_an_order_waits_in_the_outbox_then_in_the_log(fresh_deployment: Deployment) -> None:
-    assert look(fresh_deployment) == Waiting()
-    assert look(fresh_deployment).settled
+def test_an_order_waits_in_the_outbox_then_in_the_log(fresh_deployment: DemoDeployment) -> None:
+    assert count_pending(fresh_deployment) == PendingWorkCounts()
+    assert count_pending(fresh_deployment).settled
     place_all(iter(ORDERS), lambda: fresh_deployment.connect("orders"))
-    assert look(fresh_deployment) == Waiting(outbox=40)
+    assert count_pending(fresh_deployment) == PendingWorkCounts(outbox=40)
     relay_all(fresh_deployment)
-    waiting = look(fresh_deployment)
-    assert waiting == Waiting(lag=3 * 40)  # inventory, payments and analytics each have all of it before them
+    waiting = count_pending(fresh_deployment)
+    assert waiting == PendingWorkCounts(lag=3 * 40)  # inventory, payments and analytics each have all of it before them
     assert not waiting.settled
 
 
 def test_a_relay_that_dies_with_the_confirmation_publishes_again_under_the_same_ids(
-    fresh_deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+    fresh_deployment: DemoDeployment, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bothends.demo.forgetful.PATIENCE_S", HANG_S)
     (fresh_deployment.folder / "logs").mkdir()
     place_all(iter(ORDERS), lambda: fresh_deployment.connect("orders"))
-    forgetting = Forgetting("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
+    forgetting = RelayCrashFault("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
     until(forgetting.ended)
     forgotten = forgetting.close()
     assert 0 < forgotten <= 40
-    assert look(fresh_deployment).outbox == 40  # the log has them, the outbox does not know
+    assert count_pending(fresh_deployment).outbox == 40  # the log has them, the outbox does not know
     assert sum(ids(fresh_deployment).values()) >= forgotten
     relay_all(fresh_deployment)
     found = ids(fresh_deployment)
@@ -77,10 +77,10 @@ def test_a_relay_that_dies_with_the_confirmation_publishes_again_under_the_same_
     assert sum(found.values()) >= 40 + forgotten
 
 
-def test_nothing_to_publish_is_nothing_forgotten(fresh_deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_to_publish_is_nothing_forgotten(fresh_deployment: DemoDeployment, monkeypatch: pytest.MonkeyPatch) -> None:
     (fresh_deployment.folder / "logs").mkdir()
     monkeypatch.setattr("bothends.demo.forgetful.PATIENCE_S", 0.0)
-    forgetting = Forgetting("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
+    forgetting = RelayCrashFault("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
     until(forgetting.ended)
     assert forgetting.close() == 0
 
@@ -92,14 +92,16 @@ def test_lag_counts_from_the_stored_position(position: int, low: int, high: int,
     assert behind(Lag("t", 0, position, low, high)) == left
 
 
-@pytest.mark.parametrize("one", [Waiting(outbox=1), Waiting(log=1), Waiting(lag=1), Waiting(parked=1)])
-def test_anything_that_waits_has_not_settled(one: Waiting) -> None:
+@pytest.mark.parametrize(
+    "one", [PendingWorkCounts(outbox=1), PendingWorkCounts(log=1), PendingWorkCounts(lag=1), PendingWorkCounts(parked=1)]
+)
+def test_anything_that_waits_has_not_settled(one: PendingWorkCounts) -> None:
     assert not one.settled
-    assert (one + Waiting(dead=1)).dead == 1
+    assert (one + PendingWorkCounts(dead=1)).dead == 1
 
 
 def test_a_dead_letter_does_not_wait() -> None:
-    assert Waiting(dead=1).settled
+    assert PendingWorkCounts(dead=1).settled
 
 
 @pytest.mark.needs("postgresql")
@@ -109,7 +111,7 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
 ) -> None:
     from bothends.demo import app
 
-    deployment = Deployment(RUN, tmp_path, pg_database, relay_source=source)
+    deployment = DemoDeployment(RUN, tmp_path, pg_database, relay_source=source)
     deployment.prepare()
     monkeypatch.setattr(app.orders.outbox, "_by_message", source == "message")
     monkeypatch.setattr(app.orders.outbox, "_groups", {})
@@ -117,7 +119,7 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
     broker = open_broker(deployment.broker_url)
 
     def observe(record: object) -> None:
-        if isinstance(record, SourceChanged) and record.source == source:
+        if isinstance(record, RelaySourceChanged) and record.source == source:
             reads.set()
 
     relay = Relay(
@@ -134,7 +136,7 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
         place_all(iter(ORDERS), lambda: deployment.connect("orders"))
         marks: dict[str, str] = {}
         # Not sooner than everything is in the topic; that nothing was handled is all that is left.
-        until(lambda: look(deployment, marks) == Waiting(lag=3 * 40, log=source == "message"))
+        until(lambda: count_pending(deployment, marks) == PendingWorkCounts(lag=3 * 40, log=source == "message"))
         assert sorted(ids(deployment).values()) == [1] * 40
     finally:
         stop.set()
@@ -151,7 +153,7 @@ def test_a_message_waits_until_a_relay_is_done_with_its_place_in_the_log(
 ) -> None:
     from bothends.demo import app
 
-    deployment = Deployment(RUN, tmp_path, pg_database, relay_source="message")
+    deployment = DemoDeployment(RUN, tmp_path, pg_database, relay_source="message")
     deployment.prepare()
     monkeypatch.setattr(app.orders.outbox, "_by_message", True)
     monkeypatch.setattr(app.orders.outbox, "_groups", {})
@@ -167,18 +169,18 @@ def test_a_message_waits_until_a_relay_is_done_with_its_place_in_the_log(
 
     with deployment.connected("orders") as db:
         before = db.execute("select pg_current_wal_insert_lsn()::text").fetchone()[0]
-    first = look(deployment, marks)
+    first = count_pending(deployment, marks)
     assert (first.outbox, first.settled, list(marks)) == (0, False, [deployment.schema_of("orders")])
     assert first.log > 40 * 100  # from the log's beginning on
     done("orders", before)
     with deployment.connected("orders") as db:
         db.execute("select pg_logical_emit_message(true, 'somebody', 'else')")
-    assert 0 < look(deployment, marks).log < first.log  # the mark stays where it was
+    assert 0 < count_pending(deployment, marks).log < first.log  # the mark stays where it was
     done("orders", marks[deployment.schema_of("orders")])
-    second = look(deployment, marks)  # nothing more comes to the payments: their place is noted
+    second = count_pending(deployment, marks)  # nothing more comes to the payments: their place is noted
     assert (second.settled, list(marks)) == (False, [deployment.schema_of("orders"), deployment.schema_of("payments")])
     done("payments", "FFFFFFFF/0")
-    assert look(deployment, marks) == Waiting()
-    assert not look(deployment).settled  # without marks nobody knows
+    assert count_pending(deployment, marks) == PendingWorkCounts()
+    assert not count_pending(deployment).settled  # without marks nobody knows
     deployment.remove()
     deployment.close()

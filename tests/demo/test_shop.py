@@ -7,7 +7,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from bothends.demo import app
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import OrderCancelled, OrderCreated, OrderLine, PaymentConfirmed
 from bothends.testing import context
 from tests.demo.conftest import table
@@ -17,7 +17,7 @@ def order(invoice: str, *lines: tuple[str, int, str]) -> OrderCreated | OrderCan
     return app.order_event(invoice, "7.0", "UK", [OrderLine(p, q, Decimal(price)) for p, q, price in lines])
 
 
-def test_units_are_added_per_product_also_twice_in_one_order(deployment: Deployment) -> None:
+def test_units_are_added_per_product_also_twice_in_one_order(deployment: DemoDeployment) -> None:
     with deployment.connected("inventory") as db:
         ctx = context(db)
         app.deduct(order("1", ("b", 2, "1"), ("B", 5, "1"), ("b", 1, "1")), ctx)
@@ -31,7 +31,7 @@ def test_units_are_added_per_product_also_twice_in_one_order(deployment: Deploym
 
 @given(sums=st.lists(st.dictionaries(st.sampled_from("abcdef"), st.decimals(-(10**6), 10**6, places=3), min_size=1)))
 @settings(max_examples=10, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_revenue_is_exact(deployment: Deployment, sums: list[dict[str, Decimal]]) -> None:
+def test_revenue_is_exact(deployment: DemoDeployment, sums: list[dict[str, Decimal]]) -> None:
     expected: dict[str, Decimal] = {}
     with deployment.connected("analytics") as db:
         db.execute("begin")
@@ -44,7 +44,7 @@ def test_revenue_is_exact(deployment: Deployment, sums: list[dict[str, Decimal]]
         db.execute("rollback")
 
 
-def test_revenue_of_an_order_is_that_of_its_lines(deployment: Deployment) -> None:
+def test_revenue_of_an_order_is_that_of_its_lines(deployment: DemoDeployment) -> None:
     with deployment.connected("analytics") as db:
         ctx = context(db)
         app.book_order(order("1", ("a", 6, "2.55"), ("a", 1, "0.001"), ("b", 3, "0.0")), ctx)
@@ -52,7 +52,7 @@ def test_revenue_of_an_order_is_that_of_its_lines(deployment: Deployment) -> Non
         assert deployment.shops["analytics"].revenue(db) == {"a": Decimal("12.751"), "b": Decimal(0)}
 
 
-def test_ten_thousand_times_a_tenth(deployment: Deployment) -> None:
+def test_ten_thousand_times_a_tenth(deployment: DemoDeployment) -> None:
     with deployment.connected("analytics") as db:
         db.execute("begin")
         for _ in range(500):
@@ -72,7 +72,7 @@ def test_ten_thousand_times_a_tenth(deployment: Deployment) -> None:
     ],
 )
 def test_the_gateway_is_called_where_something_is_due(
-    deployment: Deployment,
+    deployment: DemoDeployment,
     invoice: str,
     lines: list[tuple[str, int, str]],
     key: str | None,
@@ -103,14 +103,14 @@ def test_the_gateway_is_called_where_something_is_due(
         assert ctx.emitted == [PaymentConfirmed(invoice, "7.0", Decimal(due), "r-1")]
 
 
-def test_confirmations_are_counted(deployment: Deployment) -> None:
+def test_confirmations_are_counted(deployment: DemoDeployment) -> None:
     with deployment.connected("analytics") as db:
         app.count_confirmation(PaymentConfirmed("1", "7.0", Decimal("5.10"), "r-1"), context(db))
         assert deployment.shops["analytics"].confirmed(db) == [("1", Decimal("5.10"))]
         assert len(deployment.shops["analytics"].effects(db, "analytics.confirmations")) == 1
 
 
-def test_sums_join_units_and_revenue(deployment: Deployment) -> None:
+def test_sums_join_units_and_revenue(deployment: DemoDeployment) -> None:
     one = order("1", ("a", 2, "1.5"), ("z", 1, "0"))
     with deployment.connected("inventory") as inventory, deployment.connected("analytics") as analytics:
         app.deduct(one, context(inventory))
@@ -119,7 +119,7 @@ def test_sums_join_units_and_revenue(deployment: Deployment) -> None:
     assert deployment.sums() == {"a": (2, Decimal("3.0")), "z": (1, Decimal(0))}
 
 
-def test_our_variables_are_set_and_nobody_elses_pass(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_our_variables_are_set_and_nobody_elses_pass(deployment: DemoDeployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", "sqlite:///somebody-elses.db")
     environ = deployment.environ({})
     assert "BOTHENDS_DATABASE_URL" not in environ

@@ -11,14 +11,14 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.faults import PlannedFault
-from bothends.demo.forgetful import Forgetting
-from bothends.demo.lost_acks import Unsettling
-from bothends.demo.position_rewind import Rewinding
-from bothends.demo.processes import Fleet, children_of
-from bothends.demo.report import Display
-from bothends.demo.tormentor import Tormentor
+from bothends.demo.forgetful import RelayCrashFault
+from bothends.demo.lost_acks import LostQueueAckFault
+from bothends.demo.position_rewind import PositionRewindFault
+from bothends.demo.processes import DemoProcessGroup, children_of
+from bothends.demo.report import DemoProgressDisplay
+from bothends.demo.tormentor import DemoFaultInjector
 from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 from tests.waiting import HANG_S, until
@@ -33,8 +33,8 @@ def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def fleet(tmp_path: Path) -> Iterator[Fleet]:
-    fleet = Fleet(tmp_path)
+def fleet(tmp_path: Path) -> Iterator[DemoProcessGroup]:
+    fleet = DemoProcessGroup(tmp_path)
     for name in ("relay-1", "relay-2", "work-inventory", "work-payments", "work-analytics"):
         process = fleet.add(name, [], os.environ, tmp_path)
         process.command = [sys.executable, "-c", IDLE]
@@ -44,15 +44,15 @@ def fleet(tmp_path: Path) -> Iterator[Fleet]:
 
 
 @pytest.fixture
-def torment(fresh_deployment: Deployment, fleet: Fleet) -> Callable[..., Tormentor]:
-    def make(*faults: PlannedFault) -> Tormentor:
-        report = Display(as_json=True)
-        return Tormentor(faults, fresh_deployment, fleet, None, os.environ, report, random.Random(1))
+def torment(fresh_deployment: DemoDeployment, fleet: DemoProcessGroup) -> Callable[..., DemoFaultInjector]:
+    def make(*faults: PlannedFault) -> DemoFaultInjector:
+        report = DemoProgressDisplay(as_json=True)
+        return DemoFaultInjector(faults, fresh_deployment, fleet, None, os.environ, report, random.Random(1))
 
     return make
 
 
-def handled(deployment: Deployment, records: int) -> None:
+def handled(deployment: DemoDeployment, records: int) -> None:
     """So many records of one partition were published and acknowledged by inventory.stock."""
     broker = open_broker(deployment.broker_url)
     topic, group = deployment.topics[TOPIC], deployment.groups[GROUP]
@@ -76,11 +76,11 @@ def handled(deployment: Deployment, records: int) -> None:
     broker.close()
 
 
-def position(deployment: Deployment) -> int:
+def position(deployment: DemoDeployment) -> int:
     return max(lag.position for lag in deployment.broker.lag(deployment.groups[GROUP], [deployment.topics[TOPIC]]))
 
 
-def test_nothing_is_done_before_its_time(torment: Callable[..., Tormentor], fleet: Fleet) -> None:
+def test_nothing_is_done_before_its_time(torment: Callable[..., DemoFaultInjector], fleet: DemoProcessGroup) -> None:
     tormentor = torment(PlannedFault(0.5, "kill", "relay-1"))
     tormentor.tick(0.49)
     assert (tormentor.kills, tormentor.idle) == (0, False)
@@ -91,7 +91,7 @@ def test_nothing_is_done_before_its_time(torment: Callable[..., Tormentor], flee
     assert process.wait(HANG_S) == -9
 
 
-def test_several_may_be_due_at_once(torment: Callable[..., Tormentor]) -> None:
+def test_several_may_be_due_at_once(torment: Callable[..., DemoFaultInjector]) -> None:
     tormentor = torment(
         *[PlannedFault(0.1 * n, "kill", name) for n, name in enumerate(("relay-1", "relay-2", "work-payments"))]
     )
@@ -99,7 +99,9 @@ def test_several_may_be_due_at_once(torment: Callable[..., Tormentor]) -> None:
     assert tormentor.kills == 3
 
 
-def test_a_kill_waits_until_there_is_something_to_kill(torment: Callable[..., Tormentor], fleet: Fleet) -> None:
+def test_a_kill_waits_until_there_is_something_to_kill(
+    torment: Callable[..., DemoFaultInjector], fleet: DemoProcessGroup
+) -> None:
     tormentor = torment(PlannedFault(0.1, "kill", "relay-1"), PlannedFault(0.2, "kill", "relay-1"))
     tormentor.tick(0.5)
     tormentor.tick(0.6)
@@ -110,7 +112,7 @@ def test_a_kill_waits_until_there_is_something_to_kill(torment: Callable[..., To
 
 
 def test_a_position_is_moved_back_while_the_workers_are_down(
-    torment: Callable[..., Tormentor], fleet: Fleet, fresh_deployment: Deployment
+    torment: Callable[..., DemoFaultInjector], fleet: DemoProcessGroup, fresh_deployment: DemoDeployment
 ) -> None:
     handled(fresh_deployment, 40)
     assert position(fresh_deployment) == 40
@@ -129,15 +131,15 @@ def test_a_position_is_moved_back_while_the_workers_are_down(
     assert (workers.wanted, workers.started) == (True, 2)
 
 
-def test_a_position_is_not_moved_below_the_logs_start(fresh_deployment: Deployment, fleet: Fleet) -> None:
+def test_a_position_is_not_moved_below_the_logs_start(fresh_deployment: DemoDeployment, fleet: DemoProcessGroup) -> None:
     handled(fresh_deployment, 7)
-    rewinding = Rewinding(fresh_deployment, GROUP, 500, fleet.processes["work-inventory"])
+    rewinding = PositionRewindFault(fresh_deployment, GROUP, 500, fleet.processes["work-inventory"])
     until(rewinding.ended)
     assert (rewinding.forgotten, position(fresh_deployment)) == (7, 0)
     assert "7 -> 0" in rewinding.how
 
 
-def test_nothing_handled_is_nothing_lost(torment: Callable[..., Tormentor]) -> None:
+def test_nothing_handled_is_nothing_lost(torment: Callable[..., DemoFaultInjector]) -> None:
     tormentor = torment(PlannedFault(0.3, "rewind", GROUP, 15))
 
     def over() -> bool:
@@ -149,7 +151,9 @@ def test_nothing_handled_is_nothing_lost(torment: Callable[..., Tormentor]) -> N
     assert tormentor.not_done() == [f"not applied: {GROUP} had no acknowledgements to lose"]
 
 
-def test_one_outage_at_a_time_and_kills_meanwhile(torment: Callable[..., Tormentor], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_outage_at_a_time_and_kills_meanwhile(
+    torment: Callable[..., DemoFaultInjector], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("bothends.demo.outages.HOLD_S", 0.01)
     tormentor = torment(
         PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage"), PlannedFault(0.3, "kill", "relay-1")
@@ -165,15 +169,15 @@ def test_one_outage_at_a_time_and_kills_meanwhile(torment: Callable[..., Torment
     assert (tormentor.outages, tormentor.not_done()) == (2, [])
 
 
-def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: Fleet, tmp_path: Path) -> None:
-    deployment = Deployment("demo-x", tmp_path, "postgresql:///x?host=/run/postgresql", "kafka://a:1,b:2")
-    tormentor = Tormentor(
+def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: DemoProcessGroup, tmp_path: Path) -> None:
+    deployment = DemoDeployment("demo-x", tmp_path, "postgresql:///x?host=/run/postgresql", "kafka://a:1,b:2")
+    tormentor = DemoFaultInjector(
         [PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage")],
         deployment,
         fleet,
         None,
         os.environ,
-        Display(as_json=True),
+        DemoProgressDisplay(as_json=True),
         random.Random(1),
     )
     tormentor.tick(0.5)
@@ -181,7 +185,7 @@ def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: Fleet, t
     assert [text.partition(":")[0] for text in tormentor.not_done()] == ["not applied"] * 2
 
 
-def test_closing_ends_what_was_going_on(torment: Callable[..., Tormentor], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closing_ends_what_was_going_on(torment: Callable[..., DemoFaultInjector], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.demo.outages.HOLD_S", 3600)
     tormentor = torment(PlannedFault(0.1, "database outage"))
     tormentor.tick(0.5)
@@ -202,9 +206,9 @@ def test_a_process_that_loses_acknowledgements_has_its_time_and_its_share_of_the
         stopping.setattr(f"bothends.demo.{module}.PATIENCE_S", -1.0)
         stopping.setattr(slow, "has_stopped", lambda: False)
         fault = (
-            Forgetting("orders", [slow], environ, fresh_deployment.folder)
+            RelayCrashFault("orders", [slow], environ, fresh_deployment.folder)
             if module == "forgetful"
-            else Unsettling(fresh_deployment, GROUP, slow, environ)
+            else LostQueueAckFault(fresh_deployment, GROUP, slow, environ)
         )
         assert not fault.ended()
     until(slow.has_stopped)
@@ -217,10 +221,10 @@ def test_the_wait_for_an_empty_group_begins_when_its_workers_have_stopped(fresh_
     def refused(self):
         raise BothendsError("the group has a member")
 
-    monkeypatch.setattr(Rewinding, "_rewind", refused)
+    monkeypatch.setattr(PositionRewindFault, "_rewind", refused)
     workers = fleet.processes["work-inventory"]
     with monkeypatch.context() as stopping:
         stopping.setattr("bothends.demo.position_rewind.PATIENCE_S", -1.0)
-        rewinding = Rewinding(fresh_deployment, GROUP, 1, workers)
+        rewinding = PositionRewindFault(fresh_deployment, GROUP, 1, workers)
         until(workers.has_stopped)
     assert not rewinding.ended()

@@ -183,7 +183,7 @@ def test_a_cause_is_told_once_in_its_time_and_only_so_many_are(kind, tmp_path, r
         long_ago = f"{time.time() - 7200} []"
         connection.execute(store.admin.change("update {s}.meta set value = :value where name like 'notice:%'", value=long_ago))
         assert claims("acb") == [True, True, False]
-        run(notices.told(store.admin, "a"), connection)
+        run(notices.mark_notified(store.admin, "a"), connection)
         earlier = "update {s}.meta set value = :at || substr(value, length(value) - :length + 1) where name = :name"
         for cause, fields in (("a", []), ("c", [this_process(store.dialect.has_server)])):
             rest = f" {json.dumps(fields)}"

@@ -1,9 +1,9 @@
 """Makes docs/reference/metrics.md."""
 
-from bothends.telemetry.metrics import OF_DATABASES, OF_PROCESSES, OTHER, TASKS_MAX, TOPICS_MAX, Metric
+from bothends.telemetry.metrics import OF_DATABASES, OF_PROCESSES, OTHER, TASKS_MAX, TOPICS_MAX, MetricDefinition
 
 
-def _table(metrics: dict[str, Metric]) -> str:
+def _table(metrics: dict[str, MetricDefinition]) -> str:
     return "| Name | Type | Labels | Meaning |\n| --- | --- | --- | --- |\n" + "\n".join(
         f"| `bothends_{name}` | {one.kind} | {', '.join(one.labels.split())} | {one.help} |" for name, one in metrics.items()
     )

@@ -17,13 +17,13 @@ from bothends import ConfigError, InvalidEvent, RequestFailed, Retry, Service, c
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.mqtt import messages as mqtt
 from bothends.brokers.pubsub import messages as pubsub
-from bothends.brokers.queue.contract import Encoded
+from bothends.brokers.queue.contract import EncodedMessage
 from bothends.brokers.servicebus import messages as servicebus
 from bothends.brokers.sqs.messages import BYTES_MAX, encode
 from bothends.codecs.sizes import SMALL
 from bothends.config.schemes import SCHEMES
 from bothends.outbox import Outbox
-from bothends.relay.records import outgoing
+from bothends.relay.records import rows_to_records
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.testing import Harness
@@ -76,7 +76,7 @@ def sent(outbox: Outbox, db: sqlite3.Connection, body: bytes, **options: Any) ->
     """Adds an event, and returns the record that a relay makes of it."""
     outbox.add(db, body, **{"type": "t"} | options)
     (table,) = db.execute("select name from sqlite_master where type = 'table' and name like '%outbox'").fetchone()
-    return outgoing(
+    return rows_to_records(
         db.execute(
             "select 0, 0, 0, cast(id as blob), source, type, topic, key, body, content_type, cast(time as blob), version, "
             f"attributes, headers from {table}"
@@ -138,7 +138,7 @@ def test_sns_takes_the_largest_event_that_add_takes(db: sqlite3.Connection, unit
 def test_brokers_take_the_largest_headers_with_the_largest_body(
     db: sqlite3.Connection,
     scheme: str,
-    encoder: Callable[[Outgoing], Encoded],
+    encoder: Callable[[Outgoing], EncodedMessage],
     count: int,
     unit: bytes,
 ) -> None:

@@ -16,7 +16,7 @@ from pydantic import AfterValidator, Base64Bytes, ConfigDict, create_model
 
 from bothends import InvalidEvent, Message, Service, event
 from bothends.codecs.casts import event_of
-from bothends.codecs.json import roughly
+from bothends.codecs.json import encode_for_redaction
 from bothends.codecs.outbox_rows import outbox_row
 from bothends.errors import Undecodable
 from bothends.events import describe
@@ -123,7 +123,7 @@ def test_avros_nan_and_infinity_arrive(kind: str, number: float) -> None:
     cls = declared(kind, "avro", level=float | None, at=datetime)
     got = arrives(cls, *avro(level=(["null", "double"], number), at=(MILLIS, 0)))
     assert (repr(got.level), got.at) == (repr(number), datetime(1970, 1, 1, tzinfo=UTC))
-    assert json.loads(roughly(got))["at"] == "1970-01-01T00:00:00Z"  # redaction still finds the other values
+    assert json.loads(encode_for_redaction(got))["at"] == "1970-01-01T00:00:00Z"  # redaction still finds the other values
 
 
 @both

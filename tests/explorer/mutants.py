@@ -19,25 +19,25 @@ from bothends.brokers.log.publisher import LogPublisher
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.core import effect_states
 from bothends.core.positions import OffsetTracker
-from bothends.core.relay_rules import Page
-from bothends.core.states import Outcome
+from bothends.core.relay_rules import FetchedOutboxPage
+from bothends.core.states import DeliveryOutcome
 from bothends.handling.running import once as effects
 from bothends.handling.running.handler_scope import HandlerScope
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.blame import Blame
-from bothends.handling.transactions.commands import Control
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.blame import FailureAttribution
+from bothends.handling.transactions.commands import ControlCommand
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.transaction import HandlerTransaction
-from bothends.relay.pipeline import Pipeline
-from bothends.stores.common.effects import EffectSteps
-from bothends.stores.inbox_types import Admitted
+from bothends.relay.pipeline import PublishPipeline
+from bothends.stores.common.effects import ExternalCallSteps
+from bothends.stores.inbox_types import InboxAdmission
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.connection import SqliteConnection
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.outbox import SqliteOutbox
-from bothends.stores.sqlite.relay import SqliteRows
-from bothends.stores.steps import Result, Sql
+from bothends.stores.sqlite.relay import SqliteOutboxReader
+from bothends.stores.steps import Sql, SqlResult
 
 __all__ = ["MUTANTS", "Mutant"]
 
@@ -75,8 +75,8 @@ def answers(value: Any) -> Replace:
 def without(pattern: str, count: int = 0) -> Replace:
     """Leaves out the statements that match; they seem to have changed ``count`` rows."""
 
-    def change(statement: Sql) -> Sql | Result:
-        return Result([], count) if re.search(pattern, statement.text) else statement
+    def change(statement: Sql) -> Sql | SqlResult:
+        return SqlResult([], count) if re.search(pattern, statement.text) else statement
 
     return _changed(change)
 
@@ -86,7 +86,7 @@ def altered(pattern: str, by: str) -> Replace:
     return _changed(lambda statement: statement._replace(text=re.sub(pattern, by, statement.text)))
 
 
-def _changed(change: Callable[[Sql], Sql | Result]) -> Replace:
+def _changed(change: Callable[[Sql], Sql | SqlResult]) -> Replace:
     """Statements pass ``change``, which may answer them itself; errors go to whoever asked."""
 
     def replace(plain: Any) -> Any:
@@ -99,7 +99,7 @@ def _changed(change: Callable[[Sql], Sql | Result]) -> Replace:
                     statement = inner.throw(error) if error is not None else inner.send(answer)
                     asked = change(statement) if isinstance(statement, Sql) else statement
                     try:
-                        answer, error = (asked if isinstance(asked, Result) else (yield asked)), None
+                        answer, error = (asked if isinstance(asked, SqlResult) else (yield asked)), None
                     except BaseException as raised:
                         answer, error = None, raised
             except StopIteration as done:
@@ -146,21 +146,21 @@ def before(command: Callable[..., Any]) -> Replace:
 def _all_fresh(plain: Any) -> Any:
     def admit(self: Any, consumer: int, entries: Any, **options: Any) -> Any:
         admitted = yield from plain(self, consumer, entries, **options)
-        return Admitted({entry[:2] for entry in entries}, *admitted[1:])
+        return InboxAdmission({entry[:2] for entry in entries}, *admitted[1:])
 
     return admit
 
 
-def _parked_without_a_letter(self: Batch, delivery: Any, book: Any, **_: Any) -> None:
-    book.outcomes.append((delivery, Outcome.PARKED))
+def _parked_without_a_letter(self: NewMessageBatch, delivery: Any, book: Any, **_: Any) -> None:
+    book.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
 
-def _processed_though_failed(self: Batch, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
-    book.outcomes.append((delivery, Outcome.PROCESSED))
+def _processed_though_failed(self: NewMessageBatch, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
+    book.outcomes.append((delivery, DeliveryOutcome.PROCESSED))
 
 
 def _parked_without_a_block(plain: Any) -> Any:
-    def fail(self: Batch, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
+    def fail(self: NewMessageBatch, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
         plain(self, delivery, failure, waiting, book)
         book.blocks.clear()
 
@@ -221,7 +221,7 @@ def _swallowing_commit(plain: Any) -> Any:
 
 def _rolling_back(plain: Any) -> Any:
     def commit(self: HandlerTransaction, transaction: str, *, last: bool) -> Any:
-        yield Control.ROLLBACK
+        yield ControlCommand.ROLLBACK
 
     return commit
 
@@ -229,12 +229,12 @@ def _rolling_back(plain: Any) -> Any:
 def _outage_is_done(plain: Any) -> Any:
     """An outage ends a batch as if it had gone well."""
 
-    def commands(self: Batch) -> Any:
+    def commands(self: NewMessageBatch) -> Any:
         try:
             yield from plain(self)
         except Exception:
             for delivery in self.deliveries:
-                delivery.outcome = delivery.outcome or Outcome.PROCESSED
+                delivery.outcome = delivery.outcome or DeliveryOutcome.PROCESSED
 
     return commands
 
@@ -256,7 +256,7 @@ def _returns_for(state: Any, move: Any) -> Replace:
 # The relay and the broker's clients
 
 
-def _settle_first(self: Pipeline, batch: Any) -> None:
+def _settle_first(self: PublishPipeline, batch: Any) -> None:
     self._settle_table_batches([batch])
 
 
@@ -281,8 +281,8 @@ def _reports_at_once(plain: Any) -> Any:
 
 
 def _reversed_rows(plain: Any) -> Any:
-    def fetch(self: SqliteRows, streams: Any, **options: Any) -> Any:
-        page: Page = yield from plain(self, streams, **options)
+    def fetch(self: SqliteOutboxReader, streams: Any, **options: Any) -> Any:
+        page: FetchedOutboxPage = yield from plain(self, streams, **options)
         page.rows.reverse()
         return page
 
@@ -290,8 +290,8 @@ def _reversed_rows(plain: Any) -> Any:
 
 
 def _skips_the_first(plain: Any) -> Any:
-    def fetch(self: SqliteRows, streams: Any, **options: Any) -> Any:
-        page: Page = yield from plain(self, streams, **options)
+    def fetch(self: SqliteOutboxReader, streams: Any, **options: Any) -> Any:
+        page: FetchedOutboxPage = yield from plain(self, streams, **options)
         del page.rows[:1]
         return page
 
@@ -301,7 +301,7 @@ def _skips_the_first(plain: Any) -> Any:
 def _window_is_done(plain: Any) -> Any:
     """After a failure everything in flight counts as confirmed."""
 
-    def recover(self: Pipeline) -> Any:
+    def recover(self: PublishPipeline) -> Any:
         for batch in self.window:
             batch.done, batch.failures = True, {}
         return plain(self)
@@ -326,7 +326,7 @@ def _only_the_first(plain: Any) -> Any:
 
 
 def _without_error(plain: Any) -> Any:
-    def call(self: Runner, command: Any, connection: Any) -> Any:
+    def call(self: SyncHandlerRunner, command: Any, connection: Any) -> Any:
         called = yield from plain(self, command, connection)
         called.error = None
         return called
@@ -358,66 +358,68 @@ MUTANTS = [
     ),
     Mutant("the inbox row is committed apart", SqliteInbox, "admit", committed_after),
     Mutant("waiting keys are not seen", SqliteInbox, "blocked", answers({})),
-    Mutant("waiting keys are ignored", Batch, "_settle_if_not_runnable", _ignoring_what_waits),
+    Mutant("waiting keys are ignored", NewMessageBatch, "_settle_if_not_runnable", _ignoring_what_waits),
     Mutant("a parked message is not stored", SqliteInbox, "park", without("insert into bothends_parked")),
     Mutant("its key does not wait", SqliteInbox, "park", without("insert into bothends_blocked_keys")),
     Mutant("parking is committed apart", SqliteInbox, "park", committed_after),
-    Mutant("parked without a letter", Batch, "_park_message", lambda plain: _parked_without_a_letter),
-    Mutant("a failure counts as done", Batch, "_record_failure", lambda plain: _processed_though_failed),
-    Mutant("a failure parks but does not block", Batch, "_record_failure", _parked_without_a_block),
+    Mutant("parked without a letter", NewMessageBatch, "_park_message", lambda plain: _parked_without_a_letter),
+    Mutant("a failure counts as done", NewMessageBatch, "_record_failure", lambda plain: _processed_though_failed),
+    Mutant("a failure parks but does not block", NewMessageBatch, "_record_failure", _parked_without_a_block),
     Mutant("a dead letter is not written", SqliteInbox, "dead_letter", answers(None)),
     Mutant("no key is ever due", SqliteInbox, "lease_due", answers([])),
     Mutant("a leased key shows no message", SqliteInbox, "heads", answers([])),
-    Mutant("the key retry takes the newest first", KeyRetry, "_select_next_messages", _next_of_the_tail),
+    Mutant("the key retry takes the newest first", ParkedKeyRetry, "_select_next_messages", _next_of_the_tail),
     Mutant("the key retry does not look whether it is done", SqliteInbox, "take", _all_taken),
     Mutant("a drained message stays parked", SqliteInbox, "remove", answers(None)),
-    Mutant("a drained message is not taken out", KeyRetry, "_record_success", _not_taken_back),
+    Mutant("a drained message is not taken out", ParkedKeyRetry, "_record_success", _not_taken_back),
     Mutant("draining is committed before the handlers", SqliteInbox, "take", committed_after),
     Mutant("the key is never freed", SqliteInbox, "free", answers(False)),
     Mutant("a failed head is not counted", SqliteInbox, "postpone", answers(None)),
     Mutant("a failed head keeps its lease", SqliteInbox, "reset", answers(None)),
-    Mutant("the key retry goes on behind a failure", KeyRetry, "_record_failure", _goes_on_behind_a_failure),
+    Mutant("the key retry goes on behind a failure", ParkedKeyRetry, "_record_failure", _goes_on_behind_a_failure),
     Mutant("a failed COMMIT passes", HandlerTransaction, "_check_and_commit", _swallowing_commit),
-    Mutant("an outage ends a batch as done", Batch, "commands", _outage_is_done),
+    Mutant("an outage ends a batch as done", NewMessageBatch, "commands", _outage_is_done),
     Mutant("COMMIT rolls back", HandlerTransaction, "_check_and_commit", _rolling_back),
-    Mutant("a failed run is not charged", Blame, "_count_failed_attempt", nothing),
+    Mutant("a failed run is not charged", FailureAttribution, "_count_failed_attempt", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),
     Mutant("emitted events are committed apart", SqliteOutbox, "add", committed_after),
-    Mutant("an effect is not recorded before the call", EffectSteps, "start", answers(1)),
-    Mutant("an effect's result is not kept", EffectSteps, "complete", answers(True)),
+    Mutant("an effect is not recorded before the call", ExternalCallSteps, "start", answers(1)),
+    Mutant("an effect's result is not kept", ExternalCallSteps, "complete", answers(True)),
     Mutant(
         "an effect that is done is called again",
         effects,
         "next_move",
-        _returns_for(effect_states.EffectState.COMPLETED, effect_states.EffectMove.CALL),
+        _returns_for(effect_states.EffectState.COMPLETED, effect_states.OutsideCallNextAction.CALL),
     ),
     Mutant(
         "an unknown effect is called again unasked",
         effects,
         "next_move",
-        _returns_for(effect_states.EffectState.UNKNOWN, effect_states.EffectMove.CALL),
+        _returns_for(effect_states.EffectState.UNKNOWN, effect_states.OutsideCallNextAction.CALL),
     ),
     Mutant(
         "an effect in progress is called again unasked",
         effects,
         "next_move",
-        _returns_for(effect_states.EffectState.IN_PROGRESS, effect_states.EffectMove.CALL),
+        _returns_for(effect_states.EffectState.IN_PROGRESS, effect_states.OutsideCallNextAction.CALL),
     ),
     Mutant("an effect's key is made anew", effects, "effect_key", lambda plain: lambda *_: str(uuid.uuid4())),
-    Mutant("the other side's error is taken for a no", EffectSteps, "fail", altered("state = :state", "state = 'not_sent'")),
-    Mutant("the relay marks before the confirmation", Pipeline, "send", before(_settle_first)),
-    Mutant("the relay forgets failures", Pipeline, "_apply_publisher_reports", _forgets_failures),
-    Mutant("after a failure all in flight counts as confirmed", Pipeline, "recover", _window_is_done),
-    Mutant("the relay never marks", Pipeline, "_settle_table_batches", nothing),
+    Mutant(
+        "the other side's error is taken for a no", ExternalCallSteps, "fail", altered("state = :state", "state = 'not_sent'")
+    ),
+    Mutant("the relay marks before the confirmation", PublishPipeline, "send", before(_settle_first)),
+    Mutant("the relay forgets failures", PublishPipeline, "_apply_publisher_reports", _forgets_failures),
+    Mutant("after a failure all in flight counts as confirmed", PublishPipeline, "recover", _window_is_done),
+    Mutant("the relay never marks", PublishPipeline, "_settle_table_batches", nothing),
     Mutant("published rows are not deleted", sqlite_relay, "fenced", _without_deleting),
-    Mutant("the relay reads backwards", SqliteRows, "fetch", _reversed_rows),
-    Mutant("the relay skips a row", SqliteRows, "fetch", _skips_the_first),
+    Mutant("the relay reads backwards", SqliteOutboxReader, "fetch", _reversed_rows),
+    Mutant("the relay skips a row", SqliteOutboxReader, "fetch", _skips_the_first),
     Mutant("the client reports before it has written", LogPublisher, "poll", _reports_at_once),
     Mutant("the position is stored when records are handed out", OffsetTracker, "hand_out", _stores_what_was_handed_out),
     Mutant("a rewind is forgotten", LogSubscription, "rewind", nothing),
     Mutant("the position is stored before anything is done", LogBroker, "subscribe", _acknowledging_first),
     Mutant("the client drops what does not fit", LogPublisher, "send", _only_the_first),
-    Mutant("a handler's error is lost", Runner, "_call_handler_traced", _without_error),
+    Mutant("a handler's error is lost", SyncHandlerRunner, "_call_handler_traced", _without_error),
     Mutant("an emitted event is forgotten on the way", HandlerScope, "emit", _not_emitted),
 ]

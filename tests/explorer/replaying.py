@@ -4,14 +4,14 @@ from unittest import mock
 
 from bothends.explorer import explore, search
 from bothends.explorer.fault_order import singles
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 
-CRASH_AFTER_CALL = Kind.CALL, Fault.CRASH_AFTER
-CRASH_AFTER_COMMIT = Kind.COMMIT, Fault.CRASH_AFTER
-FAILED_COMMIT = Kind.COMMIT, Fault.FAILS
-FAILED_STATEMENT = Kind.SQL, Fault.FAILS
-DUPLICATE = Kind.DELIVER, Fault.DUPLICATE
-REORDER = Kind.DELIVER, Fault.REORDER
+CRASH_AFTER_CALL = BoundaryKind.CALL, Fault.CRASH_AFTER
+CRASH_AFTER_COMMIT = BoundaryKind.COMMIT, Fault.CRASH_AFTER
+FAILED_COMMIT = BoundaryKind.COMMIT, Fault.FAILS
+FAILED_STATEMENT = BoundaryKind.SQL, Fault.FAILS
+DUPLICATE = BoundaryKind.DELIVER, Fault.DUPLICATE
+REORDER = BoundaryKind.DELIVER, Fault.REORDER
 NO_FAULT = None
 
 
@@ -22,5 +22,5 @@ def replay(fault, *arguments, **options):
         kinds = {boundary.number: boundary.kind for boundary in boundaries}
         return [one for one in singles(boundaries, *more) if (kinds[one.number], one.fault) == fault]
 
-    with mock.patch.object(search, "singles", chosen), mock.patch.object(search.Search, "_search_meetings"):
+    with mock.patch.object(search, "singles", chosen), mock.patch.object(search.FaultSearch, "_search_meetings"):
         return explore(*arguments, **options)

@@ -12,7 +12,7 @@ import requests
 
 from bothends.errors import ConfigError
 from bothends.explorer import answering, explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.functions.servers import given_answers
 from bothends.testing.http import http_answered
 from bothends.testing.http_messages import parts_of
@@ -110,7 +110,7 @@ def test_a_fault_is_an_error_of_pycurl_and_hiding_it_loses_the_call(port):  # no
             except pycurl.error:
                 return
 
-    assert [finding.cause for finding in explore(page, [()]).findings] == [Cause.SWALLOWED]
+    assert [finding.cause for finding in explore(page, [()]).findings] == [FindingCause.SWALLOWED]
 
 
 def test_stripe_s_sdk_gets_a_verdict_with_its_telemetry_on(lite, port, monkeypatch):  # noqa: F811

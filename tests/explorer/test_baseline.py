@@ -11,7 +11,7 @@ import pytest
 from bothends import Context, Service
 from bothends.errors import ConfigError
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.documents import as_dict, as_junit
 from bothends.explorer.findings.pages import as_page
 from tests.explorer.planted.events import ONE, STOCK, Paid
@@ -122,7 +122,7 @@ def test_a_harmless_story_does_not_take_the_place_of_a_lost_change():
 
 def test_a_log_row_does_not_decide_the_cause_of_a_lost_mail():
     first, second = check([LOG], welcome_once).findings
-    assert (first.cause, first.harms[0]) == (Cause.MARKED_EARLY, "call outside.mail lost by a crash")
+    assert (first.cause, first.harms[0]) == (FindingCause.MARKED_EARLY, "call outside.mail lost by a crash")
     assert second.harms == ("deliveries doubled by a repeat",)
 
 
@@ -135,7 +135,7 @@ def test_two_harms_with_one_cause_have_a_story_each():
         lambda: quietly("insert into items select 'tea' where not exists (select 1 from items)"),
         lambda: quietly("update users set welcomed = 1"),
     )
-    assert causes(report) == [Cause.SWALLOWED] * 2, str(report)
+    assert causes(report) == [FindingCause.SWALLOWED] * 2, str(report)
     assert sorted(harms(report)) == ["items lost by a swallowed error", "users.welcomed lost by a swallowed error"]
 
 
@@ -378,12 +378,12 @@ def retry_by_itself():
 @pytest.mark.parametrize(
     ("steps", "cause", "harm"),
     [
-        ([[ITEM], [TAG]], Cause.HALF_DONE, "tags left undone by a crash"),
-        ([[ITEM], [ITEM]], Cause.HALF_DONE, "items left undone by a crash"),
-        ([item_and_task], Cause.HALF_DONE, "call outside.delay left undone by a crash"),
-        ([[LOG], welcome_once], Cause.MARKED_EARLY, "call outside.mail lost by a crash"),
-        ([ping_from_a_stale_value], Cause.RACE, "users.pings lost by a race"),
-        ([retry_by_itself], Cause.CALL_WITHOUT_KEY, "call outside.mail doubled by a swallowed error"),
+        ([[ITEM], [TAG]], FindingCause.HALF_DONE, "tags left undone by a crash"),
+        ([[ITEM], [ITEM]], FindingCause.HALF_DONE, "items left undone by a crash"),
+        ([item_and_task], FindingCause.HALF_DONE, "call outside.delay left undone by a crash"),
+        ([[LOG], welcome_once], FindingCause.MARKED_EARLY, "call outside.mail lost by a crash"),
+        ([ping_from_a_stale_value], FindingCause.RACE, "users.pings lost by a race"),
+        ([retry_by_itself], FindingCause.CALL_WITHOUT_KEY, "call outside.mail doubled by a swallowed error"),
     ],
     ids=["two commits", "one table", "task", "mark", "race", "one request"],
 )

@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from bothends.errors import ConfigError
-from bothends.explorer.findings.baseline import BaselineOptions, Wish
-from bothends.explorer.findings.baseline_file import Entry, read_baseline, update_baseline
+from bothends.explorer.findings.baseline import BaselineAcceptRequest, BaselineOptions
+from bothends.explorer.findings.baseline_file import BaselineFileEntry, read_baseline, update_baseline
 from bothends.explorer.findings.reports import Report
 
 TEXT = """\
@@ -29,16 +29,16 @@ reason = "a second receipt does no harm"
 harms = ['call send_mail doubled by a crash', "call send_mail doubled by an error"]
 found_by = "test_pay"
 """
-HOOKS = Entry(
+HOOKS = BaselineFileEntry(
     "hooks:receive", ("deliveries doubled by a repeat", "hooks.count different by a repeat"), "one row for each attempt"
 )
-SHOP = Entry(
+SHOP = BaselineFileEntry(
     "shop:pay",
     ("call send_mail doubled by a crash", "call send_mail doubled by an error"),
     "a second receipt does no harm",
     "test_pay",
 )
-NEW = Entry("jobs:sweep", ('odd "name" lost by a crash',), 'said "fine" \\ \x7f 🙂 to it', "calls 1")
+NEW = BaselineFileEntry("jobs:sweep", ('odd "name" lost by a crash',), 'said "fine" \\ \x7f 🙂 to it', "calls 1")
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def test_a_change_keeps_comments_reasons_and_other_entries(path):
     assert read_baseline(path) == [HOOKS, NEW, SHOP]
     update_baseline(path, [], [NEW])
     assert path.read_text("utf-8") == TEXT
-    stale = [Entry(one.code, one.harms[:1], one.reason, one.found_by) for one in (HOOKS, SHOP)]
+    stale = [BaselineFileEntry(one.code, one.harms[:1], one.reason, one.found_by) for one in (HOOKS, SHOP)]
     update_baseline(path, [], stale)
     assert [entry.harms for entry in read_baseline(path)] == [HOOKS.harms[1:], SHOP.harms[1:]]
     assert "since May" not in path.read_text("utf-8")
@@ -129,7 +129,7 @@ def test_a_write_that_fails_leaves_the_old_file_and_nothing_else(path, monkeypat
 
 
 def test_writers_at_the_same_time_lose_no_entry(path):
-    entries = [Entry(f"tests:f{n}", NEW.harms, NEW.reason) for n in range(8)]
+    entries = [BaselineFileEntry(f"tests:f{n}", NEW.harms, NEW.reason) for n in range(8)]
     with ThreadPoolExecutor(8) as pool:
         list(pool.map(lambda entry: update_baseline(path, [entry, NEW], []), entries))
     assert read_baseline(path) == [HOOKS, NEW, SHOP, *entries]
@@ -140,19 +140,19 @@ def test_writers_at_the_same_time_lose_no_entry(path):
 )
 def test_nothing_is_accepted_without_a_harm_and_a_reason(text):
     with pytest.raises(ConfigError, match="needs a harm, a colon, and a reason"):
-        Wish.parse(text)
+        BaselineAcceptRequest.parse(text)
 
 
 def test_a_short_sentence_in_japanese_is_a_reason():
-    assert Wish.parse("all: 意図した動作").reason == "意図した動作"
+    assert BaselineAcceptRequest.parse("all: 意図した動作").reason == "意図した動作"
 
 
 def test_a_wish_names_whole_words():
-    wish = Wish.parse("POST pay.example:8080/charges doubled: the bank drops copies: it says so")
+    wish = BaselineAcceptRequest.parse("POST pay.example:8080/charges doubled: the bank drops copies: it says so")
     assert wish.reason == "the bank drops copies: it says so"
     assert wish.fits("call POST pay.example:8080/charges doubled by a crash")
     assert not wish.fits("call POST pay.example:8080/charges lost by a crash")
-    assert not Wish.parse("orders: a reason that is long").fits("orders_paid lost by a crash")
+    assert not BaselineAcceptRequest.parse("orders: a reason that is long").fits("orders_paid lost by a crash")
 
 
 def test_accepting_begins_the_file_also_for_code_without_a_harm(tmp_path):

@@ -12,7 +12,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import AsyncBatchContext, BatchContext, Context, Service
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.testing import Harness, Scenario
 from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, StockMoved
@@ -105,7 +105,7 @@ def test_pairs_of_faults() -> None:
 @pytest.mark.parametrize(("make", "start"), KINDS, ids=lambda value: value.__name__)
 def test_a_batch_handler_without_an_inbox_is_not_safe(make: Callable[[bool], Service], start: Any) -> None:
     report = explore(make(False), [ONE, TWO, THREE], start=start)
-    assert {finding.cause for finding in report.findings} == {Cause.NO_MARK}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.NO_MARK}, str(report)
 
 
 def test_several_share_a_call() -> None:
@@ -133,7 +133,7 @@ def test_an_outside_call_and_a_commit_within_are_found() -> None:
             desk.tell(one.order)
 
     report = explore(service, [ONE, TWO])
-    assert {finding.cause for finding in report.findings} == {Cause.CALL_WITHOUT_KEY}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.CALL_WITHOUT_KEY}, str(report)
     ending = Service("ending")
 
     @ending.consumer("stock").handle(Paid, batch=True)
@@ -142,7 +142,7 @@ def test_an_outside_call_and_a_commit_within_are_found() -> None:
         ctx.connection.commit()
 
     report = explore(ending, [ONE, TWO], start=tables)
-    assert {finding.cause for finding in report.findings} == {Cause.ENDED_TRANSACTION}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.ENDED_TRANSACTION}, str(report)
 
 
 def test_a_swallowed_error_is_found() -> None:
@@ -157,7 +157,7 @@ def test_a_swallowed_error_is_found() -> None:
                 continue
 
     report = replay(FAILED_STATEMENT, service, [ONE, TWO], start=tables)
-    assert Cause.SWALLOWED in {finding.cause for finding in report.findings}, str(report)
+    assert FindingCause.SWALLOWED in {finding.cause for finding in report.findings}, str(report)
 
 
 # The other tools

@@ -7,7 +7,7 @@ import requests
 
 from bothends import Service
 from bothends.explorer import answering, explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 from tests.explorer.replaying import NO_FAULT, replay
@@ -73,7 +73,7 @@ def found(handle, **options):
 
 
 @pytest.mark.parametrize("amounts", [(5, 7), (5, 5)])
-@pytest.mark.parametrize(("key", "causes"), [("{id}", [Cause.KEY_REUSED]), ("{id}-{number}", [])])
+@pytest.mark.parametrize(("key", "causes"), [("{id}", [FindingCause.KEY_REUSED]), ("{id}-{number}", [])])
 def test_two_calls_with_one_key(amounts, key, causes):
     def refund(paid, ctx):
         for number, cents in enumerate(amounts):
@@ -110,8 +110,8 @@ def deletes(paid, ctx):
 @pytest.mark.parametrize("handle", [queues, queues_first, evicts, evicts_first, deletes])
 def test_what_belongs_after_the_commit(handle):
     findings = found(handle, effects=handle is queues_first)
-    assert list(findings) == [Cause.BEFORE_COMMIT]
-    assert "ctx.emit(event)" in findings[Cause.BEFORE_COMMIT].remedy
+    assert list(findings) == [FindingCause.BEFORE_COMMIT]
+    assert "ctx.emit(event)" in findings[FindingCause.BEFORE_COMMIT].remedy
 
 
 def test_calls_that_an_event_defers_until_after_the_commit_have_no_finding():
@@ -143,12 +143,12 @@ def test_calls_that_an_event_defers_until_after_the_commit_have_no_finding():
         (lambda paid: requests.post("https://bank.example/charges", json={"idempotency_key": paid.order}).json()["id"], []),
         (
             lambda paid: requests.post("https://bank.example/charges", json={"order": paid.order}).raise_for_status(),
-            [Cause.CALL_WITHOUT_KEY],
+            [FindingCause.CALL_WITHOUT_KEY],
         ),
-        (lambda paid: files.write_line(paid.order), [Cause.CALL_WITHOUT_KEY]),
+        (lambda paid: files.write_line(paid.order), [FindingCause.CALL_WITHOUT_KEY]),
         (lambda paid: store.put_object("invoices", paid.order, "pdf"), []),
-        (lambda paid: store.put_object("invoices", uuid.uuid4(), "pdf"), [Cause.CALL_WITHOUT_KEY]),
-        (lambda paid: store.remove_units(paid.order, 1), [Cause.CALL_WITHOUT_KEY]),
+        (lambda paid: store.put_object("invoices", uuid.uuid4(), "pdf"), [FindingCause.CALL_WITHOUT_KEY]),
+        (lambda paid: store.remove_units(paid.order, 1), [FindingCause.CALL_WITHOUT_KEY]),
     ],
     ids=["set", "evict", "write", "delete", "put", "key in the body", "post", "append", "object", "new object", "subtract"],
 )

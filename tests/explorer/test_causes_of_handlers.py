@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from bothends import Service
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import connect, script
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import DUPLICATE, replay
@@ -33,4 +33,4 @@ def test_a_plain_double_insert_lacks_a_mark(unrelated, tmp_path, monkeypatch):
         ctx.begin().execute("insert into booked (no) values (?)", [paid.order])
 
     report = replay(DUPLICATE, service, [ONE], start=lambda db: script(db, TABLES), database=f"sqlite:///{tmp_path}/shop.db")
-    assert [finding.cause for finding in report.findings] == [Cause.NO_MARK], str(report)
+    assert [finding.cause for finding in report.findings] == [FindingCause.NO_MARK], str(report)

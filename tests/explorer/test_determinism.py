@@ -17,7 +17,7 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.databases import ExploredDatabase
+from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.simulations import ANOTHER_DAY_S, Simulation
 from bothends.explorer.world.boundaries import Fault
 from tests.explorer.planted import identities, marks, outside
@@ -112,7 +112,7 @@ class Clockwork:
             )
 
     def simulation(self) -> Simulation:
-        def prepare(db: Any, database: ExploredDatabase) -> None:
+        def prepare(db: Any, database: ScratchDatabase) -> None:
             db.execute("create table noted (no text, id text, dice real, slept real, at text, stamp text, now text, year text)")
             database.publish(db, [self.service], [ONE, TWO])
 
@@ -165,7 +165,7 @@ def test_runs_that_begin_behind_the_relay_pass_the_same_boundaries() -> None:
     def note(paid: Paid) -> None:
         raise Transient("not yet")
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         database.publish(db, [service], [ONE, TWO])
 
     with Simulation([service], prepare).opened() as simulation:

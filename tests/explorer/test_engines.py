@@ -11,7 +11,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import Context, Service
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, TWO, Paid
 
 
@@ -51,7 +51,7 @@ def test_what_it_commits_apart_is_found(database: str) -> None:
     engine = engine_of(database)
     report = explore(with_engine(engine, own=True), [ONE, TWO], start=start, database=database)
     engine.dispose()
-    assert {finding.cause for finding in report.findings} == {Cause.OTHER_TRANSACTION}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.OTHER_TRANSACTION}, str(report)
     assert report.findings[0].where is not None
     assert report.findings[0].where.file == __file__
 

@@ -20,10 +20,10 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import explore
-from bothends.explorer.files.functions import Files, _pausing_collector
-from bothends.explorer.findings.causes import Cause
-from bothends.explorer.world.recorder import Recording
-from bothends.testing.guard import OutsideGuard
+from bothends.explorer.files.functions import SimulatedFileSystem, _pausing_collector
+from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.world.recorder import RunRecording
+from bothends.testing.guard import SideEffectGuard
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import CRASH_AFTER_CALL, replay
 
@@ -130,10 +130,10 @@ def outcome(change):
 
 @contextmanager
 def overlaid():
-    stand_in = Files()
-    guard = OutsideGuard(strict=True)
+    stand_in = SimulatedFileSystem()
+    guard = SideEffectGuard(strict=True)
     with guard.up(), stand_in.installed():
-        stand_in.start(Recording({}), guard, (), set())
+        stand_in.start(RunRecording({}), guard, (), set())
         guard.begin()
         yield
         guard.end()
@@ -203,7 +203,7 @@ def test_writing_the_same_path_again_is_harmless(action, home):
 )
 def test_a_second_append_or_copy_is_found(action, said, home):
     report = handled(action)
-    assert causes(report) == [Cause.FILE_TWICE]
+    assert causes(report) == [FindingCause.FILE_TWICE]
     assert said in str(report)
     assert "calls file." in str(report)
 
@@ -274,12 +274,12 @@ def flock_or_skip():
 @pytest.mark.parametrize(
     ("function", "found"),
     [
-        (mark_and_write, [Cause.MARKED_EARLY]),
+        (mark_and_write, [FindingCause.MARKED_EARLY]),
         (write_and_mark, []),
-        (delete_and_commit, [Cause.BEFORE_COMMIT]),
+        (delete_and_commit, [FindingCause.BEFORE_COMMIT]),
         (commit_and_delete, []),
-        (lock_and_write, [Cause.MARKED_EARLY]),
-        (lock_by_folder, [Cause.MARKED_EARLY]),
+        (lock_and_write, [FindingCause.MARKED_EARLY]),
+        (lock_by_folder, [FindingCause.MARKED_EARLY]),
         (flock_or_skip, []),
     ],
 )
@@ -326,8 +326,8 @@ def library(name):
     [
         (library("sdk"), ".config", []),
         (library("diskcache"), "uploads", []),
-        (library("storage"), "uploads", [Cause.FILE_TWICE]),
-        (appended, ".config", [Cause.FILE_TWICE]),
+        (library("storage"), "uploads", [FindingCause.FILE_TWICE]),
+        (appended, ".config", [FindingCause.FILE_TWICE]),
         (appended, "page_cache", []),
     ],
 )
@@ -376,9 +376,9 @@ class Littering:
 
 @pytest.mark.parametrize("moment", ["within an operation", "between two runs"])
 def test_no_object_is_collected_while_files_have_no_stand_in(moment, home):
-    before, stand_in = files(), Files()
+    before, stand_in = files(), SimulatedFileSystem()
     with stand_in.installed():
-        stand_in.start(Recording({}), OutsideGuard([]), (), set())
+        stand_in.start(RunRecording({}), SideEffectGuard([]), (), set())
         Path("invoice").write_text("2.50")
         if moment == "between two runs":
             stand_in.stop()
@@ -408,15 +408,15 @@ def test_a_log_is_really_written(home, tmp_path):
 def test_a_change_by_the_descriptor_of_a_real_file_is_refused(path, change, home):
     descriptor = os.open(path, os.O_RDONLY)
     try:
-        assert causes(handled(lambda: change(descriptor))) == [Cause.REAL_WRITE]
+        assert causes(handled(lambda: change(descriptor))) == [FindingCause.REAL_WRITE]
     finally:
         os.close(descriptor)
 
 
 def test_what_gets_past_the_stand_in_or_is_too_large_is_refused(home, monkeypatch):
     monkeypatch.setattr("bothends.explorer.files.overlay.ENTRIES_MAX", 2)
-    assert causes(handled(lambda: io.FileIO("uploads/a", "w"))) == [Cause.REAL_WRITE]
-    assert causes(handled(lambda: shutil.rmtree("uploads"))) == [Cause.REAL_WRITE]
+    assert causes(handled(lambda: io.FileIO("uploads/a", "w"))) == [FindingCause.REAL_WRITE]
+    assert causes(handled(lambda: shutil.rmtree("uploads"))) == [FindingCause.REAL_WRITE]
 
 
 @pytest.mark.parametrize("rehearse", [False, True])

@@ -9,10 +9,10 @@ from typing import Any
 
 from bothends import Context, Service
 from bothends.explorer import recorded
-from bothends.explorer.databases import ExploredDatabase
+from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.sqlite.database import LEASE_S
-from bothends.explorer.simulations import Ending, Simulation
-from bothends.explorer.world.boundaries import Boundary, Fault, Kind
+from bothends.explorer.simulations import SimulatedRunResult, Simulation
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
 
@@ -32,7 +32,7 @@ def shop() -> Iterator[Simulation]:
     def take(paid: Paid, ctx: Context[sqlite3.Connection]) -> None:
         ctx.connection.execute("update stock set units = units - ?", [paid.units])
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         db.executescript(STOCK)
         database.publish(db, [service], [ONE])
 
@@ -40,17 +40,17 @@ def shop() -> Iterator[Simulation]:
         yield simulation
 
 
-def numbers(ending: Ending, kind: Kind, *, users: bool = False) -> list[Boundary]:
+def numbers(ending: SimulatedRunResult, kind: BoundaryKind, *, users: bool = False) -> list[FaultBoundary]:
     return [b for b in ending.recording.boundaries if b.kind is kind and b.users == users and b.consumer == "found.stock"]
 
 
 def test_a_drain_whose_commit_fails_is_done_again_at_once() -> None:
     """It took the key for free before its COMMIT, and left it to its lease when the COMMIT failed."""
     with shop() as simulation:
-        statement = numbers(simulation.run({}), Kind.SQL, users=True)[0].number
+        statement = numbers(simulation.run({}), BoundaryKind.SQL, users=True)[0].number
         parked = simulation.run({statement: Fault.FAILS})
         usual_s = simulation.clock.passed_s
-        drained = numbers(parked, Kind.COMMIT)[-1].number
+        drained = numbers(parked, BoundaryKind.COMMIT)[-1].number
         for fault in (Fault.FAILS, Fault.HAPPENED):
             ending = simulation.run({statement: Fault.FAILS, drained: fault})
             assert ending.saved_state.rows["stock"] == [("8",)]
@@ -67,14 +67,14 @@ def test_a_drained_effects_message_that_is_done_is_not_called_again() -> None:
         desk.told(paid.order)
         ctx.begin().execute("update stock set units = units - ?", [paid.units])
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         db.executescript(STOCK)
         database.publish(db, [service], [ONE])
 
     with Simulation([service], prepare).opened() as simulation:
-        call = numbers(simulation.run({}), Kind.CALL, users=True)[0].number
-        drained = numbers(simulation.run({call: Fault.FAILS}), Kind.COMMIT)[-1].number
+        call = numbers(simulation.run({}), BoundaryKind.CALL, users=True)[0].number
+        drained = numbers(simulation.run({call: Fault.FAILS}), BoundaryKind.COMMIT)[-1].number
         ending = simulation.run({call: Fault.FAILS, drained: Fault.HAPPENED})
         assert ending.saved_state.rows["stock"] == [("8",)]
-        calls = numbers(ending, Kind.CALL, users=True)
+        calls = numbers(ending, BoundaryKind.CALL, users=True)
     assert len(calls) == 2  # the one that failed, and the one that was committed

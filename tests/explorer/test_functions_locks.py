@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.world import turns
 
 LAZY_ENGINE = """
@@ -39,16 +39,16 @@ def test_an_engine_s_first_connection_hides_no_race_and_is_in_no_story(folder):
 def is_waiting(monkeypatch):
     """Ends the second call's turn when this event is set, instead of after some seconds."""
     event = threading.Event()
-    go_on = turns.Beside.go_on
+    go_on = turns.ConcurrentMessageThread.go_on
 
     def until_it_waits(beside, *, to_the_end):
         event.clear()
         with monkeypatch.context() as patch:
-            patch.setattr(turns.Beside, "is_blocked", lambda _: event.is_set())
+            patch.setattr(turns.ConcurrentMessageThread, "is_blocked", lambda _: event.is_set())
             go_on(beside, to_the_end=False)
         return beside.is_done
 
-    monkeypatch.setattr(turns.Beside, "go_on", until_it_waits)
+    monkeypatch.setattr(turns.ConcurrentMessageThread, "go_on", until_it_waits)
     return event
 
 
@@ -70,5 +70,5 @@ def test_a_race_after_a_lock_around_the_first_step_is_found(lite, is_waiting, mo
                 db.execute("update orders set paid = true, cents = cents + 1")
 
     report = explore(ship, [()])
-    assert [finding.cause for finding in report.findings] == [Cause.RACE], str(report)
-    assert "bothends-beside" not in [thread.name for thread in threading.enumerate()]
+    assert [finding.cause for finding in report.findings] == [FindingCause.RACE], str(report)
+    assert "bothends-concurrent-message" not in [thread.name for thread in threading.enumerate()]

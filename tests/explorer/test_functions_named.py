@@ -121,7 +121,9 @@ def test_a_wrapper_whose_function_never_runs_gets_no_verdict(shop):
 
 @pytest.mark.parametrize("text", ["anna", "email", "id", "2024-10-15", "Decimal('5'), 1/2", "a@shop.example", "Order(7)"])
 def test_text_without_quotes_is_no_expression(text, monkeypatch):
-    monkeypatch.setattr("bothends.explorer.functions.expressions.is_users", lambda _: False)  # other tests' modules lend names
+    monkeypatch.setattr(
+        "bothends.explorer.functions.expressions.is_user_file", lambda _: False
+    )  # other tests' modules lend names
     module = ModuleType("app")
     module.email = email
     with pytest.raises(ConfigError, match="put text in quotes"):

@@ -4,8 +4,8 @@ import pytest
 
 from bothends.explorer.databases.postgresql import kept
 from bothends.explorer.databases.postgresql.saved_states import tables
-from bothends.explorer.databases.saved_states import SavedState
-from bothends.stores.steps import Result
+from bothends.explorer.databases.saved_states import SavedRunState
+from bothends.stores.steps import SqlResult
 from tests.explorer.test_functions import PAY, TWIN, VIEWS, project  # noqa: F401
 from tests.explorer.test_mail import port  # noqa: F401
 
@@ -204,15 +204,15 @@ def drive(steps, db):
         for name, value in (step.params).items():
             text = text.replace(f":{name}:", f"'{value}':")
         cursor = db.execute(text)
-        count, result = count + 1, Result(cursor.fetchall() if cursor.description else [], 0)
+        count, result = count + 1, SqlResult(cursor.fetchall() if cursor.description else [], 0)
 
 
 @pytest.mark.needs("postgresql")
 def test_empty_tables_cost_no_statements(server):
     with server.connect() as db:
-        few = drive(tables(SavedState(), set()), db)
+        few = drive(tables(SavedRunState(), set()), db)
         db.execute("".join(f"create table idle_{number} (id serial);" for number in range(10)))
-        assert drive(tables(saved_state := SavedState(), set()), db) == few
+        assert drive(tables(saved_state := SavedRunState(), set()), db) == few
     assert (len(saved_state.rows["orders"]), ("idle_9", 0) in saved_state.given_out) == (2, True)
 
 

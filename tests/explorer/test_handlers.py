@@ -17,7 +17,7 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import AsyncContext, Context, Service
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.bookings import Booking
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 from tests.explorer.replaying import DUPLICATE, NO_FAULT, replay
@@ -96,7 +96,7 @@ def test_what_would_be_a_message_becomes_a_row(monkeypatch: pytest.MonkeyPatch) 
 @pytest.mark.parametrize(("make", "start"), KINDS, ids=lambda value: value.__name__)
 def test_each_kind_of_handler_is_found_unsafe_without_an_inbox(make: Callable[[bool], Service], start: Any) -> None:
     report = explore(make(False), [ONE], start=start)
-    assert {finding.cause for finding in report.findings} == {Cause.NO_MARK}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.NO_MARK}, str(report)
     (finding,) = report.findings
     assert finding.where is not None
     assert finding.where.file == __file__
@@ -124,7 +124,7 @@ def test_a_call_of_a_coroutine_with_once() -> None:
 
 def test_a_call_of_a_coroutine_without() -> None:
     report = explore(calling(False), [ONE], start=tables)
-    assert {finding.cause for finding in report.findings} == {Cause.CALL_WITHOUT_KEY}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.CALL_WITHOUT_KEY}, str(report)
     assert desk.told == []
 
 

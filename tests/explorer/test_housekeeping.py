@@ -1,6 +1,6 @@
 """What a framework says to the database for itself is left out of stories."""
 
-from bothends.explorer.world.statements import is_housekeeping, said
+from bothends.explorer.world.statements import describe_statement, is_housekeeping
 
 
 def test_it_is_told_from_the_statements_of_the_code():
@@ -10,4 +10,4 @@ def test_it_is_told_from_the_statements_of_the_code():
 
 
 def test_a_savepoint_is_told_without_the_name_that_differs_in_each_process():
-    assert said('ROLLBACK TO SAVEPOINT "s1403_x1"', users=True) == "ROLLBACK TO SAVEPOINT"
+    assert describe_statement('ROLLBACK TO SAVEPOINT "s1403_x1"', users=True) == "ROLLBACK TO SAVEPOINT"

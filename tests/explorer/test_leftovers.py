@@ -10,7 +10,7 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, Paid
 from tests.waiting import HANG_S
 
@@ -43,7 +43,7 @@ def test_work_that_is_not_done_is_found_once_and_ended(way, monkeypatch):
     for thread in set(threading.enumerate()) - before:
         thread.join(HANG_S)
     assert not has_acted.is_set()
-    assert [finding.cause for finding in report.findings] == [Cause.LEFT_RUNNING]
+    assert [finding.cause for finding in report.findings] == [FindingCause.LEFT_RUNNING]
 
 
 def test_temporary_names_in_a_folder_of_the_users_are_removed(tmp_path):

@@ -9,7 +9,7 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import CRASH_AFTER_CALL, replay
 
@@ -51,7 +51,7 @@ def test_a_mail_that_is_sent_again_is_found(connect, port):
             client.send_message(message)
 
     (finding,) = replay(CRASH_AFTER_CALL, service, [ONE]).findings
-    assert finding.cause is Cause.CALL_WITHOUT_KEY
+    assert finding.cause is FindingCause.CALL_WITHOUT_KEY
     told = [line.text for line in finding.story if line.text.startswith("calls ")]
     assert told == ["calls send_mail(to=['anna@example.com', 'log@example.com'], subject='Gràcies')"] * 2
 
@@ -64,7 +64,10 @@ def test_a_failure_is_an_error_of_smtplib_and_hiding_it_loses_the_mail(port):
         except smtplib.SMTPException:
             return
 
-    assert {finding.cause for finding in explore(welcome, [()]).findings} == {Cause.SWALLOWED, Cause.CALL_WITHOUT_KEY}
+    assert {finding.cause for finding in explore(welcome, [()]).findings} == {
+        FindingCause.SWALLOWED,
+        FindingCause.CALL_WITHOUT_KEY,
+    }
 
 
 def test_django_s_smtp_backend_can_be_named_outright(lite, port):

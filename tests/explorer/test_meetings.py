@@ -12,7 +12,7 @@ import pytest
 
 from bothends import AsyncContext, Context, Service
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.world import turns
 from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
@@ -80,7 +80,7 @@ def served(take: Take) -> Service:
 @pytest.mark.parametrize("take", [welcomes_once, writes_back])
 def test_what_was_read_is_out_of_date(take: Take, postgresql_url: str) -> None:
     report = explore(served(take), EVENTS, start=tables, database=postgresql_url)
-    assert [finding.cause for finding in report.findings] == [Cause.RACE], str(report)
+    assert [finding.cause for finding in report.findings] == [FindingCause.RACE], str(report)
     (finding,) = report.findings
     assert finding.where is not None
     assert finding.where.function == take.__name__
@@ -118,7 +118,7 @@ def test_a_race_of_two_coroutines_is_found(postgresql_url: str) -> None:
         await ctx.connection.execute("update stock set units = %s", [row[0] - paid.units])
 
     report = explore(service, EVENTS, start=tables, database=postgresql_url)
-    assert [finding.cause for finding in report.findings] == [Cause.RACE], str(report)
+    assert [finding.cause for finding in report.findings] == [FindingCause.RACE], str(report)
 
 
 def effects(wrong: bool) -> Service:
@@ -158,7 +158,7 @@ def effects_async(wrong: bool) -> Service:
 @pytest.mark.parametrize("make", [effects, effects_async])
 def test_a_value_that_is_read_and_written_back_after_a_call(make: Callable[[bool], Service]) -> None:
     report = explore(make(True), EVENTS, start=tables)
-    assert [finding.cause for finding in report.findings] == [Cause.RACE], str(report)
+    assert [finding.cause for finding in report.findings] == [FindingCause.RACE], str(report)
     twin = explore(make(False), EVENTS, start=tables)
     assert twin.ok, str(twin)
 
@@ -178,11 +178,11 @@ def test_the_one_that_comes_first_may_be_the_one_that_is_met() -> None:
         ctx.begin().execute("update stock set units = ?", [units - paid.units])
 
     report = explore(service, [Cancelled("1000"), ONE], start=tables)
-    assert [finding.cause for finding in report.findings] == [Cause.RACE], str(report)
+    assert [finding.cause for finding in report.findings] == [FindingCause.RACE], str(report)
 
 
 def test_a_lock_of_the_process_keeps_them_apart(monkeypatch: pytest.MonkeyPatch) -> None:
-    close = turns.Beside.end
+    close = turns.ConcurrentMessageThread.end
 
     def close_patiently(run: Any) -> None:
         with monkeypatch.context() as patch:
@@ -190,7 +190,7 @@ def test_a_lock_of_the_process_keeps_them_apart(monkeypatch: pytest.MonkeyPatch)
             close(run)
 
     monkeypatch.setattr(turns, "MEETING_S", 0.5)  # the second handler waits for the lock, so this must run out
-    monkeypatch.setattr(turns.Beside, "end", close_patiently)
+    monkeypatch.setattr(turns.ConcurrentMessageThread, "end", close_patiently)
     service = Service("locked")
     lock = threading.Lock()
 

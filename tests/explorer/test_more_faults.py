@@ -8,7 +8,7 @@ import pytest
 
 from bothends import Service, event
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, Priced
 
@@ -49,9 +49,9 @@ def all_that_is_open(run, ctx):
 @pytest.mark.parametrize(
     ("job", "missed", "found"),
     [
-        (by_the_clock, "all", {Cause.LATE_JOB}),
+        (by_the_clock, "all", {FindingCause.LATE_JOB}),
         (by_the_plan, "all", set()),
-        (by_the_plan, "latest", {Cause.MISSED_JOB}),
+        (by_the_plan, "latest", {FindingCause.MISSED_JOB}),
         (all_that_is_open, "latest", set()),
     ],
 )
@@ -79,7 +79,7 @@ class Changed:
 @pytest.mark.parametrize(
     ("gap", "change", "found"),
     [
-        ("pass", "units + ?", [Cause.VERSIONS]),
+        ("pass", "units + ?", [FindingCause.VERSIONS]),
         ("pass", "?", []),
         ("wait", "units + ?", []),
         ("dead", "units + ?", []),
@@ -119,7 +119,7 @@ async def keeps_its_own(paid, db):
 
 
 @pytest.mark.parametrize(
-    ("work", "found"), [(shares, [Cause.SHARED_MEMORY]), (sleeps, [Cause.SHARED_MEMORY]), (keeps_its_own, [])]
+    ("work", "found"), [(shares, [FindingCause.SHARED_MEMORY]), (sleeps, [FindingCause.SHARED_MEMORY]), (keeps_its_own, [])]
 )
 def test_memory_that_coroutines_share(work, found, postgresql_url):
     service = Service("desk")
@@ -145,8 +145,8 @@ insert into parcels values ('first');
 @pytest.mark.parametrize(
     ("first", "counting", "found"),
     [
-        ("select 1", "", [Cause.RACE]),
-        ("select 1", " for update", [Cause.RACE]),
+        ("select 1", "", [FindingCause.RACE]),
+        ("select 1", " for update", [FindingCause.RACE]),
         ("select 1 from orders where id = 'o' for update", "", []),
     ],
 )
@@ -177,7 +177,7 @@ gateway = recorded(Gateway())
 
 
 @pytest.mark.parametrize("payments_first", [True, False])
-@pytest.mark.parametrize(("reads_the_price", "found"), [(True, [Cause.CHANGED_BEFORE_RETRY]), (False, [])])
+@pytest.mark.parametrize(("reads_the_price", "found"), [(True, [FindingCause.CHANGED_BEFORE_RETRY]), (False, [])])
 def test_a_change_between_a_call_and_its_retry(payments_first, reads_the_price, found, database):
     service = Service("shop")
     consumers = {name: service.consumer(name) for name in sorted(["payments", "prices"], reverse=not payments_first)}

@@ -11,12 +11,12 @@ import pytest
 
 from bothends import NOT_DONE, Context, NotDone, Permanent, Retry, Service, Transient
 from bothends.explorer import recorded
-from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.databases.saved_states import Masks, masks_of
+from bothends.explorer.databases import ScratchDatabase
+from bothends.explorer.databases.saved_states import VaryingColumnMasks, masks_of
 from bothends.explorer.fault_order import singles
 from bothends.explorer.findings.verdict import judge
-from bothends.explorer.simulations import ANOTHER_DAY_S, Ending, Simulation
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.simulations import ANOTHER_DAY_S, SimulatedRunResult, Simulation
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from tests.explorer.mutants import MUTANTS, Mutant
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 
@@ -99,23 +99,23 @@ def failing() -> Service:
 
 SERVICES = (plain, effects, failing)
 SHOWN_BY = {
-    "a copy replaces the inbox row": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
-    "waiting keys are not seen": (plain, Kind.SQL, Fault.FAILS),
-    "waiting keys are ignored": (plain, Kind.SQL, Fault.FAILS),
-    "a failed COMMIT passes": (plain, Kind.COMMIT, Fault.FAILS),
-    "an outage ends a batch as done": (plain, Kind.COMMIT, Fault.FAILS),
-    "an effect is not recorded before the call": (effects, Kind.CALL, Fault.CRASH_AFTER),
-    "an effect that is done is called again": (effects, Kind.COMMIT, Fault.FAILS),
-    "an unknown effect is called again unasked": (effects, Kind.CALL, Fault.HAPPENED),
-    "an effect in progress is called again unasked": (effects, Kind.CALL, Fault.CRASH_AFTER),
-    "an effect's key is made anew": (effects, Kind.CALL, Fault.CRASH_AFTER),
-    "the other side's error is taken for a no": (effects, Kind.CALL, Fault.HAPPENED),
-    "the relay marks before the confirmation": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
-    "the relay forgets failures": (plain, Kind.PUBLISH, Fault.FAILS),
-    "after a failure all in flight counts as confirmed": (plain, Kind.PUBLISH, Fault.FAILS),
-    "the client reports before it has written": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
-    "a rewind is forgotten": (plain, Kind.ACK, Fault.LOST_ACK),
-    "the position is stored before anything is done": (plain, Kind.COMMIT, Fault.CRASH_AFTER),
+    "a copy replaces the inbox row": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
+    "waiting keys are not seen": (plain, BoundaryKind.SQL, Fault.FAILS),
+    "waiting keys are ignored": (plain, BoundaryKind.SQL, Fault.FAILS),
+    "a failed COMMIT passes": (plain, BoundaryKind.COMMIT, Fault.FAILS),
+    "an outage ends a batch as done": (plain, BoundaryKind.COMMIT, Fault.FAILS),
+    "an effect is not recorded before the call": (effects, BoundaryKind.CALL, Fault.CRASH_AFTER),
+    "an effect that is done is called again": (effects, BoundaryKind.COMMIT, Fault.FAILS),
+    "an unknown effect is called again unasked": (effects, BoundaryKind.CALL, Fault.HAPPENED),
+    "an effect in progress is called again unasked": (effects, BoundaryKind.CALL, Fault.CRASH_AFTER),
+    "an effect's key is made anew": (effects, BoundaryKind.CALL, Fault.CRASH_AFTER),
+    "the other side's error is taken for a no": (effects, BoundaryKind.CALL, Fault.HAPPENED),
+    "the relay marks before the confirmation": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
+    "the relay forgets failures": (plain, BoundaryKind.PUBLISH, Fault.FAILS),
+    "after a failure all in flight counts as confirmed": (plain, BoundaryKind.PUBLISH, Fault.FAILS),
+    "the client reports before it has written": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
+    "a rewind is forgotten": (plain, BoundaryKind.ACK, Fault.LOST_ACK),
+    "the position is stored before anything is done": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
 }
 """The service and the fault to try first. The other mutants show in an undisturbed run, or not at all."""
 
@@ -124,7 +124,7 @@ SHOWN_BY = {
 def opened(make: Callable[[], Service]) -> Iterator[Simulation]:
     service = make()
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         start(db)
         database.publish(db, [service], EVENTS)
 
@@ -132,7 +132,7 @@ def opened(make: Callable[[], Service]) -> Iterator[Simulation]:
         yield simulation
 
 
-Right = dict[str, tuple[Ending, Masks]]
+Right = dict[str, tuple[SimulatedRunResult, VaryingColumnMasks]]
 
 
 @pytest.fixture(scope="session")
@@ -149,7 +149,7 @@ def right() -> Right:
     return found
 
 
-def caught(make: Callable[[], Service], right: Right, only: Container[tuple[Kind, Fault]] | None = None) -> str | None:
+def caught(make: Callable[[], Service], right: Right, only: Container[tuple[BoundaryKind, Fault]] | None = None) -> str | None:
     """The first history that ends otherwise than it should, of all or of those with ``only`` these faults.
 
     An exception is no catch: a mutant that no longer fits the code raises one too."""

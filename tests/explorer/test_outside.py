@@ -15,14 +15,14 @@ import pytest
 
 from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import answering, explore, recorded
-from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.databases.saved_states import SavedState, outside_calls
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.databases import ScratchDatabase
+from bothends.explorer.databases.saved_states import SavedRunState, outside_calls
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.simulations import Simulation
 from bothends.explorer.world.boundaries import Crash, Fault
-from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recorder import Recording
-from bothends.testing.stand_ins import WATCHING, CallFailed, RecordedPort
+from bothends.explorer.world.outside import OutsideCallRecorder
+from bothends.explorer.world.recorder import RunRecording
+from bothends.testing.stand_ins import WATCHING, CallFailed, CallRecordingProxy
 from tests.explorer.planted.events import ONE, Paid
 
 URL = "http://bank.example:8080"
@@ -66,17 +66,17 @@ def test_reads_names_methods_that_are_there() -> None:
 
 @pytest.fixture
 def simulation() -> Any:
-    def make(**plan: Fault) -> OutsideWorld:
-        recording = Recording({int(number[1:]): fault for number, fault in plan.items()})
+    def make(**plan: Fault) -> OutsideCallRecorder:
+        recording = RunRecording({int(number[1:]): fault for number, fault in plan.items()})
         recording.running = True
-        WATCHING.now = OutsideWorld(recording)
+        WATCHING.now = OutsideCallRecorder(recording)
         return WATCHING.now
 
     yield make
     WATCHING.now = None
 
 
-def test_a_call_is_written_down_with_its_key_and_arguments(simulation: Callable[..., OutsideWorld]) -> None:
+def test_a_call_is_written_down_with_its_key_and_arguments(simulation: Callable[..., OutsideCallRecorder]) -> None:
     made = simulation()
     port = recorded(Bank(), reads=["find"])
     port.charge(7, key="k-1")
@@ -101,7 +101,7 @@ def test_a_call_is_written_down_with_its_key_and_arguments(simulation: Callable[
     ],
 )
 def test_what_a_fault_does_to_a_call(
-    simulation: Callable[..., OutsideWorld], fault: Fault, error: type[BaseException], happened: bool
+    simulation: Callable[..., OutsideCallRecorder], fault: Fault, error: type[BaseException], happened: bool
 ) -> None:
     made, bank = simulation(n0=fault), Bank()
     with pytest.raises(error):
@@ -111,7 +111,7 @@ def test_what_a_fault_does_to_a_call(
     assert issubclass(CallFailed, ConnectionError)
 
 
-def test_a_dead_process_calls_nobody(simulation: Callable[..., OutsideWorld]) -> None:
+def test_a_dead_process_calls_nobody(simulation: Callable[..., OutsideCallRecorder]) -> None:
     made, bank = simulation(n0=Fault.CRASH_AFTER), Bank()
     port = recorded(bank)
     with pytest.raises(Crash):
@@ -125,7 +125,7 @@ def test_a_dead_process_calls_nobody(simulation: Callable[..., OutsideWorld]) ->
 def test_what_a_port_holds_is_put_back() -> None:
     bank = Bank()
     port: Any = recorded(bank)
-    assert isinstance(port, RecordedPort)
+    assert isinstance(port, CallRecordingProxy)
     state = port.state()
     bank.charge(1, "a")
     bank.notes.append("x")
@@ -139,13 +139,13 @@ def test_what_a_port_holds_is_put_back() -> None:
     assert letters == []
 
 
-def test_calls_with_one_key_and_the_same_arguments_count_once(simulation: Callable[..., OutsideWorld]) -> None:
+def test_calls_with_one_key_and_the_same_arguments_count_once(simulation: Callable[..., OutsideCallRecorder]) -> None:
     made = simulation()
     port = recorded(Bank(), reads=["find"])
     for key, cents in (("a", 1), ("a", 1), ("a", 2), (None, 1), (None, 1)):
         port.charge(cents, key)
     port.find("a")
-    saved_state = SavedState()
+    saved_state = SavedRunState()
     outside_calls(saved_state, made.calls)
     assert saved_state.columns["call bank.charge"] == ("idempotency key", "cents", "key")
     assert sorted(saved_state.rows["call bank.charge"]) == [
@@ -220,7 +220,7 @@ def test_a_request_with_a_key_may_be_repeated(client: Callable[[str, str | None]
 @pytest.mark.parametrize("client", CLIENTS)
 def test_a_request_without_a_key_may_not_be_repeated(client: Callable[[str, str | None], None]) -> None:
     report = explore(charging(client, False), [ONE])
-    assert {finding.cause for finding in report.findings} == {Cause.CALL_WITHOUT_KEY}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.CALL_WITHOUT_KEY}, str(report)
     assert "call POST bank.example:8080/charges" in report.findings[0].ending[0]
 
 
@@ -234,7 +234,7 @@ def test_coroutines_with_httpx() -> None:
             assert answer.status_code == 201
 
     report = explore(service, [ONE])
-    assert {finding.cause for finding in report.findings} == {Cause.CALL_WITHOUT_KEY}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.CALL_WITHOUT_KEY}, str(report)
 
 
 @pytest.mark.parametrize("get", [urllib.request.urlopen, httpx.get], ids=["urllib", "httpx"])
@@ -247,7 +247,7 @@ def test_nobody_else_is_called(get: Callable[[str], Any]) -> None:
             get("http://elsewhere.example/")
         ctx.connection.execute("insert into said values (?)", [str(caught.value)])
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         db.execute("create table said (text text)")
         database.publish(db, [service], [ONE])
 

@@ -16,18 +16,25 @@ import pytest
 
 from bothends import ConfigError
 from bothends.explorer import Report, explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import Trait
+from bothends.explorer.findings.traits import RemedyTrait
 
 
-def printed(cause: Cause) -> list[str]:
-    return re.findall("`([^`]+)`", choose_remedy(cause, Trait.OWN))
+def printed(cause: FindingCause) -> list[str]:
+    return re.findall("`([^`]+)`", choose_remedy(cause, RemedyTrait.OWN))
 
 
-NO_TIMER, ACK = printed(Cause.TIMER)
+NO_TIMER, ACK = printed(FindingCause.TIMER)
 [CHARGE], [IF_NEW], [RAISE], [IF_BAD], [PUBLISH] = map(
-    printed, (Cause.CALL_WITHOUT_KEY, Cause.OTHER_TRANSACTION, Cause.SWALLOWED, Cause.BAD_MESSAGE, Cause.EVENT_LOST)
+    printed,
+    (
+        FindingCause.CALL_WITHOUT_KEY,
+        FindingCause.OTHER_TRANSACTION,
+        FindingCause.SWALLOWED,
+        FindingCause.BAD_MESSAGE,
+        FindingCause.EVENT_LOST,
+    ),
 )
 BOOK = 'db.execute(sql(f"insert into payments values ({order})"))'
 COMMIT = "db.commit()  # the payment"
@@ -94,12 +101,12 @@ def main():
 """
 SEND = 'producer.produce("payments", str(order))'
 SIX = {
-    Cause.TIMER: {NO_TIMER: "", ACK: "pass"},
-    Cause.CALL_WITHOUT_KEY: {CHARGE: "gateway.charge(order)"},
-    Cause.OTHER_TRANSACTION: {BOOK: f"db.commit(); {BOOK}"},
-    Cause.SWALLOWED: {f"{RAISE}  # again": "continue"},
-    Cause.BAD_MESSAGE: {IF_BAD: "except ():"},
-    Cause.EVENT_LOST: {PUBLISH: "pass", COMMIT: f"db.commit(); {SEND}; producer.flush()"},
+    FindingCause.TIMER: {NO_TIMER: "", ACK: "pass"},
+    FindingCause.CALL_WITHOUT_KEY: {CHARGE: "gateway.charge(order)"},
+    FindingCause.OTHER_TRANSACTION: {BOOK: f"db.commit(); {BOOK}"},
+    FindingCause.SWALLOWED: {f"{RAISE}  # again": "continue"},
+    FindingCause.BAD_MESSAGE: {IF_BAD: "except ():"},
+    FindingCause.EVENT_LOST: {PUBLISH: "pass", COMMIT: f"db.commit(); {SEND}; producer.flush()"},
 }
 DRIVERS = {
     "sqlite3": "contextlib.closing(sqlite3.connect(FILE))",
@@ -167,12 +174,12 @@ def check(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
     return run
 
 
-def causes(report: Report) -> set[Cause]:
+def causes(report: Report) -> set[FindingCause]:
     return {finding.cause for finding in report.findings + report.unchecked}
 
 
 @pytest.mark.parametrize("cause", SIX, ids=lambda cause: cause.name)
-def test_each_of_six_faults_is_found_by_name(check: Check, cause: Cause) -> None:
+def test_each_of_six_faults_is_found_by_name(check: Check, cause: FindingCause) -> None:
     report = check(SIX[cause])
     assert causes(report) == {cause}, str(report)
     [finding] = report.findings
@@ -200,7 +207,7 @@ CONFIRMED = {
     "# more": "def confirm(error, message):\n    if error:\n        raise KafkaException(error)",
     PUBLISH: 'producer.produce("payments", str(order), on_delivery=confirm); producer.flush()',
 }
-OTHERS: dict[str, tuple[dict[str, str], set[Cause]]] = {
+OTHERS: dict[str, tuple[dict[str, str], set[FindingCause]]] = {
     "timer with offsets stored late": (
         {NO_TIMER: '"enable.auto.offset.store": "false"', ACK: "consumer.store_offsets(message)"},
         set(),
@@ -209,23 +216,23 @@ OTHERS: dict[str, tuple[dict[str, str], set[Cause]]] = {
     "leaves after an error": ({"raise  # again": "break"}, set()),
     "leaves when idle": ({"None:\n                continue": "None:\n                return"}, set()),
     "confirmed before the commit": (CONFIRMED, set()),
-    "never flushed": ({PUBLISH: SEND}, {Cause.EVENT_LOST}),
+    "never flushed": ({PUBLISH: SEND}, {FindingCause.EVENT_LOST}),
     "producer made at import": (
         {"event, producer =": "event, _ =", "# more": "producer = Producer({'log_level': 0})", PUBLISH: SEND},
-        {Cause.EVENT_LOST},
+        {FindingCause.EVENT_LOST},
     ),
-    "commit beside the timer": ({NO_TIMER: ""}, {Cause.TIMER}),
-    "commits first": ({ACK: "pass", "  pay(id, order)": f"  {ACK}; pay(id, order)"}, {Cause.ACKNOWLEDGED_FIRST}),
-    "no inbox": ({IF_NEW: "if True:"}, {Cause.NO_MARK}),
-    "a set for an inbox": ({IF_NEW: "if id not in seen:", COMMIT: "db.commit(); seen.add(id)"}, {Cause.MEMORY}),
-    "a new id": ({"id=id": "id=str(uuid.uuid4())"}, {Cause.INBOX_UNUSED}),
-    "a new key": ({"charge-{id}": "{uuid.uuid4()}"}, {Cause.CALL_WITH_NEW_KEY}),
-    "charges last": ({CHARGE: "pass", COMMIT: f"db.commit(); {CHARGE}"}, {Cause.CALL_LOST}),
+    "commit beside the timer": ({NO_TIMER: ""}, {FindingCause.TIMER}),
+    "commits first": ({ACK: "pass", "  pay(id, order)": f"  {ACK}; pay(id, order)"}, {FindingCause.ACKNOWLEDGED_FIRST}),
+    "no inbox": ({IF_NEW: "if True:"}, {FindingCause.NO_MARK}),
+    "a set for an inbox": ({IF_NEW: "if id not in seen:", COMMIT: "db.commit(); seen.add(id)"}, {FindingCause.MEMORY}),
+    "a new id": ({"id=id": "id=str(uuid.uuid4())"}, {FindingCause.INBOX_UNUSED}),
+    "a new key": ({"charge-{id}": "{uuid.uuid4()}"}, {FindingCause.CALL_WITH_NEW_KEY}),
+    "charges last": ({CHARGE: "pass", COMMIT: f"db.commit(); {CHARGE}"}, {FindingCause.CALL_LOST}),
     "bare except": ({"message = consumer.poll(1)": "try: message = consumer.poll(1)\n            except: continue"}, set()),
-    "a typo": ({CHARGE: "gatway"}, {Cause.FAILS}),
-    "a real call": ({CHARGE: "import socket; socket.create_connection(('127.0.0.1', PORT))"}, {Cause.REAL_CALL}),
-    "a method that is not simulated": ({ACK: "consumer.pause([])"}, {Cause.REAL_CALL}),
-    "does nothing": ({"  pay(id, order)": "  pass"}, {Cause.NOTHING_RAN}),
+    "a typo": ({CHARGE: "gatway"}, {FindingCause.FAILS}),
+    "a real call": ({CHARGE: "import socket; socket.create_connection(('127.0.0.1', PORT))"}, {FindingCause.REAL_CALL}),
+    "a method that is not simulated": ({ACK: "consumer.pause([])"}, {FindingCause.REAL_CALL}),
+    "does nothing": ({"  pay(id, order)": "  pass"}, {FindingCause.NOTHING_RAN}),
 }
 
 
@@ -239,7 +246,7 @@ def test_other_loops_are_judged_by_what_they_do(check: Check, name: str, nowhere
 
 def test_a_bad_message_of_the_case_is_named(check: Check) -> None:
     report = check({IF_BAD: "except ValueError:"}, messages=[ORDERS[0], {"id": "c"}])
-    assert causes(report) == {Cause.BAD_MESSAGE}
+    assert causes(report) == {FindingCause.BAD_MESSAGE}
     assert "stopped at message #2: KeyError: 'order'" in str(report)
 
 
@@ -256,12 +263,14 @@ def test_events_come_by_the_relay_and_go_on_to_handlers(check: Check, inbox: boo
     )
     changes = {"# more": handler, 'id, order = body["id"]': 'id, order = dict(message.headers())["ce_id"].decode()'}
     report = check(changes, messages=lambda module: [module.Placed("a", 1)])
-    assert [(f.consumer, f.cause) for f in report.findings] == [("payments.books", Cause.NO_MARK)] * (not inbox), str(report)
+    assert [(f.consumer, f.cause) for f in report.findings] == [("payments.books", FindingCause.NO_MARK)] * (not inbox), str(
+        report
+    )
 
 
 @on("sqlite3", "sqlalchemy-aiosqlite", "psycopg")
 def test_a_function_is_called_until_it_returns(check: Check, driver: str) -> None:
-    three = {Cause.CALL_WITHOUT_KEY, Cause.OTHER_TRANSACTION, Cause.EVENT_LOST}
+    three = {FindingCause.CALL_WITHOUT_KEY, FindingCause.OTHER_TRANSACTION, FindingCause.EVENT_LOST}
     report = check({right: wrong for cause in three for right, wrong in SIX[cause].items()}, driver, ORDERS[:1], task=True)
     assert causes(report) == three, str(report)
 
@@ -270,13 +279,13 @@ def test_a_function_is_called_until_it_returns(check: Check, driver: str) -> Non
     ("changes", "expected"),
     [
         ({}, set()),
-        ({'  pay(body["id"]': '  with contextlib.suppress(Exception): pay(body["id"]'}, {Cause.SWALLOWED}),
+        ({'  pay(body["id"]': '  with contextlib.suppress(Exception): pay(body["id"]'}, {FindingCause.SWALLOWED}),
         ({CHARGE: "if order == 2: raise bothends.Permanent('not for us')"}, set()),
-        ({CHARGE: "if order == 2: raise ValueError"}, {Cause.FAILS}),
+        ({CHARGE: "if order == 2: raise ValueError"}, {FindingCause.FAILS}),
     ],
     ids=["right", "ignores errors", "refuses", "fails"],
 )
-def test_the_errors_of_a_function(check: Check, changes: dict[str, str], expected: set[Cause]) -> None:
+def test_the_errors_of_a_function(check: Check, changes: dict[str, str], expected: set[FindingCause]) -> None:
     report = check(changes, task=True)
     assert causes(report) == expected, str(report)
 

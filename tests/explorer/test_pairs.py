@@ -11,8 +11,8 @@ import pytest
 
 from bothends import Context, Service
 from bothends.explorer import explore
-from bothends.explorer.fault_order import Candidate, pairs, singles
-from bothends.explorer.world.boundaries import Boundary, Fault, Kind
+from bothends.explorer.fault_order import FaultCandidate, pairs, singles
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
 
@@ -66,32 +66,41 @@ def test_a_right_handler_survives_pairs_of_faults_within_the_budget(database: st
 
 def boundary(
     number: int,
-    kind: Kind,
+    kind: BoundaryKind,
     process: str = "worker",
     *,
     durable: bool = False,
     users: bool = False,
     consumer: str = "shop.stock",
-) -> Boundary:
-    return Boundary(number, kind, process, kind.value, consumer, "paid #1", users, durable)
+) -> FaultBoundary:
+    return FaultBoundary(number, kind, process, kind.value, consumer, "paid #1", users, durable)
 
 
 TRACE = [
-    boundary(0, Kind.PUBLISH, "relay", durable=True, consumer=""),
-    boundary(1, Kind.DELIVER),
-    boundary(2, Kind.BEGIN),
-    boundary(3, Kind.SQL, users=True),
-    boundary(4, Kind.SQL),
-    boundary(5, Kind.COMMIT, durable=True),
-    boundary(6, Kind.ACK, durable=True),
+    boundary(0, BoundaryKind.PUBLISH, "relay", durable=True, consumer=""),
+    boundary(1, BoundaryKind.DELIVER),
+    boundary(2, BoundaryKind.BEGIN),
+    boundary(3, BoundaryKind.SQL, users=True),
+    boundary(4, BoundaryKind.SQL),
+    boundary(5, BoundaryKind.COMMIT, durable=True),
+    boundary(6, BoundaryKind.ACK, durable=True),
 ]
 
 
 def test_the_telling_ones_come_first() -> None:
     found = singles(TRACE, set())
-    assert found[:3] == [Candidate(5, Fault.CRASH_AFTER), Candidate(5, Fault.HAPPENED), Candidate(5, Fault.FAILS)]
+    assert found[:3] == [
+        FaultCandidate(5, Fault.CRASH_AFTER),
+        FaultCandidate(5, Fault.HAPPENED),
+        FaultCandidate(5, Fault.FAILS),
+    ]
     kinds = [TRACE[c.number].kind for c in found]
-    assert kinds.index(Kind.ACK) < kinds.index(Kind.PUBLISH) < kinds.index(Kind.SQL) < kinds.index(Kind.BEGIN)
+    assert (
+        kinds.index(BoundaryKind.ACK)
+        < kinds.index(BoundaryKind.PUBLISH)
+        < kinds.index(BoundaryKind.SQL)
+        < kinds.index(BoundaryKind.BEGIN)
+    )
 
 
 def test_each_crash_point_is_tried_and_none_twice() -> None:
@@ -115,7 +124,7 @@ def test_a_lossy_consumer_is_left_alone() -> None:
 
 
 def test_a_second_fault_comes_after_the_first_and_idle_crashes_are_one() -> None:
-    found = pairs(Candidate(2, Fault.CRASH_AFTER), TRACE, set())
+    found = pairs(FaultCandidate(2, Fault.CRASH_AFTER), TRACE, set())
     assert all(c.number > 2 for c in found)
     idle = [c for c in found if c.fault.is_crash and not TRACE[c.number].durable]
     assert len(idle) <= 1

@@ -15,10 +15,10 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import explore
-from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.databases import ScratchDatabase
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.simulations import ANOTHER_DAY_S, Simulation
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 
@@ -45,7 +45,7 @@ def test_the_bug_is_found_and_its_twin_is_left_in_peace(plant: Plant, postgresql
 
 def test_a_commit_inside_the_handler_is_found(postgresql_url: str) -> None:
     report = explore(marks.PLANTS[5].make(True), [ONE], start=marks.start, database=postgresql_url)
-    assert [finding.cause for finding in report.findings] == [Cause.ENDED_TRANSACTION]
+    assert [finding.cause for finding in report.findings] == [FindingCause.ENDED_TRANSACTION]
 
 
 def test_the_same_seed_gives_the_same_story(postgresql_url: str) -> None:
@@ -72,7 +72,7 @@ def test_a_wrong_coroutine_is_found_and_a_right_one_has_no_finding(postgresql_ur
     wrong, right = (
         explore(coroutines(is_wrong), [ONE], start=marks.start, database=postgresql_url) for is_wrong in (True, False)
     )
-    assert [finding.cause for finding in wrong.findings] == [Cause.NO_MARK]
+    assert [finding.cause for finding in wrong.findings] == [FindingCause.NO_MARK]
     assert right.ok, str(right)
 
 
@@ -112,14 +112,14 @@ def with_engine(url: str) -> Service:
 
 def test_an_engine_of_the_user_s_own(postgresql_url: str) -> None:
     report = explore(with_engine(postgresql_url), [ONE], start=start_with_session, database=postgresql_url)
-    assert {finding.cause for finding in report.findings} == {Cause.OTHER_TRANSACTION}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.OTHER_TRANSACTION}, str(report)
 
 
 # One run
 
 
 def simulation_of(service: Service, url: str, start: str, *events: Any) -> Simulation:
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         db.execute(start)
         database.publish(db, [service], events)
 
@@ -247,7 +247,7 @@ def test_tables_that_a_run_has_made_are_gone_in_the_next(postgresql_url: str) ->
                 "t_1001": [("'1'",)],
                 "t_1002": [("'1'",)],
             }
-        commit = next(b.number for b in ending.recording.boundaries if b.kind is Kind.COMMIT and b.consumer)
+        commit = next(b.number for b in ending.recording.boundaries if b.kind is BoundaryKind.COMMIT and b.consumer)
         assert simulation.run({commit: Fault.HAPPENED}).saved_state.rows == ending.saved_state.rows
 
 

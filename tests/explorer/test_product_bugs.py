@@ -8,7 +8,7 @@ import pytest
 
 from bothends.brokers.log.broker import LogBroker
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.relay import pipeline
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.steps import Sql
@@ -22,15 +22,15 @@ def explored(plant: Plant = RIGHT) -> Any:
 
 
 def test_a_relay_that_marks_before_the_confirmation(monkeypatch: pytest.MonkeyPatch) -> None:
-    plain = pipeline.Pipeline.send
+    plain = pipeline.PublishPipeline.send
 
-    def send(self: pipeline.Pipeline, batch: Any) -> bool:
+    def send(self: pipeline.PublishPipeline, batch: Any) -> bool:
         self._settle_table_batches([batch])
         return plain(self, batch)
 
-    monkeypatch.setattr(pipeline.Pipeline, "send", send)
+    monkeypatch.setattr(pipeline.PublishPipeline, "send", send)
     report = explored()
-    assert {finding.cause for finding in report.findings} == {Cause.MARKED_FIRST}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.MARKED_FIRST}, str(report)
     assert "stock: units is 10 instead of 8" in report.findings[0].ending
 
 
@@ -42,7 +42,7 @@ def test_an_offset_that_is_committed_before_the_inbox_row(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(LogBroker, "subscribe", subscribe)
     report = explored()
-    assert {finding.cause for finding in report.findings} == {Cause.ACKNOWLEDGED_FIRST}, str(report)
+    assert {finding.cause for finding in report.findings} == {FindingCause.ACKNOWLEDGED_FIRST}, str(report)
 
 
 def test_an_inbox_row_in_a_transaction_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:

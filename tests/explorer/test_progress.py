@@ -8,14 +8,16 @@ from unittest import mock
 
 from bothends import Service
 from bothends.explorer import explore, progress
-from bothends.explorer.progress import Call, Progress, call_in, shown_on
-from bothends.testing.guard import Where
+from bothends.explorer.progress import CheckProgressDisplay, StackSample, call_in, shown_on
+from bothends.testing.guard import SourceLocation
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.explorer.progress import without_progress
 from tests.waiting import HANG_S
 
-HASHING = Call(Where("views.py", 12, "log_in"), ("django.utils.crypto", "django.contrib.auth.hashers"), "pbkdf2")
+HASHING = StackSample(
+    SourceLocation("views.py", 12, "log_in"), ("django.utils.crypto", "django.contrib.auth.hashers"), "pbkdf2"
+)
 
 
 class Terminal(io.StringIO):
@@ -24,7 +26,7 @@ class Terminal(io.StringIO):
 
 
 def test_without_a_terminal_only_a_long_check_prints_and_ever_more_rarely():
-    shown = Progress("pay", stream := io.StringIO())
+    shown = CheckProgressDisplay("pay", stream := io.StringIO())
     shown.expected = 100
     for second in range(1, 400):
         shown.runs = second
@@ -37,7 +39,7 @@ def test_without_a_terminal_only_a_long_check_prints_and_ever_more_rarely():
 
 def test_a_terminal_has_one_line_which_is_gone_in_the_end(monkeypatch):
     monkeypatch.setenv("COLUMNS", "80")
-    shown = Progress("pay\x1b[2J", stream := Terminal())
+    shown = CheckProgressDisplay("pay\x1b[2J", stream := Terminal())
     for second in (1, 1.1, 2):
         shown.show(second)
     shown.clear()
@@ -46,7 +48,7 @@ def test_a_terminal_has_one_line_which_is_gone_in_the_end(monkeypatch):
 
 
 def said_after(samples):
-    shown = Progress("log_in", stream := io.StringIO())
+    shown = CheckProgressDisplay("log_in", stream := io.StringIO())
     for calls in samples:
         shown.add_sample(calls)
     return stream.getvalue()

@@ -7,7 +7,7 @@ import pytest
 from huey import MemoryHuey
 
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.functions.callers import caller_of
 from tests.explorer.replaying import NO_FAULT, replay
 
@@ -26,7 +26,7 @@ def pay(delay_s):
         confirm.schedule(delay=delay_s).get(blocking=True, timeout=0.01)
 
 
-@pytest.mark.parametrize(("delay_s", "causes"), [(1, [Cause.BEFORE_COMMIT]), (3600, [])])
+@pytest.mark.parametrize(("delay_s", "causes"), [(1, [FindingCause.BEFORE_COMMIT]), (3600, [])])
 def test_a_short_delay_does_not_wait_for_the_commit_and_a_result_comes(delay_s, causes, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     with closing(sqlite3.connect("shop.db")) as db:

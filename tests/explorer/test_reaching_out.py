@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from bothends.explorer.findings.causes import Cause
-from bothends.testing.guard import OutsideGuard, OutsideRefused
+from bothends.explorer.findings.causes import FindingCause
+from bothends.testing.guard import OutsideRefused, SideEffectGuard
 from tests.explorer.replaying import NO_FAULT, replay
 
 
@@ -37,11 +37,11 @@ def test_nothing_is_sent_on_a_connection_from_before_the_check(send):
             report = replay(NO_FAULT, send, [connection])
         with server.accept()[0] as accepted:
             assert accepted.recv(100) == b""
-    assert [reason.cause for reason in report.unchecked] == [Cause.REAL_CALL]
+    assert [reason.cause for reason in report.unchecked] == [FindingCause.REAL_CALL]
 
 
 @pytest.mark.parametrize("kill", [os.kill, os.killpg])
-@pytest.mark.parametrize(("number", "causes"), [(signal.SIGKILL, [Cause.REAL_WRITE]), (0, [])])
+@pytest.mark.parametrize(("number", "causes"), [(signal.SIGKILL, [FindingCause.REAL_WRITE]), (0, [])])
 def test_another_process_gets_no_signal_but_may_be_looked_for(kill, number, causes, tmp_path):
     def restart(pid):
         Path(tmp_path, "server.conf").write_text("new")
@@ -82,7 +82,7 @@ def test_the_working_directory_that_a_late_import_sets_lasts_like_its_module(lit
 
 
 def test_the_group_that_the_check_leads_gets_no_signal():
-    with OutsideGuard(strict=True).up(), pytest.raises(OutsideRefused):
+    with SideEffectGuard(strict=True).up(), pytest.raises(OutsideRefused):
         sys.audit("os.killpg", os.getpid(), 15)
 
 
@@ -96,4 +96,4 @@ def test_a_module_that_an_application_imports_at_its_start_has_its_later_program
             imported["run"](["true"])
             await send({"type": "http.response.start", "status": 200})
 
-    assert [reason.cause for reason in replay(NO_FAULT, app, ["POST /convert"]).unchecked] == [Cause.REAL_WRITE]
+    assert [reason.cause for reason in replay(NO_FAULT, app, ["POST /convert"]).unchecked] == [FindingCause.REAL_WRITE]

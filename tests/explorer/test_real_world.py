@@ -24,7 +24,7 @@ import pytest
 
 from bothends import AsyncContext, Context, Service
 from bothends.explorer import Report, answering, explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted.events import ONE, Paid
 from tests.testing.background import connecting, library_thread
 
@@ -73,9 +73,9 @@ def explored(handler: Callable[..., Any], **options: Any) -> Report:
     return explore(service, [ONE], **options)
 
 
-def the_one(report: Report, cause: Cause, said: str) -> None:
+def the_one(report: Report, cause: FindingCause, said: str) -> None:
     (finding,) = report.findings + report.unchecked
-    assert finding in (report.findings if cause is Cause.LEFT_RUNNING else report.unchecked)
+    assert finding in (report.findings if cause is FindingCause.LEFT_RUNNING else report.unchecked)
     assert (finding.cause, finding.consumer) == (cause, "real.act"), str(report)
     assert said in finding.story[0].text
     assert finding.where is not None
@@ -90,21 +90,21 @@ def test_a_connection_is_refused_and_found(server: Server) -> None:
         except OSError:
             return  # fire and forget
 
-    the_one(explored(action), Cause.REAL_CALL, f"a call to 127.0.0.1:{server.port}")
+    the_one(explored(action), FindingCause.REAL_CALL, f"a call to 127.0.0.1:{server.port}")
 
 
 def test_a_send_on_a_connection_from_before_is_refused_and_found(server: Server) -> None:
     def action(paid: Paid, ctx: Context[Any]) -> None:
         server.pooled.sendall(b"charge")  # here
 
-    the_one(explored(action), Cause.REAL_CALL, f"a call to 127.0.0.1:{server.port}")
+    the_one(explored(action), FindingCause.REAL_CALL, f"a call to 127.0.0.1:{server.port}")
 
 
 def test_a_coroutine_s_connection_is_refused_and_found(server: Server) -> None:
     async def action(paid: Paid, ctx: AsyncContext[Any]) -> None:
         await asyncio.open_connection("127.0.0.1", server.port)  # here
 
-    the_one(explored(action), Cause.REAL_CALL, f"a call to 127.0.0.1:{server.port}")
+    the_one(explored(action), FindingCause.REAL_CALL, f"a call to 127.0.0.1:{server.port}")
 
 
 def test_a_thread_that_outlives_its_handler_is_found_and_does_nothing(server: Server) -> None:
@@ -116,10 +116,10 @@ def test_a_thread_that_outlives_its_handler_is_found_and_does_nothing(server: Se
         threading.Thread(target=post, name="post").start()
 
     report = explored(action)
-    assert [(one.cause, one.where.function) for one in report.unchecked] == [(Cause.REAL_CALL, "post")]
+    assert [(one.cause, one.where.function) for one in report.unchecked] == [(FindingCause.REAL_CALL, "post")]
     assert report.findings == ()
     report = explored(action, stand_ins=[answering(f"http://127.0.0.1:{server.port}", lambda *request: (200, b""))])
-    assert [(one.cause, one.where.function) for one in report.findings] == [(Cause.LEFT_RUNNING, "action")], str(report)
+    assert [(one.cause, one.where.function) for one in report.findings] == [(FindingCause.LEFT_RUNNING, "action")], str(report)
 
 
 @pytest.mark.parametrize("by_child", [False, True], ids=["itself", "a thread that it starts"])
@@ -149,7 +149,7 @@ def test_a_call_that_the_handler_hands_to_another_thread_is_found(server: Server
     with library_thread() as meanwhile, ThreadPoolExecutor(1) as pool:
         pool.submit(len, "starts its thread").result()
         report = explored(action)
-    assert ([one.cause for one in report.unchecked], report.findings) == ([Cause.REAL_CALL], ()), str(report)
+    assert ([one.cause for one in report.unchecked], report.findings) == ([FindingCause.REAL_CALL], ()), str(report)
 
 
 def test_a_task_that_outlives_its_handler_is_found_and_does_nothing(server: Server) -> None:
@@ -162,7 +162,7 @@ def test_a_task_that_outlives_its_handler_is_found_and_does_nothing(server: Serv
     async def action(paid: Paid, ctx: AsyncContext[Any]) -> None:
         kept.append(asyncio.create_task(post()))  # here
 
-    the_one(explored(action), Cause.LEFT_RUNNING, "post")
+    the_one(explored(action), FindingCause.LEFT_RUNNING, "post")
 
 
 def test_another_sqlite_database_is_refused_and_found(tmp_path: Path) -> None:
@@ -173,7 +173,7 @@ def test_another_sqlite_database_is_refused_and_found(tmp_path: Path) -> None:
         with sqlite3.connect(tmp_path / "neighbour.db") as other:  # here
             other.execute("insert into stock values (1)")
 
-    the_one(explored(action), Cause.REAL_WRITE, "another SQLite database")
+    the_one(explored(action), FindingCause.REAL_WRITE, "another SQLite database")
     assert neighbour.execute("select count(*) from stock").fetchone() == (0,)
 
 
@@ -183,7 +183,7 @@ def test_another_sqlite_database_of_a_coroutine_is_refused_and_found(tmp_path: P
             raise AssertionError("connected")
 
     (finding,) = explored(action).unchecked
-    assert finding.cause is Cause.REAL_WRITE
+    assert finding.cause is FindingCause.REAL_WRITE
     assert not (tmp_path / "neighbour.db").exists()
 
 
@@ -194,8 +194,8 @@ def test_a_raw_file_and_a_process_are_refused_and_found(tmp_path: Path) -> None:
     def start(paid: Paid, ctx: Context[Any]) -> None:
         subprocess.run(["touch", str(tmp_path / "invoice.txt")])  # here
 
-    the_one(explored(write), Cause.REAL_WRITE, "a change of the file")
-    the_one(explored(start), Cause.REAL_WRITE, "another process (touch)")
+    the_one(explored(write), FindingCause.REAL_WRITE, "a change of the file")
+    the_one(explored(start), FindingCause.REAL_WRITE, "another process (touch)")
     assert not list(tmp_path.iterdir())
 
 
@@ -205,7 +205,7 @@ def test_libpq_which_connects_in_c_is_refused_and_found(postgresql_url: str) -> 
     def action(paid: Paid, ctx: Context[Any]) -> None:
         psycopg.connect(postgresql_url)  # here
 
-    the_one(explored(action, database="sqlite://"), Cause.REAL_CALL, "a connection to postgresql")
+    the_one(explored(action, database="sqlite://"), FindingCause.REAL_CALL, "a connection to postgresql")
 
 
 class Counting(confluent_kafka.Producer):  # type: ignore[misc]
@@ -229,7 +229,7 @@ def test_librdkafka_which_connects_in_c_is_refused_and_found(
         own = confluent_kafka.Producer({"bootstrap.servers": nowhere}) if producer is None else producer  # here
         own.produce("shop.mails", b"paid")  # here
 
-    the_one(explored(action), Cause.REAL_CALL, "a Kafka client")
+    the_one(explored(action), FindingCause.REAL_CALL, "a Kafka client")
     assert made is None or made.produced == 0
 
 

@@ -14,9 +14,9 @@ import pytest
 
 from bothends import Permanent, Service, Transient
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import Trait
+from bothends.explorer.findings.traits import RemedyTrait
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 from tests.explorer.reference import documented
@@ -46,8 +46,8 @@ class Gateway:
 gateway = recorded(Gateway())
 BOOK = 'ctx.connection.execute("insert into booked values (?, ?)", [order.order, "-"])'
 TAKE = 'ctx.connection.execute("update stock set units = units - 1")'
-CALL = Cause.CALL_WITHOUT_KEY
-CASES: list[tuple[Cause, str, str, dict[str, Any]]] = [
+CALL = FindingCause.CALL_WITHOUT_KEY
+CASES: list[tuple[FindingCause, str, str, dict[str, Any]]] = [
     (
         CALL,
         "gateway.charge(order)",
@@ -61,35 +61,35 @@ CASES: list[tuple[Cause, str, str, dict[str, Any]]] = [
         {"effects": True},
     ),
     (CALL, f"{TAKE}\ngateway.tell(order)", f"{TAKE}\n{documented(CALL, 'ctx.emit')}", {}),
-    (Cause.CALL_WITH_NEW_KEY, "gateway.charge(order, idempotency_key=str(uuid.uuid4()))", "{0}", {}),
+    (FindingCause.CALL_WITH_NEW_KEY, "gateway.charge(order, idempotency_key=str(uuid.uuid4()))", "{0}", {}),
     (
-        Cause.NEW_IDENTITY,
+        FindingCause.NEW_IDENTITY,
         "ctx.connection.execute('insert into booked (id) values (?)', [str(uuid.uuid4())])",
         "ctx.connection.execute('insert into booked (id) values (?) on conflict do nothing', [{0}])",
         {"inbox": False},
     ),
     (
-        Cause.SWALLOWED,
+        FindingCause.SWALLOWED,
         f"try:\n    {TAKE}\nexcept sqlite3.Error:\n    pass",
         f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {{0}}",
         {},
     ),
     (
-        Cause.SWALLOWED,
+        FindingCause.SWALLOWED,
         f"try:\n    {TAKE}\nexcept sqlite3.Error:\n    pass",
-        f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {documented(Cause.SWALLOWED, 'raise Transient')}",
+        f"try:\n    {TAKE}\nexcept sqlite3.Error as error:\n    {documented(FindingCause.SWALLOWED, 'raise Transient')}",
         {},
     ),
-    (Cause.FAILS, "raise ValueError('not for us')", documented(Cause.FAILS, "raise Permanent"), {}),
-    (Cause.ENDED_TRANSACTION, f"{TAKE}\nctx.connection.commit()", TAKE, {}),
+    (FindingCause.FAILS, "raise ValueError('not for us')", documented(FindingCause.FAILS, "raise Permanent"), {}),
+    (FindingCause.ENDED_TRANSACTION, f"{TAKE}\nctx.connection.commit()", TAKE, {}),
 ]
 SHOWN_BY = {
     CALL: CRASH_AFTER_CALL,
-    Cause.CALL_WITH_NEW_KEY: CRASH_AFTER_CALL,
-    Cause.NEW_IDENTITY: DUPLICATE,
-    Cause.SWALLOWED: FAILED_STATEMENT,
-    Cause.FAILS: NO_FAULT,
-    Cause.ENDED_TRANSACTION: NO_FAULT,
+    FindingCause.CALL_WITH_NEW_KEY: CRASH_AFTER_CALL,
+    FindingCause.NEW_IDENTITY: DUPLICATE,
+    FindingCause.SWALLOWED: FAILED_STATEMENT,
+    FindingCause.FAILS: NO_FAULT,
+    FindingCause.ENDED_TRANSACTION: NO_FAULT,
 }
 
 
@@ -121,7 +121,7 @@ def tables(db: Any) -> None:
 
 
 @pytest.mark.parametrize(("cause", "wrong", "mended", "options"), CASES, ids=lambda value: getattr(value, "name", ""))
-def test_a_remedy_runs_as_printed(cause: Cause, wrong: str, mended: str, options: dict[str, Any]) -> None:
+def test_a_remedy_runs_as_printed(cause: FindingCause, wrong: str, mended: str, options: dict[str, Any]) -> None:
     before = replay(SHOWN_BY[cause], served(wrong, inbox=options.get("inbox", True)), [ONE, TWO], start=tables)
     assert cause in {finding.cause for finding in before.findings + before.unchecked}, str(before)
     remedy = next(finding.remedy for finding in before.findings + before.unchecked if finding.cause is cause)
@@ -129,9 +129,9 @@ def test_a_remedy_runs_as_printed(cause: Cause, wrong: str, mended: str, options
     assert after.ok, str(after)
 
 
-[COUNTED] = re.findall("`([^`]+)`", choose_remedy(Cause.RACE, Trait.DOUBLED_ROW))
-[LOCKED] = re.findall("`([^`]+)`", Cause.RACE.remedy)
-TAKEN = documented(Cause.RACE, "set units")
+[COUNTED] = re.findall("`([^`]+)`", choose_remedy(FindingCause.RACE, RemedyTrait.DOUBLED_ROW))
+[LOCKED] = re.findall("`([^`]+)`", FindingCause.RACE.remedy)
+TAKEN = documented(FindingCause.RACE, "set units")
 READ_FIRST = (
     "units = ctx.connection.execute('select units from stock{0}').fetchone()[0]\n"
     "ctx.connection.execute('update stock set units = %s', [units - order.units])"
@@ -144,10 +144,10 @@ READ_FIRST = (
         (f"ctx.connection.execute('insert into booked values (1, 1) {COUNTED}')", []),
         (f"ctx.connection.execute('update stock {TAKEN}', [order.units])", []),
         (f"ctx.connection.execute({LOCKED.replace('orders where id', 'stock where 1')!r}, [1])\n{READ_FIRST.format('')}", []),
-        (READ_FIRST.format(""), [Cause.RACE]),
+        (READ_FIRST.format(""), [FindingCause.RACE]),
     ],
     ids=["counted", "taken", "locked", "wrong"],
 )
-def test_the_remedies_of_a_race_run_as_printed(body: str, causes: list[Cause], postgresql_url: str) -> None:
+def test_the_remedies_of_a_race_run_as_printed(body: str, causes: list[FindingCause], postgresql_url: str) -> None:
     report = explore(served(body), [ONE, TWO], start=tables, database=postgresql_url)
     assert [finding.cause for finding in report.findings + report.unchecked] == causes, str(report)

@@ -5,23 +5,27 @@ import re
 
 import pytest
 
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import Trait
+from bothends.explorer.findings.traits import RemedyTrait
 from tests.explorer.reference import SECTIONS
 
-KINDS = (Trait.ANY, Trait.BATCH, Trait.ONCE, Trait.OWN, Trait.OWN | Trait.PLAIN)
-ORMS = (Trait.ANY, Trait.DJANGO, Trait.SQLALCHEMY)
-CALLS = (Trait.ANY, Trait.HTTP, Trait.MAIL, Trait.QUEUE)
+KINDS = (RemedyTrait.ANY, RemedyTrait.BATCH, RemedyTrait.ONCE, RemedyTrait.OWN, RemedyTrait.OWN | RemedyTrait.PLAIN)
+ORMS = (RemedyTrait.ANY, RemedyTrait.DJANGO, RemedyTrait.SQLALCHEMY)
+CALLS = (RemedyTrait.ANY, RemedyTrait.HTTP, RemedyTrait.MAIL, RemedyTrait.QUEUE)
 ALL = [
-    Trait(sum(one.value for one in some))
-    for some in itertools.product(KINDS, ORMS, CALLS, (Trait.ANY, Trait.SQLITE), (Trait.ANY, Trait.DOUBLED_ROW))
+    RemedyTrait(sum(one.value for one in some))
+    for some in itertools.product(
+        KINDS, ORMS, CALLS, (RemedyTrait.ANY, RemedyTrait.SQLITE), (RemedyTrait.ANY, RemedyTrait.DOUBLED_ROW)
+    )
 ]
 SQL = r"select 1|insert into|on conflict|for update|update \w+ set|where \w+ ="
 
 
-def remedies(wanted=Trait.ANY, unwanted=Trait.ANY):
-    return {choose_remedy(cause, traits) for traits in ALL if wanted in traits and not unwanted & traits for cause in Cause}
+def remedies(wanted=RemedyTrait.ANY, unwanted=RemedyTrait.ANY):
+    return {
+        choose_remedy(cause, traits) for traits in ALL if wanted in traits and not unwanted & traits for cause in FindingCause
+    }
 
 
 def test_a_remedy_is_one_short_sentence_without_alternatives():
@@ -31,14 +35,14 @@ def test_a_remedy_is_one_short_sentence_without_alternatives():
 @pytest.mark.parametrize(
     ("wanted", "unwanted", "foreign"),
     [
-        (Trait.DJANGO, Trait.ANY, rf"{SQL}|session\."),
-        (Trait.SQLALCHEMY, Trait.ANY, SQL),
-        (Trait.ANY, Trait.DJANGO, r"objects\.|transaction\.\w|Django"),
-        (Trait.ANY, Trait.HTTP, "headers|Idempotency-Key|--answer"),
-        (Trait.OWN, Trait.ANY, r"ctx\."),
-        (Trait.PLAIN, Trait.ANY, r"service\."),
-        (Trait.OWN | Trait.SQLITE, Trait.ANY, "one row that both need"),
-        (Trait.BATCH, Trait.ANY, r"ctx\.(message\b|once|begin)"),
+        (RemedyTrait.DJANGO, RemedyTrait.ANY, rf"{SQL}|session\."),
+        (RemedyTrait.SQLALCHEMY, RemedyTrait.ANY, SQL),
+        (RemedyTrait.ANY, RemedyTrait.DJANGO, r"objects\.|transaction\.\w|Django"),
+        (RemedyTrait.ANY, RemedyTrait.HTTP, "headers|Idempotency-Key|--answer"),
+        (RemedyTrait.OWN, RemedyTrait.ANY, r"ctx\."),
+        (RemedyTrait.PLAIN, RemedyTrait.ANY, r"service\."),
+        (RemedyTrait.OWN | RemedyTrait.SQLITE, RemedyTrait.ANY, "one row that both need"),
+        (RemedyTrait.BATCH, RemedyTrait.ANY, r"ctx\.(message\b|once|begin)"),
     ],
     ids=["django", "sqlalchemy", "no django", "no http", "no ctx", "no service", "sqlite", "batch"],
 )
@@ -47,4 +51,4 @@ def test_a_remedy_has_no_words_of_another_framework(wanted, unwanted, foreign):
 
 
 def test_each_cause_has_its_section():
-    assert sorted(SECTIONS) == sorted(cause.name.lower() for cause in Cause)
+    assert sorted(SECTIONS) == sorted(cause.name.lower() for cause in FindingCause)

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from bothends import Service, Transient
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.testing import Harness
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
@@ -41,7 +41,7 @@ class Gateway:
         self.done.setdefault(idempotency_key, order)
 
 
-@pytest.mark.parametrize(("first", "counts"), [("select %s::int", [2, 2]), (printed(Cause.RACE.remedy)[-1], [2, 3])])
+@pytest.mark.parametrize(("first", "counts"), [("select %s::int", [2, 2]), (printed(FindingCause.RACE.remedy)[-1], [2, 3])])
 def test_a_lock_on_one_row_lets_the_last_insert_see_all(pg_database, first, counts):
     def work(db):
         db.execute(first, [1])
@@ -60,7 +60,7 @@ def test_a_lock_on_one_row_lets_the_last_insert_see_all(pg_database, first, coun
 
 def test_each_refund_of_a_loop_is_made_once():
     gateway, service = Gateway(), Service("refunds")
-    (argument,) = printed(Cause.KEY_REUSED.remedy)
+    (argument,) = printed(FindingCause.KEY_REUSED.remedy)
 
     @service.consumer("refunds").handle(Paid)
     def refund(paid, ctx):
@@ -78,7 +78,7 @@ def test_each_refund_of_a_loop_is_made_once():
 
 def test_a_task_is_queued_only_for_what_is_committed():
     tasks, service = Gateway(), Service("tasks")
-    emit, key = printed(Cause.BEFORE_COMMIT.remedy)
+    emit, key = printed(FindingCause.BEFORE_COMMIT.remedy)
 
     @service.consumer("orders").handle(Paid)
     def write(paid, ctx):
@@ -106,6 +106,6 @@ def test_a_batch_charges_each_order_once():
         if failures:
             raise failures.pop()
 
-    remedy = remedy_for(Cause.CALL_WITHOUT_KEY, consumer.name, None, {consumer.name: consumer})
+    remedy = remedy_for(FindingCause.CALL_WITHOUT_KEY, consumer.name, None, {consumer.name: consumer})
     handled(service)
     assert sorted(order.order for order in gateway.done.values()) == ["1001", "1002"]

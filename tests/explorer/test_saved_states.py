@@ -10,25 +10,25 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.databases.saved_states import MASKED, Difference, SavedState, masks_of
+from bothends.explorer.databases.saved_states import MASKED, SavedRunState, TableDifference, masks_of
 from bothends.explorer.databases.snapshots import TooManyRows
 from bothends.explorer.databases.sqlite.saved_states import tables
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.stories import describe, relative
 from bothends.explorer.findings.verdict import judge
-from bothends.explorer.simulations import Ending
-from bothends.explorer.world.boundaries import Kind
-from bothends.explorer.world.recorder import Recording
-from bothends.explorer.world.statements import kind_of, said, writes
+from bothends.explorer.simulations import SimulatedRunResult
+from bothends.explorer.world.boundaries import BoundaryKind
+from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.statements import describe_statement, kind_of, writes
 from bothends.stores.sqlite.connection import SqliteConnection
 from bothends.stores.steps import run
-from bothends.testing.guard import Where
+from bothends.testing.guard import SourceLocation
 from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
 from tests.explorer.replaying import DUPLICATE, replay
 
 
-def of(**rows: Sequence[tuple[str, ...]]) -> SavedState:
-    saved_state = SavedState()
+def of(**rows: Sequence[tuple[str, ...]]) -> SavedRunState:
+    saved_state = SavedRunState()
     for name, found in rows.items():
         saved_state.put(name, [f"c{n}" for n in range(len(found[0]) if found else 1)], found)
     return saved_state
@@ -64,10 +64,10 @@ def test_a_table_that_is_only_on_one_side() -> None:
     assert (found.table, found.surplus) == ("calls", (("1",),))
 
 
-def read(script: str) -> SavedState:
+def read(script: str) -> SavedRunState:
     driver = sqlite3.connect(":memory:", isolation_level=None)
     driver.executescript(script)
-    saved_state = SavedState()
+    saved_state = SavedRunState()
     run(tables(saved_state), SqliteConnection(driver))
     return saved_state
 
@@ -107,12 +107,12 @@ def test_too_many_rows_are_refused() -> None:
 
 
 def test_one_changed_row_is_told_by_its_columns() -> None:
-    difference = Difference("stock", ("sku", "units"), (("'brie'", "8"),), (("'brie'", "6"),))
+    difference = TableDifference("stock", ("sku", "units"), (("'brie'", "8"),), (("'brie'", "6"),))
     assert describe(difference) == ["stock (sku='brie'): units is 6 instead of 8"]
 
 
 def test_missing_and_surplus_rows_are_shortened() -> None:
-    difference = Difference("t", ("a",), (("1",),), tuple((str(n),) for n in range(2, 12)))
+    difference = TableDifference("t", ("a",), (("1",),), tuple((str(n),) for n in range(2, 12)))
     told = describe(difference)
     assert told[:2] == ["t: missing (a=1)", "t: one too many (a=2)"]
     assert told[-1] == "t: ... and 5 more rows"
@@ -120,25 +120,25 @@ def test_missing_and_surplus_rows_are_shortened() -> None:
 
 def test_files_are_shown_from_here(monkeypatch: pytest.MonkeyPatch, tmp_path: Any) -> None:
     monkeypatch.chdir(tmp_path)
-    assert relative(Where(str(tmp_path / "shop" / "app.py"), 3, "f")) == "shop/app.py:3"
-    assert relative(Where("/elsewhere/app.py", 3, "f")) == "app.py:3"
+    assert relative(SourceLocation(str(tmp_path / "shop" / "app.py"), 3, "f")) == "shop/app.py:3"
+    assert relative(SourceLocation("/elsewhere/app.py", 3, "f")) == "app.py:3"
 
 
 @pytest.mark.parametrize(
     ("text", "kind"),
     [
-        ("BEGIN IMMEDIATE", Kind.BEGIN),
-        ("commit;", Kind.COMMIT),
-        ("END", Kind.COMMIT),
-        ("rollback", Kind.ROLLBACK),
-        ("ROLLBACK TO SAVEPOINT a", Kind.SQL),
-        ("savepoint a", Kind.SQL),
-        ("-- begin\nselect 1", Kind.SQL),
-        ("", Kind.SQL),
-        ("/* commit */ update t set a = 1", Kind.SQL),
+        ("BEGIN IMMEDIATE", BoundaryKind.BEGIN),
+        ("commit;", BoundaryKind.COMMIT),
+        ("END", BoundaryKind.COMMIT),
+        ("rollback", BoundaryKind.ROLLBACK),
+        ("ROLLBACK TO SAVEPOINT a", BoundaryKind.SQL),
+        ("savepoint a", BoundaryKind.SQL),
+        ("-- begin\nselect 1", BoundaryKind.SQL),
+        ("", BoundaryKind.SQL),
+        ("/* commit */ update t set a = 1", BoundaryKind.SQL),
     ],
 )
-def test_the_kind_of_a_statement(text: str, kind: Kind) -> None:
+def test_the_kind_of_a_statement(text: str, kind: BoundaryKind) -> None:
     assert kind_of(text) is kind
 
 
@@ -158,25 +158,25 @@ def test_which_statements_write(text: str, answer: bool) -> None:
 
 
 def test_statements_in_a_story() -> None:
-    assert said("insert into bothends_inbox (a) values (1)", users=False) == "writes the inbox row"
-    assert said("select  1\n from   t", users=True) == "select 1 from t"
-    assert said("vacuum", users=False) == "keeps its books"
-    assert len(said("select " + "a, " * 100 + "1", users=True)) == 100
+    assert describe_statement("insert into bothends_inbox (a) values (1)", users=False) == "writes the inbox row"
+    assert describe_statement("select  1\n from   t", users=True) == "select 1 from t"
+    assert describe_statement("vacuum", users=False) == "keeps its books"
+    assert len(describe_statement("select " + "a, " * 100 + "1", users=True)) == 100
 
 
 # Judging
 
 
-def ending(saved_state: SavedState) -> Ending:
-    return Ending(Recording({}), saved_state)
+def ending(saved_state: SavedRunState) -> SimulatedRunResult:
+    return SimulatedRunResult(RunRecording({}), saved_state)
 
 
 def test_a_message_that_waits_for_a_human_is_not_lost_but_must_not_be_done_twice() -> None:
     unknown = ("'s.pay'", "'paid'", "'outcome_unknown'", "b'1'")
-    before = SavedState()
+    before = SavedRunState()
     before.put("dead letters", ("consumer", "type", "reason", "key"), [])
     before.put("paid", ("no",), [("1",)])
-    waiting = SavedState()
+    waiting = SavedRunState()
     waiting.put("dead letters", ("consumer", "type", "reason", "key"), [unknown])
     waiting.put("paid", ("no",), [])
     masks = masks_of(before, before)
@@ -220,7 +220,7 @@ def test_messages_of_one_kind_may_come_in_any_order() -> None:
 def test_an_invariant_says_which_results_are_right_where_kinds_differ() -> None:
     assert explore(first_come(1), [ONE, Cancelled("1002")], start=start, invariant=one_is_sold).ok
     without = explore(first_come(1), [ONE, Cancelled("1002")], start=start)
-    assert {finding.cause for finding in without.findings} == {Cause.ORDER}, str(without)
+    assert {finding.cause for finding in without.findings} == {FindingCause.ORDER}, str(without)
 
 
 def test_an_invariant_that_does_not_hold_undisturbed_is_a_finding() -> None:

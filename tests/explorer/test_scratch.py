@@ -19,11 +19,11 @@ import pytest
 from bothends import ConfigError, Context, Retry, Service
 from bothends.errors import StoreUnavailable
 from bothends.explorer import explore
-from bothends.explorer.databases import ExploredDatabase, own_url
-from bothends.explorer.databases.postgresql.scratch import PREFIX, Scratch, in_database
-from bothends.explorer.databases.postgresql.server_clock import lent
+from bothends.explorer.databases import ScratchDatabase, own_url
+from bothends.explorer.databases.postgresql.scratch import PREFIX, ScratchDatabaseManager, in_database
+from bothends.explorer.databases.postgresql.server_clock import with_simulated_clock
 from bothends.explorer.simulations import Simulation
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from tests.explorer.planted import marks
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.waiting import HANG_S, until
@@ -126,8 +126,8 @@ def test_an_interrupted_exploration_leaves_nothing(postgresql_url: str, server: 
 
 _KILLED = """
 import os, signal, sys
-from bothends.explorer.databases.postgresql.scratch import Scratch
-scratch = Scratch(sys.argv[1], sys.argv[2])
+from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
+scratch = ScratchDatabaseManager(sys.argv[1], sys.argv[2])
 scratch.keep_start()
 print("made", flush=True)
 signal.pause()
@@ -142,14 +142,14 @@ def test_what_a_killed_exploration_left_is_swept(postgresql_url: str, server: ps
         assert process.stdout is not None
         assert process.stdout.readline() == "made\n"
         left = {f"{PREFIX}{token}", f"{PREFIX}{token}_start"}
-        with_sweep = Scratch(postgresql_url, uuid.uuid4().hex[:16])
+        with_sweep = ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16])
         assert left <= databases(server)  # it lives
         process.send_signal(signal.SIGKILL)
         process.wait(HANG_S)
     asked = "select 1 from pg_stat_activity where application_name = %s"
     until(lambda: not server.execute(asked, [f"{PREFIX}{token}"]).fetchone())
     with_sweep.close()
-    Scratch(postgresql_url, uuid.uuid4().hex[:16]).close()
+    ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16]).close()
     assert not left & databases(server)
 
 
@@ -157,37 +157,37 @@ def test_an_exploration_that_begins_during_a_sweep_is_not_swept(
     postgresql_url: str, server: psycopg.Connection[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A sweep asks two questions, and the other exploration makes its database between them."""
-    begun: list[Scratch] = []
-    order = Scratch._order
+    begun: list[ScratchDatabaseManager] = []
+    order = ScratchDatabaseManager._order
 
-    def begin_another(scratch: Scratch, text: str, *names: str) -> list[str]:
-        monkeypatch.setattr(Scratch, "_order", order)
+    def begin_another(scratch: ScratchDatabaseManager, text: str, *names: str) -> list[str]:
+        monkeypatch.setattr(ScratchDatabaseManager, "_order", order)
         answer = order(scratch, text, *names)
-        begun.append(Scratch(postgresql_url, uuid.uuid4().hex[:16]))
+        begun.append(ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16]))
         return answer
 
-    monkeypatch.setattr(Scratch, "_order", begin_another)
-    Scratch(postgresql_url, uuid.uuid4().hex[:16]).close()
+    monkeypatch.setattr(ScratchDatabaseManager, "_order", begin_another)
+    ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16]).close()
     with closing(begun[0]) as other:
         assert other.name in databases(server)
 
 
 def test_a_role_that_may_not_make_databases_is_told(postgresql_url: str, server: psycopg.Connection[Any]) -> None:
     with role(server, "") as name, pytest.raises(ConfigError, match="createdb"):
-        Scratch(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
+        ScratchDatabaseManager(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
 
 
 def test_a_role_without_superpowers_gets_clones(postgresql_url: str, server: psycopg.Connection[Any]) -> None:
     service = marks.PLANTS[0].make(True)
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         db.execute(STOCK)
         database.publish(db, [service], [ONE])
 
     with role(server, "createdb") as name:
         with Simulation([service], prepare, url=as_role(postgresql_url, name)).opened() as simulation:
             endings = [simulation.run({}), simulation.run({})]
-            commit = next(b.number for b in endings[0].recording.boundaries if b.kind is Kind.COMMIT and b.consumer)
+            commit = next(b.number for b in endings[0].recording.boundaries if b.kind is BoundaryKind.COMMIT and b.consumer)
             endings.append(simulation.run({commit: Fault.CRASH_BEFORE}))
         assert [ending.saved_state.rows["stock"] for ending in endings] == [[("8",)]] * 3
 
@@ -198,17 +198,17 @@ def test_a_role_without_superpowers_drops_a_database_that_autovacuum_visits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Another role's session stands in for autovacuum: FORCE may not end it, and it yields to a plain DROP."""
-    order = Scratch._order
+    order = ScratchDatabaseManager._order
 
-    def yielding(scratch: Scratch, text: str, *names: str) -> list[str]:
+    def yielding(scratch: ScratchDatabaseManager, text: str, *names: str) -> list[str]:
         if text.startswith("drop") and "force" not in text:
             visitor.close()
         return order(scratch, text, *names)
 
     with role(server, "createdb") as name:
-        scratch = Scratch(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
+        scratch = ScratchDatabaseManager(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
         with closing(psycopg.connect(scratch.url)), psycopg.connect(in_database(postgresql_url, scratch.name)) as visitor:
-            monkeypatch.setattr(Scratch, "_order", yielding)
+            monkeypatch.setattr(ScratchDatabaseManager, "_order", yielding)
             scratch.close()
     assert scratch.name not in databases(server)
 
@@ -238,7 +238,7 @@ def as_role(url: str, name: str) -> str:
 def told_by(service: Service, url: str) -> str:
     """The error that the handler has got."""
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         database.publish(db, [service], [ONE])
 
     with Simulation([service], prepare, url=url).opened() as simulation:
@@ -309,9 +309,9 @@ def test_the_url_of_another_database_on_the_same_server(url: str, there: str) ->
     ],
 )
 def test_what_a_statement_asks_of_time(said: str, lent_as: str) -> None:
-    assert lent(said) == lent_as
+    assert with_simulated_clock(said) == lent_as
 
 
 def test_a_server_that_only_reads_is_named(own: str) -> None:
     with pytest.raises(StoreUnavailable, match=r"read-only transaction; .* takes writes"):
-        Scratch(f"{own}?options=-cdefault_transaction_read_only%3Don", uuid.uuid4().hex[:16])
+        ScratchDatabaseManager(f"{own}?options=-cdefault_transaction_read_only%3Don", uuid.uuid4().hex[:16])

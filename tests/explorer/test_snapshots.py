@@ -10,7 +10,7 @@ from bothends import ConfigError
 from bothends.errors import StoreUnavailable
 from bothends.explorer.databases.postgresql.snapshots import read as read_postgresql
 from bothends.explorer.databases.sqlite.snapshots import read as read_sqlite
-from bothends.explorer.functions.sources import Sources
+from bothends.explorer.functions.sources import UserDatabaseFinder
 from tests.conftest import fresh_database
 
 POSTGRESQL = """
@@ -117,7 +117,7 @@ COUNTS = "select (select count(*) from debits), (select count(*) from credits)"
 
 
 def snapshot_of(name):
-    sources = Sources()
+    sources = UserDatabaseFinder()
     sources.used = str(name)
     return sources.read(frozenset())
 

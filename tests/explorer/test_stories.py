@@ -9,7 +9,7 @@ import pytest
 
 from bothends import Service, event, upcast
 from bothends.explorer import explore, recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Cancelled, Paid, Priced, StockMoved
 from tests.explorer.replaying import CRASH_AFTER_CALL, FAILED_COMMIT, REORDER, replay
@@ -66,7 +66,7 @@ def two_consumers():
 
 def test_an_order_finding_calls_neither_result_wrong_and_shows_both_messages():
     report = explore(two_consumers(), [ONE, Cancelled("1001")], start=stock)
-    assert {finding.cause for finding in report.findings} == {Cause.ORDER}
+    assert {finding.cause for finding in report.findings} == {FindingCause.ORDER}
     assert report.findings[0].ending == ("stock: units is 22 here, and 21 in the other order",)
     assert "update stock set units = units + 1" in str(report)
 
@@ -124,7 +124,7 @@ def test_a_handler_is_not_told_to_acknowledge_later():
     def second(moved, ctx):
         ctx.connection.execute("update stock set units = units - 1")
 
-    assert {finding.cause for finding in explore(service, [ONE], start=stock).findings} == {Cause.MEMORY}
+    assert {finding.cause for finding in explore(service, [ONE], start=stock).findings} == {FindingCause.MEMORY}
 
 
 def test_a_batch_is_told_and_gets_a_remedy_without_ctx_message():

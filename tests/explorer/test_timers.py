@@ -7,12 +7,12 @@ import pytest
 
 from bothends import Service, event
 from bothends.explorer import explore, runs, timers
-from bothends.explorer.findings.causes import Cause
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from tests.explorer.planted import say, script
 from tests.explorer.replaying import CRASH_AFTER_COMMIT, NO_FAULT, replay
 
-FIRES_FIRST = Kind.DELIVER, Fault.FIRES_FIRST
+FIRES_FIRST = BoundaryKind.DELIVER, Fault.FIRES_FIRST
 
 
 @event("booking.made", key="id", topic="bookings")
@@ -69,7 +69,7 @@ def paid_stays_paid(db):
     assert say(db, "select count(*) from bookings where paid = 1 and status <> 'paid'").fetchone()[0] == 0
 
 
-@pytest.mark.parametrize(("checks", "causes"), [(False, [Cause.LATE_CANCEL]), (True, [])])
+@pytest.mark.parametrize(("checks", "causes"), [(False, [FindingCause.LATE_CANCEL]), (True, [])])
 def test_a_firing_is_tried_against_a_cancel(checks, causes, database):
     events = [Made("7"), Paid("7")]
     report = replay(FIRES_FIRST, bookings(checks=checks), events, start=start, invariant=paid_stays_paid, database=database)
@@ -80,7 +80,7 @@ def test_a_firing_is_tried_against_a_cancel(checks, causes, database):
 
 def test_without_an_invariant_only_a_handler_that_cannot_bear_it_is_found():
     report = replay(FIRES_FIRST, bookings(checks=True, insists=True), [Made("7"), Paid("7")], start=start)
-    assert [finding.cause for finding in report.findings] == [Cause.LATE_CANCEL], str(report)
+    assert [finding.cause for finding in report.findings] == [FindingCause.LATE_CANCEL], str(report)
 
 
 def test_the_time_of_a_crash_fires_no_timer_and_one_that_stays_fires_in_the_end():

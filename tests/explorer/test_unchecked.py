@@ -11,11 +11,11 @@ import pytest
 from bothends import Service
 from bothends.cli.check import exit_status
 from bothends.explorer import Finding, Report, explore, recorded, runs
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.documents import as_dict, as_junit
 from bothends.explorer.findings.pages import as_page
 from bothends.explorer.findings.reports import total
-from bothends.explorer.findings.stories import Line
+from bothends.explorer.findings.stories import FindingStoryLine
 from bothends.explorer.pytest_plugin import survives_every_crash  # noqa: F401
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Paid
@@ -66,7 +66,7 @@ def mails_and_pages_after_an_error(paid, ctx):
 
 def test_it_looks_green_nowhere():
     report = explore(served(pages_always), [ONE], start=tables)
-    assert (report.findings, [one.cause for one in report.unchecked]) == ((), [Cause.REAL_CALL])
+    assert (report.findings, [one.cause for one in report.unchecked]) == ((), [FindingCause.REAL_CALL])
     assert (report.ok, bool(report), exit_status([report])) == (False, False, 3)
     told = as_dict("shop", [report])
     assert (told["ok"], told["findings"], told["could_not_check"]) == (False, 0, 1)
@@ -99,8 +99,8 @@ def test_a_run_that_meets_a_refusal_gives_no_finding():
 
 def test_findings_of_other_runs_are_kept_and_decide_the_exit_status():
     report = explore(served(mails_and_pages_after_an_error), [ONE], start=tables)
-    assert [one.cause for one in report.findings] == [Cause.CALL_WITHOUT_KEY], str(report)
-    assert [one.cause for one in report.unchecked] == [Cause.REAL_CALL]
+    assert [one.cause for one in report.findings] == [FindingCause.CALL_WITHOUT_KEY], str(report)
+    assert [one.cause for one in report.unchecked] == [FindingCause.REAL_CALL]
     assert exit_status([report]) == 1
     assert total("shop", [report]).startswith("shop: 1 finding in 1 case, could not check 1 of 1 case, ")
     assert [one.tag for one in ElementTree.fromstring(as_junit("shop", [report]))[0]] == ["failure", "error"]
@@ -114,17 +114,17 @@ def test_an_endless_chain_says_what_it_is_made_of(delay, said, monkeypatch):
     monkeypatch.setattr(runs, "ROUNDS_MAX", 20)
     report = explore(served(again), [ONE], start=tables)
     (reason,) = report.unchecked
-    assert (reason.cause, report.findings) == (Cause.NO_END, ())
+    assert (reason.cause, report.findings) == (FindingCause.NO_END, ())
     assert said in reason.ending[0]
 
 
 def test_only_a_cause_that_needs_a_worker_speaks_of_a_handler():
-    assert [cause for cause in Cause if "handler" in cause.meaning] == [Cause.ENDED_TRANSACTION]
+    assert [cause for cause in FindingCause if "handler" in cause.meaning] == [FindingCause.ENDED_TRANSACTION]
 
 
 def test_the_page_sets_code_as_code_and_text_as_text():
     text = "write `<b>x</b>`"
-    one = Finding(Cause.KEY_REUSED, "shop", (), None, (Line("shop", text),), (text,), advice=text)
+    one = Finding(FindingCause.KEY_REUSED, "shop", (), None, (FindingStoryLine("shop", text),), (text,), advice=text)
     page = as_page("shop", [Report("case", 1, 1, 1, (one,), 1, 0, True, (text,), unchecked=(one,))])
     assert ("`" in page, "<b>" in page) == (False, False)
     assert page.count("write <code>&lt;b&gt;x&lt;/b&gt;</code>") == 3
@@ -132,7 +132,7 @@ def test_the_page_sets_code_as_code_and_text_as_text():
 
 def test_the_page_has_the_whole_of_a_long_step():
     text = f"update orders set {'cents = 1, ' * 20}paid = true"
-    one = Finding(Cause.NO_MARK, "shop", (), None, (Line("shop", text),), ())
+    one = Finding(FindingCause.NO_MARK, "shop", (), None, (FindingStoryLine("shop", text),), ())
     assert text in as_page("shop", [Report("case", 1, 1, 1, (one,), 1, 0, True)])
 
 
@@ -144,4 +144,4 @@ def test_a_table_with_too_many_rows_could_not_be_checked():
     report = explore(served(pages_after_an_error), [ONE], start=many)
     (reason,) = report.unchecked
     assert (report.name, report.findings) == ("shop", ())
-    assert (reason.cause, reason.ending) == (Cause.TOO_MANY_ROWS, ("large has more than 10,000 rows",))
+    assert (reason.cause, reason.ending) == (FindingCause.TOO_MANY_ROWS, ("large has more than 10,000 rows",))

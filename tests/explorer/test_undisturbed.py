@@ -14,7 +14,7 @@ import pytest
 
 from bothends import AsyncContext, Context, Permanent, Retry, Service
 from bothends.explorer import explore
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Cancelled, Paid
 from tests.waiting import HANG_S
@@ -56,7 +56,7 @@ def test_a_handler_that_fails_undisturbed_fails_the_check(handler: Handler, erro
     report = explore(served(handler), [ONE], start=tables)
     assert (report.findings, report.ok) == ((), False)
     (finding,) = report.unchecked
-    assert finding.cause is Cause.FAILS
+    assert finding.cause is FindingCause.FAILS
     assert error in finding.ending[0]
     assert finding.where is not None
     assert (finding.where.file, finding.where.function) == (__file__, handler.__name__)
@@ -66,14 +66,14 @@ def test_a_handler_that_is_retried_without_end_fails_the_check() -> None:
     report = explore(served(misspells_a_table, retry=Retry(attempts=None)), [ONE], start=tables)
     assert (report.findings, report.ok) == ((), False)
     (finding,) = report.unchecked
-    assert finding.cause is Cause.NO_END
+    assert finding.cause is FindingCause.NO_END
     assert "no such table: stok" in finding.ending[1]
 
 
 def test_a_handler_that_fails_undisturbed_on_postgresql_fails_the_check(postgresql_url: str) -> None:
     report = explore(served(misspells_a_table), [ONE], start=tables, database=postgresql_url)
     assert (report.findings, report.ok) == ((), False)
-    assert [finding.cause for finding in report.unchecked] == [Cause.FAILS]
+    assert [finding.cause for finding in report.unchecked] == [FindingCause.FAILS]
     assert 'relation "stok" does not exist' in report.unchecked[0].ending[0]
 
 
@@ -91,7 +91,7 @@ def test_a_message_that_the_handler_refuses_is_no_failure(error: Exception) -> N
 def test_a_case_in_which_no_handler_runs_fails(events: list[object]) -> None:
     report = explore(served(misspells_a_table), events, start=tables)
     assert (report.findings, report.ok) == ((), False)
-    assert [finding.cause for finding in report.unchecked] == [Cause.NOTHING_RAN]
+    assert [finding.cause for finding in report.unchecked] == [FindingCause.NOTHING_RAN]
 
 
 def test_the_command_says_the_error_and_fails(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from bothends import Context, Retry, Service
-from bothends.explorer.databases import ExploredDatabase
+from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.simulations import Simulation
 from tests.explorer.planted import connect, say, script
 from tests.explorer.planted.events import ONE, STOCK, Paid
@@ -127,7 +127,7 @@ def test_a_wait_for_a_lock_takes_no_time_of_yours(tmp_path: Path, monkeypatch: p
     def take(paid: Paid, ctx: Context[Any]) -> None:
         say(connect(), "update stock set units = units - 1")
 
-    def prepare(db: Any, database: ExploredDatabase) -> None:
+    def prepare(db: Any, database: ScratchDatabase) -> None:
         script(db, STOCK)
         database.publish(db, [service], [ONE])
 

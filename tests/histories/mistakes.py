@@ -6,11 +6,11 @@ import time
 from datetime import UTC, datetime
 
 from bothends import Limit, SagaContext
-from bothends.core.timers import Moment
+from bothends.core.timers import RelativeOrAbsoluteTime
 from bothends.service import Consumer
 from bothends.service.sagas import machine
-from bothends.stores.common.limits import LimitSteps
-from bothends.stores.common.lines import LineSteps
+from bothends.stores.common.limits import RateLimitSteps
+from bothends.stores.common.lines import WaitQueueSteps
 from bothends.stores.common.timers import TimerSteps
 from tests.histories import application, commands
 from tests.histories.forking import in_fork
@@ -88,7 +88,7 @@ def a_worker_breaks(world):
 
 
 def a_limit_forgets_its_slots(world):
-    LimitSteps.store_slots = _answering(None)
+    RateLimitSteps.store_slots = _answering(None)
 
 
 def all_keys_share_one_limit(world):
@@ -96,7 +96,7 @@ def all_keys_share_one_limit(world):
 
 
 def a_line_stands_still(world):
-    LineSteps.wake_lines = _answering([])
+    WaitQueueSteps.wake_lines = _answering([])
 
 
 def an_outage_never_ends(world):
@@ -105,7 +105,7 @@ def an_outage_never_ends(world):
 
 def a_moved_timer_fires_at_once(world):
     plain = TimerSteps.set
-    TimerSteps.set = lambda self, name, row, times: plain(self, name, row, times._replace(latest=Moment(0)))
+    TimerSteps.set = lambda self, name, row, times: plain(self, name, row, times._replace(latest=RelativeOrAbsoluteTime(0)))
 
 
 def a_cancelled_timer_fires(world):

@@ -5,7 +5,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 
 from bothends.app import load
-from bothends.runtime.assembly import Assembly
+from bothends.runtime.assembly import RelayAndWorkerBuilder
 from tests.histories.application import MODULE
 
 _STOP_S = 600.0
@@ -24,7 +24,7 @@ class Process:
             pace.until(threads.is_ready)
 
     async def _assemble(self, task):
-        context = Assembly(load(MODULE), asyncio.Event()).threads(task)
+        context = RelayAndWorkerBuilder(load(MODULE), asyncio.Event()).threads(task)
         return context, await context.__aenter__()
 
     @property

@@ -14,19 +14,19 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import Service
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.events import event
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.message import Message, Record, RecordPosition
-from bothends.relay.events import DeadLettered, Published, Rejected
+from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
 from bothends.runtime import probes as probing
-from bothends.runtime.child_link import Link, Report, split
-from bothends.runtime.meter import Meter
-from bothends.runtime.probes import LOOKS, Probes
+from bothends.runtime.child_link import ChildStatusReport, SupervisorConnection, split
+from bothends.runtime.meter import MetricsRecorder
+from bothends.runtime.probes import LOOKS, HealthProbes
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.telemetry.metrics import TASKS_MAX, TOPICS_MAX, text
-from bothends.worker.events import Delivered
+from bothends.worker.events import BatchHandled
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples
 from tests.ports import reserved_port
@@ -62,9 +62,13 @@ def test_embedded_workers_count_in_the_applications_registry(project: Project) -
 
 
 def test_made_up_topics_share_a_label() -> None:
-    meter = Meter()
+    meter = MetricsRecorder()
     for n in range(2 * TOPICS_MAX):
-        for record in (Published(2, ((f"t{n}", 2),)), Rejected(f"t{n}", "no", 1), DeadLettered(f"t{n}", "no", True)):
+        for record in (
+            RecordsPublished(2, ((f"t{n}", 2),)),
+            EventRejectedByBroker(f"t{n}", "no", 1),
+            OutboxEventDeadLettered(f"t{n}", "no", True),
+        ):
             meter.observe(record)
     found = samples(text(meter.read()))
     assert len(found) == 3 * (TOPICS_MAX + 1)
@@ -77,7 +81,7 @@ def test_made_up_tasks_and_too_many_share_a_label(monkeypatch: pytest.MonkeyPatc
     class Call:
         pass
 
-    consumer, meter = Service("shop").consumer("tasks"), Meter()
+    consumer, meter = Service("shop").consumer("tasks"), MetricsRecorder()
     consumer.handle(Call)(lambda call, ctx: None)
     timed, names = meter.worker("c", consumer), [f"t{n}" for n in range(2 * TASKS_MAX)]
     monkeypatch.setitem(sys.modules, "known", SimpleNamespace(**dict.fromkeys(names)))
@@ -92,9 +96,9 @@ def test_made_up_tasks_and_too_many_share_a_label(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.parametrize(("time", "count"), [(None, 0), ("noon", 0), ("0001-01-01T00:00:00", 0), ("9999-01-01T00:00:00Z", 1)])
 def test_no_time_of_an_event_breaks_the_latency(time: str | None, count: int) -> None:
-    meter, record = Meter(), Record(RecordPosition("t", 0, 0), None, None, (), 0)
-    one = Delivery(record, DecodeResult.RUN, Message("1", "s", "t", time=time), outcome=Outcome.PROCESSED)
-    meter.observe(Delivered("c", {"processed": 1, "duplicate": 4}, 0.0, [one]))
+    meter, record = MetricsRecorder(), Record(RecordPosition("t", 0, 0), None, None, (), 0)
+    one = Delivery(record, DecodeResult.RUN, Message("1", "s", "t", time=time), outcome=DeliveryOutcome.PROCESSED)
+    meter.observe(BatchHandled("c", {"processed": 1, "duplicate": 4}, 0.0, [one]))
     found = samples(text(meter.read()))
     assert found["delivery_latency_seconds_count{consumer=c}"] == count
     assert found["delivery_latency_seconds_sum{consumer=c}"] == 0
@@ -102,7 +106,7 @@ def test_no_time_of_an_event_breaks_the_latency(time: str | None, count: int) ->
 
 
 def test_reports_may_be_cut_anywhere() -> None:
-    report = Report([[["r\n["], [1]]], [], ["r"])
+    report = ChildStatusReport([[["r\n["], [1]]], [], ["r"])
     sent = b"wb" + json.dumps(report).encode() + b"\nb"
     for cut in range(len(sent)):
         signs, reports, rest = split(sent[:cut])
@@ -112,10 +116,10 @@ def test_reports_may_be_cut_anywhere() -> None:
 
 def test_a_frozen_supervisor_loses_no_report() -> None:
     parent, child = socket.socketpair()
-    link, large = Link(child.detach()), Report([], ["x" * 1_000_000], [])
+    link, large = SupervisorConnection(child.detach()), ChildStatusReport([], ["x" * 1_000_000], [])
     with parent, closing(link._socket):
         link._socket.settimeout(0.001)
-        link.report = [Report(), large].pop
+        link.report = [ChildStatusReport(), large].pop
         link.say(b"b")
         link.ready()
         link.report, heard = None, b""
@@ -126,7 +130,7 @@ def test_a_frozen_supervisor_loses_no_report() -> None:
 
 
 async def test_a_blocked_event_loop_is_dead_until_it_turns_again() -> None:
-    probes = Probes(0.06)
+    probes = HealthProbes(0.06)
     probes.event_loop(asyncio.get_running_loop())
     probes.loops["a worker that has ended"] = lambda: None
     for _ in range(LOOKS + 1):
@@ -137,7 +141,7 @@ async def test_a_blocked_event_loop_is_dead_until_it_turns_again() -> None:
 
 
 def test_missing_tables_a_missing_broker_and_a_silent_server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    probes, store, answers = Probes(0.06), open_store(f"sqlite:///{tmp_path / 'shop.db'}"), threading.Event()
+    probes, store, answers = HealthProbes(0.06), open_store(f"sqlite:///{tmp_path / 'shop.db'}"), threading.Event()
     (tmp_path / "shop.db").touch()
     monkeypatch.setattr(probing, "_PING_S", 0.1)
     probes.database("shop", store)

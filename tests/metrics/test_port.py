@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import ConfigError
 from bothends.runtime.probes import LOOKS
 from bothends.stores import open_store
@@ -31,7 +31,7 @@ STALLING = (
     APP
     + """
 import time
-from bothends.relay.lease import RelayLease
+from bothends.relay.lease import LeasedRelayLoop
 from bothends.worker import Worker
 
 def stalling(turn):
@@ -41,7 +41,7 @@ def stalling(turn):
         turn(*args, **named)
     return stalled
 
-Worker._poll_once, RelayLease._do_iteration = stalling(Worker._poll_once), stalling(RelayLease._do_iteration)
+Worker._poll_once, LeasedRelayLoop._do_iteration = stalling(Worker._poll_once), stalling(LeasedRelayLoop._do_iteration)
 """
 )
 
@@ -94,7 +94,7 @@ def test_a_dead_loop_is_told_from_a_database_that_is_away(project: Project, pg_d
     (project.folder / "shop.py").write_text(STALLING)
     apply(open_store(pg_database))
     real = urlsplit(pg_database)
-    with closing(Proxies({"db": Address(real.hostname, real.port or 5432)})) as proxies:
+    with closing(ProxyProcessController({"db": Address(real.hostname, real.port or 5432)})) as proxies:
         netloc = "{}@{}:{}".format(real.netloc.rpartition("@")[0], *proxies.addresses["db"])
         running = project.start(
             "run",
@@ -129,7 +129,7 @@ def test_a_dead_loop_is_told_from_a_database_that_is_away(project: Project, pg_d
 
 
 def test_idle_clients_fail_no_probe_and_a_taken_port_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.telemetry.port._Request.timeout", 2 * HANG_S)
+    monkeypatch.setattr("bothends.telemetry.port._MetricsRequestHandler.timeout", 2 * HANG_S)
     with serving("127.0.0.1", 0, str) as url, ExitStack() as stack:
         port = urlsplit(url).port
         idle = [stack.enter_context(socket.create_connection(("127.0.0.1", port), HANG_S)) for _ in range(CLIENTS_MAX + 1)]

@@ -11,7 +11,7 @@ from typing import Any
 
 from bothends.brokers.contract import BatchReport, Outgoing, Partition, TopicState
 from bothends.brokers.log.broker import LogBroker
-from bothends.brokers.log.log import Assignment, Claim, Member, Records
+from bothends.brokers.log.log import ConsumerGroupMember, PartitionAssignment, PartitionClaim, Records
 from bothends.brokers.memory import MemoryLog
 from bothends.errors import Blame, PublishError
 from bothends.message import Record
@@ -38,11 +38,11 @@ class SimulatedLog(MemoryLog):
 
     # A member that is dead says nothing more, and one that is alive may be late with it.
 
-    def join(self, member: Member) -> None:
+    def join(self, member: ConsumerGroupMember) -> None:
         self._simulation.point()
         super().join(member)
 
-    def beat(self, member: Member, known: Container[str]) -> Assignment:
+    def beat(self, member: ConsumerGroupMember, known: Container[str]) -> PartitionAssignment:
         self._simulation.point()
         return super().beat(member, known)
 
@@ -50,15 +50,15 @@ class SimulatedLog(MemoryLog):
         self._simulation.point()
         return super().read(partition, offset, max_records, log)
 
-    def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
+    def store(self, group: str, claims: dict[Partition, PartitionClaim]) -> set[Partition]:
         self._simulation.point()
         return super().store(group, claims)
 
-    def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
+    def give_up(self, member: ConsumerGroupMember, partitions: Sequence[Partition]) -> None:
         self._simulation.point()
         super().give_up(member, partitions)
 
-    def leave(self, member: Member) -> None:
+    def leave(self, member: ConsumerGroupMember) -> None:
         self._simulation.point()
         super().leave(member)
 

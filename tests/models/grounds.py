@@ -7,7 +7,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
-from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql
@@ -61,7 +61,7 @@ class Ground:
         connection = self.store.connect()
         connection.driver.execute("pragma synchronous = off")
         connection.driver.execute("pragma busy_timeout = 0")
-        lend_to_sqlite(connection.driver, self._simulation.clock)
+        install_sqlite_clock(connection.driver, self._simulation.clock)
         self._stack.callback(connection.close)
         return connection
 

@@ -1,4 +1,5 @@
-"""The pure ``InFlight`` as a state machine. Each call of it is one hold of the in-flight lock, and they come in any order."""
+"""The pure ``InFlightTracker`` as a state machine. Each call of it is one hold of the in-flight lock, and they come in any
+order."""
 
 from __future__ import annotations
 
@@ -13,11 +14,11 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from bothends.brokers.contract import Partition
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.message import Record, RecordPosition
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.worker.priority_bands import PASSES
-from bothends.worker.work import Item, Stall, TimedOut, Work
+from bothends.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 
 __all__ = ["Threads"]
 
@@ -38,7 +39,7 @@ moves = st.lists(st.integers(0, 35), max_size=6)
 class Job:
     """What a handler thread knows of its work. ``next`` names its next call."""
 
-    work: Work
+    work: HandlerWorkItem
     next: str
     deadline_s: float = math.inf
     committed: int = 0
@@ -58,7 +59,7 @@ class Fate:
     state: str = "open"
 
 
-def name_of(item: Item) -> Name:
+def name_of(item: InFlightRecord) -> Name:
     return "s", str(item.record.origin.offset % NAMES)
 
 
@@ -69,7 +70,7 @@ class Threads(RuleBasedStateMachine):
         threads=st.integers(1, 3), acknowledged_first=st.sampled_from([False, False, True]), banded=st.booleans(), poll=polls
     )
     def begin(self, threads: int, acknowledged_first: bool, banded: bool, poll: Any) -> None:
-        self.flight = InFlight(threads, 3, acknowledged_first=acknowledged_first, bands=TOPICS if banded else ())
+        self.flight = InFlightTracker(threads, 3, acknowledged_first=acknowledged_first, bands=TOPICS if banded else ())
         self.dispatchers = self.flight._bands._bands if self.flight._bands is not None else [self.flight._dispatcher]
         self.passes = 0
         """Batches of the higher band since the latest of the lower one."""
@@ -82,7 +83,7 @@ class Threads(RuleBasedStateMachine):
         self.jobs: dict[int, Job] = {}
         self.claimed: set[Name] = set()
         """The messages that other workers run."""
-        self.abandoned: list[Work] = []
+        self.abandoned: list[HandlerWorkItem] = []
         self.has_request = False
         for partition in PARTITIONS:
             self.assign(partition, True, [])
@@ -94,14 +95,16 @@ class Threads(RuleBasedStateMachine):
     def may_run(self, fate: Fate) -> bool:
         return self.acknowledged_first or self.is_owned(fate)
 
-    def fate(self, item: Item) -> Fate:
+    def fate(self, item: InFlightRecord) -> Fate:
         return self.fates[item.record.origin.offset]
 
-    def owns(self, work: Work) -> bool:
+    def owns(self, work: HandlerWorkItem) -> bool:
         return all(self.may_run(self.fate(item)) for item in work.items)
 
     def may_commit(self, job: Job) -> bool:
-        return self.flight.phase is not Phase.HALTED and not job.void and (self.owns(job.work) or (job.begun and job.named))
+        return (
+            self.flight.phase is not WorkerPhase.HALTED and not job.void and (self.owns(job.work) or (job.begun and job.named))
+        )
 
     def all_claimed(self) -> set[Name]:
         finishing = [job.work for job in self.jobs.values() if job.named and not self.owns(job.work)]
@@ -109,7 +112,7 @@ class Threads(RuleBasedStateMachine):
 
     @property
     def is_running(self) -> bool:
-        return self.flight.phase is Phase.RUNNING
+        return self.flight.phase is WorkerPhase.RUNNING
 
     # The poll thread
 
@@ -196,7 +199,7 @@ class Threads(RuleBasedStateMachine):
             self.an_abandoned_handler_returns([])
         self.go_on(then)
 
-    def replace(self, late: list[TimedOut], now_s: float) -> None:
+    def replace(self, late: list[TimedOutWorkItem], now_s: float) -> None:
         due = {index for index, job in self.jobs.items() if job.next == "leave" and job.deadline_s <= now_s}
         assert sorted(one.work.thread for one in late) == sorted(due), "only user code that is past its deadline times out"
         for one in late:
@@ -208,7 +211,7 @@ class Threads(RuleBasedStateMachine):
     @rule(then=moves)
     def jam_or_end_it(self, then: list[int]) -> None:
         self.jammed = not self.jammed
-        self.flight.set_stuck(Stall(self.now_s, "stuck") if self.jammed else None)
+        self.flight.set_stuck(WorkStall(self.now_s, "stuck") if self.jammed else None)
         self.go_on(then)
 
     @precondition(lambda self: len(self.fates) > 10)
@@ -238,7 +241,7 @@ class Threads(RuleBasedStateMachine):
 
     @rule(topic=st.sampled_from(TOPICS), key=st.sampled_from([b"a", b"b", b"d"]), then=moves)
     def lease(self, topic: str, key: bytes, then: list[int]) -> None:
-        self.flight.take_in_key(Lease(OrderingKey(topic, True, key), "retrying", 1))
+        self.flight.take_in_key(BlockedKeyLease(OrderingKey(topic, True, key), "retrying", 1))
         self.go_on(then)
 
     # Handler threads
@@ -305,7 +308,7 @@ class Threads(RuleBasedStateMachine):
     def enter(self, job: Job, count: int) -> None:
         job.deadline_s = self.now_s + TIMEOUT_S
         entered = self.flight.enter(job.work, CULPRITS, job.deadline_s)
-        assert entered is (self.flight.phase is not Phase.HALTED and not self.jammed)
+        assert entered is (self.flight.phase is not WorkerPhase.HALTED and not self.jammed)
         job.next = "leave" if entered else "settle"
 
     def leave(self, job: Job, count: int) -> None:
@@ -349,7 +352,7 @@ class Threads(RuleBasedStateMachine):
     def everything_has_one_place(self) -> None:
         flight, running, keys = self.flight, Counter[int](), defaultdict(set)
         for index in range(self.size):
-            work = self.jobs[index].work if index in self.jobs else Work(index)
+            work = self.jobs[index].work if index in self.jobs else HandlerWorkItem(index)
             assert flight._working_slots.get(index) is (work if index in self.jobs else None)
             running.update(item.record.origin.offset for item in work.items)
             for key in [item.key for item in work.items] + ([(work.lease.key.topic, work.lease.key.key)] if work.lease else []):

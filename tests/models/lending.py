@@ -1,4 +1,5 @@
-"""The pure ``Lending`` as a state machine. Each call of it is one hold of the lender's lock, and they come in any order."""
+"""The pure ``ConnectionAllocator`` as a state machine. Each call of it is one hold of the lender's lock, and they come in any
+order."""
 
 from __future__ import annotations
 
@@ -10,7 +11,15 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from bothends.core.connection_loans import IDLE_S, STARVED_S, Budget, Lending, Loan, Need, State
+from bothends.core.connection_loans import (
+    IDLE_S,
+    STARVED_S,
+    ConnectionAllocator,
+    ConnectionBudget,
+    ConnectionLoan,
+    ConnectionLoanPurpose,
+    ConnectionLoanState,
+)
 
 __all__ = ["Loans"]
 
@@ -22,16 +31,23 @@ class Loans(RuleBasedStateMachine):
     """A connection is its kind and a number. The server refuses when it has ``slots`` connections."""
 
     @initialize(
-        limits=st.sampled_from([Budget(2, math.inf, math.inf), Budget(2, 3, 5), Budget(1, 1, 1), Budget(3, 3, 3)]),
+        limits=st.sampled_from(
+            [
+                ConnectionBudget(2, math.inf, math.inf),
+                ConnectionBudget(2, 3, 5),
+                ConnectionBudget(1, 1, 1),
+                ConnectionBudget(3, 3, 3),
+            ]
+        ),
         slots=st.sampled_from([math.inf, math.inf, 2, 1]),
     )
-    def begin(self, limits: Budget, slots: float) -> None:
-        self.lending: Lending[Any] = Lending(limits)
+    def begin(self, limits: ConnectionBudget, slots: float) -> None:
+        self.lending: ConnectionAllocator[Any] = ConnectionAllocator(limits)
         self.limits, self.slots, self.now_s = limits, slots, 0.0
         self.numbers = itertools.count()
         self.open: set[Any] = set()
-        self.waiting: list[Loan[Any]] = []
-        self.lent: list[Loan[Any]] = []
+        self.waiting: list[ConnectionLoan[Any]] = []
+        self.lent: list[ConnectionLoan[Any]] = []
         self.was_refused = False
 
     def follow_up(self) -> None:
@@ -39,8 +55,8 @@ class Loans(RuleBasedStateMachine):
             assert connection not in [loan.connection for loan in self.lent], "a lent connection is closed"
             self.open.remove(connection)
         for loan in self.lending.granted:
-            shared = [one for one in self.lent if one.need is not Need.OWN]
-            if loan.need is not Need.OWN and len(shared) >= self.limits.shared:
+            shared = [one for one in self.lent if one.need is not ConnectionLoanPurpose.OWN]
+            if loan.need is not ConnectionLoanPurpose.OWN and len(shared) >= self.limits.shared:
                 assert loan.consumer not in [one.consumer for one in self.lent], "an extra one for a consumer that has one"
             mine = [one for one in self.waiting if one.consumer == loan.consumer]
             assert loan.need == min(one.need for one in mine), "new work goes before work that has begun"
@@ -49,8 +65,8 @@ class Loans(RuleBasedStateMachine):
         self.lending.closing.clear()
         self.lending.granted.clear()
 
-    @rule(consumer=st.sampled_from(CONSUMERS), need=st.sampled_from(Need), count=st.integers(1, 3))
-    def ask(self, consumer: str, need: Need, count: int) -> None:
+    @rule(consumer=st.sampled_from(CONSUMERS), need=st.sampled_from(ConnectionLoanPurpose), count=st.integers(1, 3))
+    def ask(self, consumer: str, need: ConnectionLoanPurpose, count: int) -> None:
         for _ in range(count):
             self.waiting.append(self.lending.ask(consumer, consumer == "c", need, self.now_s))
             self.follow_up()
@@ -102,7 +118,7 @@ class Loans(RuleBasedStateMachine):
             self.time_passes(2 * STARVED_S)
         if math.isinf(self.limits.with_extras) and not self.was_refused:
             assert {loan.consumer for loan in self.waiting} <= {loan.consumer for loan in self.lent}
-            assert Need.OWN not in [loan.need for loan in self.waiting]
+            assert ConnectionLoanPurpose.OWN not in [loan.need for loan in self.waiting]
 
     @rule()
     def all_comes_to_rest(self) -> None:
@@ -119,12 +135,12 @@ class Loans(RuleBasedStateMachine):
         assert len(lent) == len(set(lent)), "a connection is lent twice"
         assert all(loan.connection is None or loan.connection[0] == loan.kind for loan in self.lent)
         assert sorted(self.lending.connections()) == sorted(self.open), "one is forgotten, or lent after its loss"
-        assert {loan.state for loan in self.lent} <= {State.LENT}
-        assert {loan.state for loan in self.waiting} <= {State.WAITING}
+        assert {loan.state for loan in self.lent} <= {ConnectionLoanState.LENT}
+        assert {loan.state for loan in self.waiting} <= {ConnectionLoanState.WAITING}
 
     @invariant()
     def the_budget_holds(self) -> None:
-        shared = sum(loan.need is not Need.OWN for loan in self.lent)
+        shared = sum(loan.need is not ConnectionLoanPurpose.OWN for loan in self.lent)
         assert len(self.lending) <= self.limits.most
         assert shared <= min(self.limits.with_extras, self.limits.shared + len(CONSUMERS))
 
@@ -132,5 +148,5 @@ class Loans(RuleBasedStateMachine):
     def nobody_waits_without_a_reason(self) -> None:
         assert self.lent or not self.waiting, "all wait, and nothing can come back"
         if self.waiting and not self.was_refused:
-            shared = sum(loan.need is not Need.OWN for loan in self.lent)
+            shared = sum(loan.need is not ConnectionLoanPurpose.OWN for loan in self.lent)
             assert shared >= self.limits.shared or len(self.lent) >= self.limits.most

@@ -9,19 +9,19 @@ from msgspec.structs import force_setattr, replace
 
 from bothends.core import connection_loans
 from bothends.errors import Blame
-from bothends.relay.lease import RelayLease
-from bothends.relay.page_fetcher import BlockedKeys
-from bothends.relay.pipeline import Pipeline
-from bothends.relay.retries import Retries
+from bothends.relay.lease import LeasedRelayLoop
+from bothends.relay.page_fetcher import BlockedKeyFinder
+from bothends.relay.pipeline import PublishPipeline
+from bothends.relay.retries import HeldEventPublisher
 from bothends.stores.resend_plan import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
-from bothends.stores.sqlite.relay import SqliteHeld, SqliteLeases
-from bothends.stores.sqlite.sessions import SqliteSessions
-from bothends.verification.later_events import LaterEvents
+from bothends.stores.sqlite.relay import SqliteHeldEvents, SqliteRelayLeases
+from bothends.stores.sqlite.sessions import SqliteSessionTerminator
+from bothends.verification.later_events import ResendHeaderCompleter
 from bothends.verification.manifest_writer import ManifestWriter
-from bothends.worker.dispatcher import Dispatcher
-from bothends.worker.in_flight import InFlight
+from bothends.worker.dispatcher import KeyOrderDispatcher
+from bothends.worker.in_flight import InFlightTracker
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 
@@ -52,7 +52,7 @@ def _kept(plain: Any) -> Any:
 
     def write_off(self: Any, loan: Any, now_s: float) -> None:
         plain(self, loan, now_s)
-        loan.state = connection_loans.State.LENT
+        loan.state = connection_loans.ConnectionLoanState.LENT
 
     return write_off
 
@@ -60,7 +60,7 @@ def _kept(plain: Any) -> Any:
 def _charging_anybody(plain: Any) -> Any:
     """Whatever goes wrong counts as the event's fault."""
 
-    def judge(self: Retries, row: Any, error: Any) -> None:
+    def judge(self: HeldEventPublisher, row: Any, error: Any) -> None:
         if error is not None:
             error.blame = Blame.MESSAGE
         plain(self, row, error)
@@ -71,7 +71,7 @@ def _charging_anybody(plain: Any) -> Any:
 def _holding_no_key(plain: Any) -> Any:
     """The claimed record waits by itself."""
 
-    def hold_back(self: Dispatcher, items: Any, names: Any, is_claimed: Any) -> Any:
+    def hold_back(self: KeyOrderDispatcher, items: Any, names: Any, is_claimed: Any) -> Any:
         for item, name in zip(items, names, strict=True):
             if is_claimed(name):
                 force_setattr(item, "key", None)
@@ -88,11 +88,11 @@ def _the_explorers(*names: str) -> list[Mutant]:
 
 
 OF_HISTORIES = [
-    Mutant("lanes are given up with batches in flight", RelayLease, "_leaving_batches", _never),
-    Mutant("a key that was free stays free", BlockedKeys, "clear_cache", lambda plain: lambda self: None),
+    Mutant("lanes are given up with batches in flight", LeasedRelayLoop, "_leaving_batches", _never),
+    Mutant("a key that was free stays free", BlockedKeyFinder, "clear_cache", lambda plain: lambda self: None),
     Mutant(
         "a copy does not name the events in flight",
-        LaterEvents,
+        ResendHeaderCompleter,
         "complete_headers",
         lambda plain: lambda self, rows, in_flight, keeping: plain(self, rows, [], keeping),
     ),
@@ -100,9 +100,9 @@ OF_HISTORIES = [
 """Each is caught by a history of its own (``test_histories.py``), which chance does not find in every 150 examples."""
 
 OF_HANDOVERS = [
-    Mutant("nobody waits for a claim", InFlight, "set_claims_of_others", lambda plain: lambda self, names: None),
-    Mutant("a run ends with its partition", InFlight, "begin", lambda plain: InFlight.may_begin),
-    Mutant("a claimed message does not hold its key", Dispatcher, "hold_back", _holding_no_key),
+    Mutant("nobody waits for a claim", InFlightTracker, "set_claims_of_others", lambda plain: lambda self, names: None),
+    Mutant("a run ends with its partition", InFlightTracker, "begin", lambda plain: InFlightTracker.may_begin),
+    Mutant("a claimed message does not hold its key", KeyOrderDispatcher, "hold_back", _holding_no_key),
 ]
 """Caught by the history of ``test_handovers.py``."""
 
@@ -115,7 +115,7 @@ OF_RELAYS = [
     ),
     Mutant(
         "lanes of others are taken",
-        SqliteLeases,
+        SqliteRelayLeases,
         "take",
         altered(
             r"where relay is null and lane in.*limit :lanes\)",
@@ -124,14 +124,14 @@ OF_RELAYS = [
     ),
     Mutant(
         "a lease that is over is not ended",
-        SqliteLeases,
+        SqliteRelayLeases,
         "expire",
         altered("delete from bothends_relays where id", "delete from bothends_relays where 0 and id"),
     ),
-    Mutant("a dead relay's lanes stay its own", SqliteLeases, "leave", altered("set relay = null", "set relay = relay")),
-    Mutant("held keys are overlooked", SqliteHeld, "blocked", answers(set())),
+    Mutant("a dead relay's lanes stay its own", SqliteRelayLeases, "leave", altered("set relay = null", "set relay = relay")),
+    Mutant("held keys are overlooked", SqliteHeldEvents, "blocked", answers(set())),
     Mutant("a held key's next row is not woken", Ground, "connect", _without("bothends_held_deleted")),
-    Mutant("the broker's faults are charged to events", Retries, "_record_probe_outcome", _charging_anybody),
+    Mutant("the broker's faults are charged to events", HeldEventPublisher, "_record_probe_outcome", _charging_anybody),
     *_the_explorers(
         "the relay marks before the confirmation",
         "the relay forgets failures",
@@ -145,13 +145,13 @@ OF_RELAYS = [
 OF_RESENDS = [
     Mutant(
         "what is gathered is not stored before its events are done",
-        Pipeline,
+        PublishPipeline,
         "run_fenced",
         lambda plain: lambda self, steps: self.begin_fenced(steps)(),
     ),
     Mutant(
         "a copy does not name the events that were published meanwhile",
-        LaterEvents,
+        ResendHeaderCompleter,
         "_read_later_ids",
         altered("where id > :after", "where 0 and id > :after"),
     ),
@@ -165,17 +165,17 @@ OF_RESENDS = [
 ]
 
 OF_LOANS = [
-    Mutant("a lost connection is lent again", connection_loans.Lending, "write_off", _kept),
+    Mutant("a lost connection is lent again", connection_loans.ConnectionAllocator, "write_off", _kept),
     Mutant("no consumer gets an extra connection", connection_loans, "STARVED_S", lambda plain: 1e9),
     Mutant("surplus connections stay", connection_loans, "IDLE_S", lambda plain: 1e9),
 ]
 
 OF_WORKERS = [
     Mutant("a key retry does not look whether the key is still its own", SqliteInbox, "hold", answers(True)),
-    Mutant("a handler that hangs keeps its transaction", SqliteSessions, "end", answers(None)),
+    Mutant("a handler that hangs keeps its transaction", SqliteSessionTerminator, "end", answers(None)),
     Mutant(
         "messages of one key go to any slot",
-        Dispatcher,
+        KeyOrderDispatcher,
         "add",
         lambda plain: lambda self, items: plain(self, [replace(item, key=None) for item in items]),
     ),

@@ -12,7 +12,7 @@ from hypothesis.stateful import initialize, precondition, rule
 from bothends import Retry, Service, event, wiring
 from bothends.admin import outbox as operator
 from bothends.relay import Relay, RelaySettings
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.transactions import in_transaction
 from tests.models.brokers import Mood, number_of
@@ -22,7 +22,7 @@ from tests.models.simulation import Process, Simulation
 
 TOPICS = ("model.a", "model.b")
 EVENTS_MAX = 30
-ACT = Actor("model")
+ACT = AuditActor("model")
 
 
 @event("model.happened", key="key")

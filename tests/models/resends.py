@@ -16,7 +16,7 @@ from hypothesis.stateful import precondition, rule
 
 from bothends.codecs import manifests, resent
 from bothends.relay.records import ID
-from bothends.repairs.errors import Refused
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import kept_events
 from bothends.stores.steps import run
 from bothends.verification.resend import ResendOptions, resend
@@ -62,7 +62,7 @@ class Resends(Relays):
             self.resends += 1
             try:
                 resend(self.ground.store, self.ground.own, chosen, ResendOptions(None, 1_000_000, first), ACT)
-            except Refused:
+            except OperatorCommandRefused:
                 assert first, "only a relay's registration may be in the way"
         self.after(after)
 
@@ -133,7 +133,7 @@ class Resends(Relays):
             judged.add((said.resend, id * (not said.probe)))
 
     @staticmethod
-    def _lacks_probes(said: resent.Resent, records: list[Any], copy: Any) -> bool:
+    def _lacks_probes(said: resent.ResentEventHeader, records: list[Any], copy: Any) -> bool:
         """A probe that the broker has refused was passed over, and the consumer notices that."""
         before = (resent.find(one.headers) for one in records[: records.index(copy)] if one.key == copy.key)
         return len({one.probe for one in before if one and one.resend == said.resend} - {0}) < said.probes

@@ -22,12 +22,12 @@ from typing import Any
 from greenlet import getcurrent, greenlet
 
 from bothends import relay
-from bothends.explorer.world.clock import EPOCH_S, Clock, installed, lend_to_sqlite
+from bothends.explorer.world.clock import EPOCH_S, SimulatedClock, install_sqlite_clock, installed
 from bothends.relay import lease
 from bothends.stores import Store
 from bothends.stores.common import inbox
 from bothends.stores.sqlite import connection as sqlite_connection
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 from bothends.system import thread_end
 from bothends.worker import (
     clock_thread,
@@ -186,7 +186,7 @@ class Simulation:
 
     def __init__(self, seed: int = 0) -> None:
         self.hub = getcurrent()
-        self.clock = Clock(EPOCH_S)
+        self.clock = SimulatedClock(EPOCH_S)
         self.chance = random.Random(seed)
         self.processes: dict[str, Process] = {}
         self.errors: list[str] = []
@@ -308,17 +308,17 @@ class SimulatedConnection:
         if isinstance(self.driver, sqlite3.Connection):
             self.driver.execute("pragma synchronous = off")
             self.driver.execute("pragma busy_timeout = 0")
-            lend_to_sqlite(self.driver, simulation.clock)
+            install_sqlite_clock(self.driver, simulation.clock)
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         if statement.text.startswith(("pragma synchronous", "pragma busy_timeout")):
-            return Result([], 0)  # the file is in memory, and ``_patiently`` waits: SQLite would, in real time
+            return SqlResult([], 0)  # the file is in memory, and ``_patiently`` waits: SQLite would, in real time
         return self._patiently(lambda: self.inner.execute(statement))
 
     def begin(self) -> None:
         self._patiently(self.inner.begin)
 
-    def begin_with(self, first: Sql, /) -> Result:
+    def begin_with(self, first: Sql, /) -> SqlResult:
         return self._patiently(lambda: self.inner.begin_with(first), again=self.inner.rollback)
 
     def commit(self) -> None:

@@ -17,11 +17,11 @@ import msgspec
 
 from bothends import Limit, Permanent, Retry, Unavailable, event
 from bothends.core.times import rfc3339
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import LineWaker
-from bothends.repairs.audit import Actor
+from bothends.handling.transactions.line_waker import WaitQueueWaker
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.dead_letters import discard
 from tests.worker.conftest import TOPIC, Desk
 
@@ -195,7 +195,7 @@ class Player:
         desk = self.desk
         pending = desk.read(*(self.build_record(offset, one) for offset, one in enumerate(self.stream.sent, 1)))
         for size, is_read_anew, is_retried in self.stream.batches:
-            runner.drive(Batch(desk.config, pending[:size]).commands())
+            runner.drive(NewMessageBatch(desk.config, pending[:size]).commands())
             pending = [delivery for delivery in pending if delivery.outcome is None]
             if not pending:
                 return
@@ -210,7 +210,7 @@ class Player:
         desk = self.desk
         desk.connection.begin()
         for (letter,) in desk.rows("id", "dead_letters"):
-            desk.run(discard(desk.store.admin, letter, Actor("model")))
+            desk.run(discard(desk.store.admin, letter, AuditActor("model")))
         desk.connection.commit()
 
     def retry_keys(self, runner) -> None:
@@ -218,7 +218,7 @@ class Player:
         self.now_s += STEP_S
         desk.forward(STEP_S)
         desk.run(desk.config.outages.refresh(desk.config))
-        desk.run(LineWaker(desk.config).wake_all_lines())
+        desk.run(WaitQueueWaker(desk.config).wake_all_lines())
         desk.retry_keys(forward_s=0.01, runner=runner)
 
 

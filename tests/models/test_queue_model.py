@@ -7,25 +7,25 @@ from concurrent.futures import Future
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.brokers.queue.contract import Place, QueueLost, Taking
-from bothends.brokers.queue.leased import AHEAD_MIN, LeasedReader
-from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost, QueueReceiveSettings
+from bothends.brokers.queue.leased import AHEAD_MIN, LeasedQueueReader
+from bothends.brokers.queue.memory import MemoryQueue, MemoryQueueServer
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.queue_brokers import events
 
-PLACE, LEASE_S, KEYS = Place("g", "t"), 9.0, 3
+PLACE, LEASE_S, KEYS = ConsumerQueueId("g", "t"), 9.0, 3
 AWAY = PublishError("no answer", blame=Blame.BROKER, reason="unavailable")
 
 
 class World:
     def __init__(self, count, keys=KEYS):
         self.now_s, self.calls, self.effects, self.requests = 0.0, [], [], 0
-        self.server = MemoryServer(lambda: self.now_s, LEASE_S)
+        self.server = MemoryQueueServer(lambda: self.now_s, LEASE_S)
         self.server.create_topic("t")
         self.server.create(PLACE)
         self.server.send("t", events("t", 0, count, keys=keys))
 
-    # Stands for ClientThreads: a call waits here until ``answer`` runs it.
+    # Stands for ClientThreadPool: a call waits here until ``answer`` runs it.
 
     def free(self):
         return 1
@@ -55,8 +55,8 @@ class Member:
 
     def die(self):
         world, self.in_flight = self.world, deque()
-        taking = Taking(LEASE_S, 0.0, self.most, self.most, threads=2)
-        self.reader = LeasedReader(None, taking, None, now=lambda: world.now_s, threads=lambda *_: world)
+        taking = QueueReceiveSettings(LEASE_S, 0.0, self.most, self.most, threads=2)
+        self.reader = LeasedQueueReader(None, taking, None, now=lambda: world.now_s, threads=lambda *_: world)
 
     def stop(self):
         self.reader.close(0.0)

@@ -16,12 +16,12 @@ from bothends.admin import keys as admin_keys
 from bothends.brokers.contract import Outgoing
 from bothends.message import Record
 from bothends.repairs import dead_letters
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from bothends.worker import Worker
-from bothends.worker.suspect_isolation import SuspectIsolation
+from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from tests.models.brokers import number_of
 from tests.models.outside import TIMEOUT_S, TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys
@@ -31,7 +31,7 @@ SOURCE, GROUP = "model", "model.notes"
 PARTITIONS = 3
 EVENTS_MAX = 20
 ATTEMPTS = 3
-ACT = Actor("model")
+ACT = AuditActor("model")
 
 
 class Workers(Several):
@@ -82,7 +82,7 @@ class Workers(Several):
                 self.broker,
                 member=process.name,
                 lease_s=LEASE_S,
-                isolation=SuspectIsolation(),
+                isolation=CrashSuspectIsolation(),
                 retire_process=retire,
                 transaction_s=math.inf,
             )
@@ -270,7 +270,7 @@ class Workers(Several):
         sent = self.sent[number]
         try:
             answer = self._act(lambda admin: redrive(admin, letter, ACT))
-        except Refused:
+        except OperatorCommandRefused:
             made = {"charge": decision("charge=repeat")}
             sent.calls_max += 1
             answer = self._act(lambda admin: redrive(admin, letter, ACT, decisions=made))

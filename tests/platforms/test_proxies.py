@@ -8,14 +8,14 @@ from contextlib import closing
 import psycopg
 import pytest
 
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.errors import StoreUnavailable
 from bothends.repairs.errors import TooSlow
 from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
-from bothends.worker.host_connections import HostConnections, Rank
+from bothends.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
 from tests.ownership.network import Network
 from tests.waiting import HANG_S
 
@@ -52,7 +52,7 @@ def select(*values: str) -> Steps[object]:
 def test_the_time_limit_of_operators_holds_where_cancel_requests_are_dropped(proxy: Proxy) -> None:
     store = open_store(proxy.url)
     with closing(store.connect()) as connection:
-        database = Database("shop", store, connection, limit_s=0.05)
+        database = AdminDatabase("shop", store, connection, limit_s=0.05)
         with pytest.raises(TooSlow):
             database.ask(select("1", "pg_sleep(5)"))
         with pytest.raises(TooSlow):
@@ -64,11 +64,11 @@ def test_the_time_limit_of_operators_holds_where_cancel_requests_are_dropped(pro
 
 
 def test_a_heartbeat_gets_the_only_connection_where_cancel_requests_are_dropped(proxy: Proxy) -> None:
-    connections, is_waiting = HostConnections(open_store(proxy.url)), threading.Event()
+    connections, is_waiting = BackgroundConnectionPool(open_store(proxy.url)), threading.Event()
     connections.max_connections, connections.lease_s = 1, 0.2
     with (
-        closing(connections.borrower(Rank.PATIENT, while_waiting=is_waiting.set, needs_name=False)) as chore,
-        closing(connections.borrower(Rank.HEARTBEAT, needs_name=False)) as heartbeat,
+        closing(connections.borrower(ConnectionPriority.PATIENT, while_waiting=is_waiting.set, needs_name=False)) as chore,
+        closing(connections.borrower(ConnectionPriority.HEARTBEAT, needs_name=False)) as heartbeat,
         ThreadPoolExecutor(1) as pool,
     ):
         slow = pool.submit(chore.execute, Sql("select pg_sleep(5)"))

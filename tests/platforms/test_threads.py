@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 import bothends
-from bothends.brokers.client_thread import ClientThreads
+from bothends.brokers.client_thread import ClientThreadPool
 from bothends.brokers.time_limit import is_polling, poll_limit
 from tests.waiting import HANG_S
 
@@ -28,7 +28,7 @@ class InheritingThread(threading.Thread):
 
 def test_a_client_thread_does_not_keep_the_deadline_of_the_poll_that_started_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Once that deadline had passed, each request to SQS had a hundredth of a second."""
-    threads = ClientThreads(lambda: SimpleNamespace(close=lambda: None), 1, "take", lambda: None)
+    threads = ClientThreadPool(lambda: SimpleNamespace(close=lambda: None), 1, "take", lambda: None)
     with monkeypatch.context() as patch, poll_limit(0):
         if not getattr(sys.flags, "thread_inherit_context", False):
             patch.setattr(threading, "Thread", InheritingThread)

@@ -95,7 +95,7 @@ MAY_USE = {
     "stores/groups.py:store_all": "an UPDATE from a locked join; a store overrides the method",
     "stores/resend_plan.py:add": "a temporary SQLite file, whichever the store is",
 }
-"""Where shared code has such SQL, with the reason. The list may only become shorter: use the helpers of ``SqlTexts``."""
+"""Where shared code has such SQL, with the reason. The list may only become shorter: use the helpers of ``SqlBuilder``."""
 
 
 def texts(node: ast.AST, place: str = "") -> Iterator[tuple[str, str]]:

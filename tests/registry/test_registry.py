@@ -26,7 +26,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_tools import protoc
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Service, event, running
-from bothends.admin.contracts import Contract, compare
+from bothends.admin.contracts import EventContractCheck, compare
 from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
@@ -34,12 +34,12 @@ from bothends.codecs.cloudevents import pack_headers
 from bothends.codecs.confluent import format_of, subject_of
 from bothends.codecs.outbox_rows import outbox_row
 from bothends.config.urls import normal_registry
-from bothends.core.compatibility import Compat, breaks
+from bothends.core.compatibility import SchemaCompatibilityMode, breaks
 from bothends.errors import RegistryError
 from bothends.events import describe
 from bothends.message import Record
-from bothends.registry import Registry
-from bothends.relay.events import Rejected, TopicAway
+from bothends.registry import ConfluentRegistryClient
+from bothends.relay.events import EventRejectedByBroker, TopicBecameUnavailable
 from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness, context
 from tests.registry.conftest import CODECS, Line, Proxy, paid
@@ -61,7 +61,7 @@ def add(rig: Rig, added: object, id: str) -> None:
 def register(url: str, cls: Any) -> int:
     declared = describe(cls)
     format = format_of(declared)
-    return Registry(url).register(subject_of(declared, declared.topic), format.kind, format.text, wait_s=60)
+    return ConfluentRegistryClient(url).register(subject_of(declared, declared.topic), format.kind, format.text, wait_s=60)
 
 
 def record(desk: Desk, added: object, schema_id: int, id: str = "1") -> Record:
@@ -73,7 +73,7 @@ def restarted(desk: Desk, cls: Any, url: str, handler: Any = None, **options: An
     """Declares the consumer, with an empty cache. Returns the list of the events that it handles."""
     seen: list[Any] = []
     desk.declare(handler or (lambda one: seen.append(one)), event=cls, **options)
-    desk._config = replace(desk.config, registry=Registry(url))
+    desk._config = replace(desk.config, registry=ConfluentRegistryClient(url))
     return seen
 
 
@@ -92,7 +92,7 @@ def test_confluent_reads_ours_and_we_read_confluents(codec: str, sqlite: Rig, re
         read = JSONDeserializer(None, schema_registry_client=client, conf=BY_TOPIC)
     sqlite.broker.create_topic(topic, 1)
     add(sqlite, cls(*VALUES), "1")
-    sqlite.start(registry=Registry(registry_url))
+    sqlite.start(registry=ConfluentRegistryClient(registry_url))
     [ours] = sqlite.until(lambda: sqlite.records(topic))
     assert read(ours.value, context) == value
     assert int.from_bytes(ours.value[:5]) == client.get_latest_version(f"{topic}-order.placed.v1").schema_id
@@ -153,9 +153,9 @@ def test_without_an_id_a_topic_waits_in_order_at_no_cost(rig: Rig, proxy: Proxy,
     add(rig, cls(*VALUES), "2")
     rig.add(topic, b"o1", b"{}", id="3")
     rig.add("other", b"o1", b"{}")
-    relay = rig.start(registry=Registry(proxy.url))
+    relay = rig.start(registry=ConfluentRegistryClient(proxy.url))
     rig.until(lambda: rig.bodies("other") and [row[1:3] for row in rig.held()] == [("unavailable", 0)] * 2)
-    assert relay.saw(TopicAway)[0].reason in (reason, "registry")  # a refusal may come too late for the first try
+    assert relay.saw(TopicBecameUnavailable)[0].reason in (reason, "registry")  # a refusal may come too late for the first try
     assert set(rig.bodies(topic)) == {b"{}"}
     proxy.api.put(config, json={"compatibility": "NONE"}).raise_for_status()
     proxy.open.set()
@@ -163,7 +163,7 @@ def test_without_an_id_a_topic_waits_in_order_at_no_cost(rig: Rig, proxy: Proxy,
     proxy.status = 500  # the id is cached now
     add(rig, cls(*VALUES), "4")
     rig.until(lambda: list(dict.fromkeys(dict(r.headers)["ce_id"] for r in rig.records(topic))) == [b"1", b"2", b"3", b"4"])
-    assert not relay.saw(Rejected)
+    assert not relay.saw(EventRejectedByBroker)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -315,8 +315,8 @@ def test_renumbered_values_of_a_protobuf_enum_are_a_break() -> None:
         format_of(describe(paid("protobuf", "t", methods=methods))).contract
         for methods in (("CARD", "CASH"), ("CARD", "CASH", "BIZUM"), ("CARD", "BIZUM", "CASH"))
     )  # the last would read CASH as BIZUM
-    assert breaks(old, appended, Compat.BACKWARD, 1) == []
-    assert "changed the numbers of `method`" in "".join(breaks(old, inserted, Compat.BACKWARD, 1))
+    assert breaks(old, appended, SchemaCompatibilityMode.BACKWARD, 1) == []
+    assert "changed the numbers of `method`" in "".join(breaks(old, inserted, SchemaCompatibilityMode.BACKWARD, 1))
 
 
 async def test_each_format_travels_over_kafka(
@@ -396,7 +396,7 @@ def test_maps_unions_times_and_bytes_arrive(desk: Desk, registry_url: str, topic
     assert seen == [sent]
 
 
-def contract(cls: Any, folder: Path, compat: Compat) -> Contract:
+def contract(cls: Any, folder: Path, compat: SchemaCompatibilityMode) -> EventContractCheck:
     def handler(_: Any) -> None: ...
 
     service, handler.__module__ = Service("orders"), "none"
@@ -406,7 +406,7 @@ def contract(cls: Any, folder: Path, compat: Compat) -> Contract:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-@pytest.mark.parametrize("compat", list(Compat))
+@pytest.mark.parametrize("compat", list(SchemaCompatibilityMode))
 @pytest.mark.parametrize("before", [None, str], ids=["new optional field", "other type"])
 def test_contracts_and_the_registry_give_the_same_verdict(
     api: httpx.Client,
@@ -415,7 +415,7 @@ def test_contracts_and_the_registry_give_the_same_verdict(
     tmp_path: Path,
     monkeypatch: Any,
     codec: str,
-    compat: Compat,
+    compat: SchemaCompatibilityMode,
     before: Any,
 ) -> None:
     monkeypatch.setenv("BOTHENDS_REGISTRY_URL", registry_url)
@@ -426,7 +426,11 @@ def test_contracts_and_the_registry_give_the_same_verdict(
     register(registry_url, old)
     api.put(f"/config/{topic}-order.placed.v1", json={"compatibility": compat.upper()}).raise_for_status()
     breaks = contract(new, tmp_path, compat).breaks
-    if before is None and (compat is Compat.BACKWARD or codec == "avro" or (codec, compat) == ("protobuf", Compat.FULL)):
+    if before is None and (
+        compat is SchemaCompatibilityMode.BACKWARD
+        or codec == "avro"
+        or (codec, compat) == ("protobuf", SchemaCompatibilityMode.FULL)
+    ):
         assert breaks == []
         register(registry_url, new)
         return
@@ -437,10 +441,10 @@ def test_contracts_and_the_registry_give_the_same_verdict(
 
 
 def test_a_ping_notices_a_refused_login(proxy: Proxy) -> None:
-    Registry(proxy.url).ping()
+    ConfluentRegistryClient(proxy.url).ping()
     proxy.status = 403
     with pytest.raises(RegistryError, match="403"):
-        Registry(proxy.url).ping()
+        ConfluentRegistryClient(proxy.url).ping()
 
 
 def test_a_worker_asks_the_registry_which_protobuf_message_it_has(desk: Desk, registry_url: str, topic: str) -> None:
@@ -462,10 +466,10 @@ def test_a_worker_asks_the_registry_which_protobuf_message_it_has(desk: Desk, re
 @pytest.mark.parametrize("codec", CODECS)
 def test_a_schemas_id_may_be_in_a_header(desk: Desk, registry_url: str, topic: str, codec: str, monkeypatch: Any) -> None:
     """The tests' registry has no GUIDs, so the path for one is led to the schema's id."""
-    cls, guid, exchange = paid(codec, topic), uuid4(), Registry._exchange
+    cls, guid, exchange = paid(codec, topic), uuid4(), ConfluentRegistryClient._exchange
     schema_id, seen = register(registry_url, cls), restarted(desk, cls, registry_url)
     monkeypatch.setattr(
-        Registry,
+        ConfluentRegistryClient,
         "_exchange",
         lambda self, path, request: exchange(
             self, path.replace(f"/schemas/guids/{guid}", f"/schemas/ids/{schema_id}"), request

@@ -24,13 +24,13 @@ from bothends.config.settings import Source
 from bothends.core.backoff import Backoff
 from bothends.core.lanes import lane
 from bothends.core.retry import Retry
-from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
 from bothends.stores import Store, open_store
 from bothends.stores.postgresql import relay_rows
 from bothends.stores.postgresql.connection import UNANSWERED
-from bothends.stores.postgresql.wal.slots import SlotSteps
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
 from bothends.system.wakeup import database_of, notify
@@ -141,7 +141,7 @@ class Rig:
         self._count = 0
         if stage:
             self.connection.driver.execute("pragma synchronous = off")
-            lend_to_sqlite(self.connection.driver, stage.simulation.clock)
+            install_sqlite_clock(self.connection.driver, stage.simulation.clock)
 
     def table(self, name: str) -> str:
         return f"bothends_{name}" if self.sqlite else f"bothends.{name}"
@@ -290,7 +290,7 @@ def _emptied(store: Store) -> None:
     )
     until(lambda: not connection.execute(in_use).rows)  # the server gives a slot up a moment after its relay has stopped
     for messages in (False, True):
-        slots = SlotSteps(store.schema, messages=messages)
+        slots = ReplicationSlotSteps(store.schema, messages=messages)
         name = run(slots.name(), connection)
         run(slots.drop(name), connection)
         run(slots.drop_publication(), connection)

@@ -10,11 +10,11 @@ import pytest
 
 from bothends.brokers.contract import BatchReport
 from bothends.core.relay_rules import PAGE_BYTES
-from bothends.relay.events import LanesChanged, Published, SourceChanged
-from bothends.relay.page_fetcher import PageFetcher
+from bothends.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
+from bothends.relay.page_fetcher import OutboxPageFetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
-from bothends.stores.postgresql.relay_connection import RelayExecutor
-from bothends.stores.steps import Result, Sql
+from bothends.stores.postgresql.relay_connection import RelaySqlExecutor
+from bothends.stores.steps import Sql, SqlResult
 from tests.relay.conftest import NEVER_S, Rig
 from tests.wired import write_manifests_every
 
@@ -25,7 +25,7 @@ def statements(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     counted: Counter[str] = Counter()
     original = PostgresqlConnection.execute
 
-    def execute(self: PostgresqlConnection, statement: Sql, /) -> Result:
+    def execute(self: PostgresqlConnection, statement: Sql, /) -> SqlResult:
         counted[statement.text[:60]] += 1
         return original(self, statement)
 
@@ -51,7 +51,7 @@ def test_a_full_page_costs_two_statements(pg: Rig, statements: Counter[str]) -> 
     fill(pg, rows)
     statements.clear()
     relay = pg.start(batch_max=2000, renew_s=NEVER_S / 4, poll_busy_s=NEVER_S, poll_idle_s=NEVER_S)
-    pg.until(lambda: sum(p.records for p in relay.saw(Published)) == rows)
+    pg.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == rows)
     relay.stop()
     assert sum(statements.values()) <= rows * 0.01, statements
 
@@ -89,7 +89,7 @@ def test_memory_does_not_grow_with_the_backlog(pg: Rig, monkeypatch: pytest.Monk
     tracemalloc.start()
     try:
         relay = pg.start(batch_max=2000)
-        pg.until(lambda: sum(p.records for p in relay.saw(Published)) == 10_000)
+        pg.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == 10_000)
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -101,10 +101,10 @@ def test_a_page_of_large_bodies_is_cut_and_nothing_behind_the_cut_is_lost(rig: R
     rig.broker.create_topic("t", 1)
     relay = rig.start(batch_max=2000)
     rig.add("t", b"k", *(b"%d" % n for n in range(300)))
-    rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 300)
+    rig.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == 300)
     bodies = [b"%02d" % n + bytes(900_000) if n % 3 else None for n in range(60)]
     rig.add("t", b"k", *bodies)  # type: ignore[arg-type]
-    rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 360)
+    rig.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == 360)
     assert rig.bodies("t")[300:] == bodies
     sizes = [sum(len(record.value or b"") for record in batch) for batch in rig.broker.sent]
     assert max(sizes) <= PAGE_BYTES + 900_002
@@ -119,7 +119,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return lambda self, statement: (texts.append(statement.text), plain(self, statement))[1]
 
     for name in ("execute", "ask"):
-        monkeypatch.setattr(RelayExecutor, name, noting(getattr(RelayExecutor, name)))
+        monkeypatch.setattr(RelaySqlExecutor, name, noting(getattr(RelaySqlExecutor, name)))
     return texts
 
 
@@ -149,8 +149,8 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
     poll_s = NEVER_S if source == "pg" else 0.01
     started = [rig.start(poll_idle_s=poll_s, poll_busy_s=poll_s, renew_s=0.02) for _ in range(relays)]
     rig.until(lambda: rig.sql("select count(*) from bothends.delayed") == [(1,)])
-    rig.until(lambda: all([one.lanes for one in relay.saw(LanesChanged)][-1:] == [64 // relays] for relay in started))
-    rig.until(lambda: source == "pg" or "wal" in [one.source for one in started[0].saw(SourceChanged)])
+    rig.until(lambda: all([one.lanes for one in relay.saw(RelayLanesChanged)][-1:] == [64 // relays] for relay in started))
+    rig.until(lambda: source == "pg" or "wal" in [one.source for one in started[0].saw(RelaySourceChanged)])
     others = [text for text in in_ten_renewals(rig, sent) if "relays set" not in text and "pg_logical_emit" not in text]
     assert all(".sessions" in text for text in others), Counter(text[:80] for text in others)
     assert len(others) < 10 + relays
@@ -158,8 +158,8 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
 
 def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
     polls: list[int] = []
-    plain = PageFetcher.next_page
-    monkeypatch.setattr(PageFetcher, "next_page", lambda self: (polls.append(len(sent)), plain(self))[1])
+    plain = OutboxPageFetcher.next_page
+    monkeypatch.setattr(OutboxPageFetcher, "next_page", lambda self: (polls.append(len(sent)), plain(self))[1])
     pg.haste.setattr("bothends.relay.table_source._STORE_IDLE_CURSORS_S", NEVER_S)
     write_manifests_every(pg.haste, NEVER_S)
     pg.haste.setattr("bothends.relay.retries._SURVEY_INTERVAL_S", 0.001)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from bothends.errors import Blame
-from bothends.relay.events import DeadLettered, Registered
+from bothends.relay.events import OutboxEventDeadLettered, RelayRegistered
 from tests.relay.conftest import NEVER_S, Rig
 from tests.relay.unruly import refuse
 
@@ -37,7 +37,7 @@ def test_a_due_event_waits_behind_its_held_key(rig: Rig) -> None:
     rig.add("t", b"k", b"bad")
     rig.add("t", b"k", b"due", due_in_s=0.2)
     relay = rig.start()
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.until(lambda: [row[:2] for row in rig.held()] == [(b"bad", "dead"), (b"due", "behind")])
     rig.broker.judge = lambda record: None
     rig.sql(f"update {rig.table('held')} set owner_request = 'retry' where state = 'dead' returning seq")
@@ -70,7 +70,9 @@ def test_an_event_that_is_delayed_and_held_goes_out_once_more_and_stops_nobody(r
     rig.add("t", b"k", b"bad")
     rig.add("t", b"k", b"due", due_in_s=NEVER_S)
     running = rig.start()
-    rig.until(lambda: running.saw(DeadLettered) and rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)])
+    rig.until(
+        lambda: running.saw(OutboxEventDeadLettered) and rig.sql(f"select count(*) from {rig.table('delayed')}") == [(1,)]
+    )
     fields = "seq, lane, id, source, type, topic, key, body, content_type, time, version, attributes, headers"
     held, delayed = rig.table("held"), rig.table("delayed")
     rig.sql(f"insert into {held} ({fields}, state) select {fields}, 'behind' from {delayed} returning seq")
@@ -80,7 +82,7 @@ def test_an_event_that_is_delayed_and_held_goes_out_once_more_and_stops_nobody(r
     rig.sql(f"update {held} set owner_request = 'retry' where state = 'dead' returning seq")
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"bad", b"due"]
-    assert len(running.saw(Registered)) == 1
+    assert len(running.saw(RelayRegistered)) == 1
 
 
 def test_a_delayed_event_that_is_rejected_is_tried_alone_and_counted(rig: Rig) -> None:
@@ -122,7 +124,7 @@ def test_a_key_that_is_free_again_does_not_hasten_what_is_due_later(rig: Rig) ->
     rig.broker.judge = lambda record: refuse(Blame.MESSAGE, "invalid") if record.value == b"bad" else None
     relay = rig.start()
     rig.add("t", b"k", b"bad")
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.add("t", b"k", b"later", due_in_s=NEVER_S)
     rig.add("t", b"k", b"behind")
     rig.until(lambda: [row[0] for row in rig.held()] == [b"bad", b"behind"])

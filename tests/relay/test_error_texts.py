@@ -8,7 +8,7 @@ import pytest
 
 from bothends.core.redaction import SEARCHED_MAX, Redactor
 from bothends.errors import Blame, PublishError
-from bothends.relay.events import DeadLettered, StoreLost
+from bothends.relay.events import OutboxEventDeadLettered, RelayDatabaseUnavailable
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.relay.conftest import Rig
@@ -19,8 +19,8 @@ def stored(rig: Rig, text: str) -> str:
     rig.broker.judge = lambda record: PublishError(text, blame=Blame.MESSAGE, reason="policy")
     rig.add("t", b"k", b"1")
     relay = rig.start()
-    rig.until(lambda: relay.saw(DeadLettered) or relay.saw(StoreLost))
-    assert not relay.saw(StoreLost)
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered) or relay.saw(RelayDatabaseUnavailable))
+    assert not relay.saw(RelayDatabaseUnavailable)
     return str(rig.sql(f"select error from {rig.table('held')}")[0][0])
 
 

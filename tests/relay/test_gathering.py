@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.linger import LINGER_S, Linger
+from bothends.core.linger import LINGER_S, RelayLingerPolicy
 from tests.relay.conftest import Rig
 
 PAGE_S = 0.001
@@ -12,7 +12,7 @@ PAGE_S = 0.001
 
 def pages_of_a_stream(per_s: int, seconds: int = 10, page_max: int = 2000) -> list[int]:
     """Returns the sizes of the pages, if events come whatever the relay does."""
-    linger, now_s, sent, pages = Linger(page_max), 0.0, 0, []
+    linger, now_s, sent, pages = RelayLingerPolicy(page_max), 0.0, 0, []
     while now_s < seconds:
         if events := min(page_max, int(now_s * per_s) - sent):
             linger.record_page(events, now_s)
@@ -37,7 +37,7 @@ def test_a_backlog_does_not_wait(page_max: int) -> None:
 
 @pytest.mark.parametrize("callers", [1, 4])
 def test_callers_that_wait_for_each_answer_keep_their_rate(callers: int) -> None:
-    linger, now_s, answered = Linger(2000), 0.0, 0
+    linger, now_s, answered = RelayLingerPolicy(2000), 0.0, 0
     while now_s < 60:
         linger.record_page(callers, now_s)
         now_s, answered = max(now_s + 0.005, linger.until_s), answered + 1
@@ -45,7 +45,7 @@ def test_callers_that_wait_for_each_answer_keep_their_rate(callers: int) -> None
 
 
 def test_the_pauses_end_with_the_stream() -> None:
-    linger = Linger(2000)
+    linger = RelayLingerPolicy(2000)
     for number in range(1000):
         linger.record_page(1, number / 500)
     assert linger.until_s > 2
@@ -59,7 +59,7 @@ def test_only_a_database_gets_fewer_pages(
 ) -> None:
     monkeypatch.setattr("tests.relay.simulated.STEP_S", 0.004)
     if is_database:
-        monkeypatch.setattr("bothends.relay.lease.GivesReceipts", object)
+        monkeypatch.setattr("bothends.relay.lease.BrokerWithPublishReceipts", object)
     sqlite.broker.create_topic("t", 1)
     sqlite.until(sqlite.start().ready.is_set)
     assert sqlite.stage is not None

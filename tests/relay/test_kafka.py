@@ -20,7 +20,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from bothends.brokers import open_broker
 from bothends.brokers.kafka.publisher import KafkaPublisher
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import DeadLettered, Published, TopicAway
+from bothends.relay.events import OutboxEventDeadLettered, RecordsPublished, TopicBecameUnavailable
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database
@@ -249,8 +249,8 @@ def test_kafka_refuses_one_large_event_and_the_others_arrive(store: Store, kafka
             body = b"7" * 1_500_000 if n == 30 else b"%d" % n
             connection.execute(INSERT, [f"large {n} {topic_prefix}", kafka.topic, b"key %d" % (n % 20), body])
     with relaying(store, kafka) as seen:
-        until(lambda: any(isinstance(event, DeadLettered) for event in seen))
-        until(lambda: sum(event.records for event in seen if isinstance(event, Published)) == 58)
+        until(lambda: any(isinstance(event, OutboxEventDeadLettered) for event in seen))
+        until(lambda: sum(event.records for event in seen if isinstance(event, RecordsPublished)) == 58)
     found = kafka.all_by_key()
     assert found == {b"key %d" % n: [m for m in (n, n + 20, n + 40) if m not in (30, 50)] for n in range(20)}
     with psycopg.connect(store.url, autocommit=True) as connection:
@@ -277,8 +277,8 @@ def test_an_event_above_the_topics_own_limit_is_to_blame_and_not_the_broker(
             body = b"7" * 5_000 if n == 10 else b"%d" % n
             connection.execute(INSERT, [f"limit {n} {topic_prefix}", kafka.topic, b"key %d" % n, body])
     with relaying(store, kafka) as seen:
-        until(lambda: any(isinstance(event, DeadLettered) for event in seen))
-        until(lambda: sum(event.records for event in seen if isinstance(event, Published)) == 19)
+        until(lambda: any(isinstance(event, OutboxEventDeadLettered) for event in seen))
+        until(lambda: sum(event.records for event in seen if isinstance(event, RecordsPublished)) == 19)
     assert kafka.all_by_key() == {b"key %d" % n: [n] for n in range(20) if n != 10}
     with psycopg.connect(store.url, autocommit=True) as connection:
         held = connection.execute("select length(body), state, reason, attempts from bothends.held").fetchall()
@@ -325,6 +325,9 @@ def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_to
         for n, topic in enumerate(["no such name", f"{topic_prefix}missing", kafka.topic]):
             connection.execute(INSERT, [f"event {n}", topic, b"key", b"%d" % n])
     with relaying(store, kafka, batch_max=2) as seen:
-        until(lambda: any(isinstance(event, Published) and event.records for event in seen))
+        until(lambda: any(isinstance(event, RecordsPublished) and event.records for event in seen))
     assert kafka.all_by_key() == {b"key": [2]}
-    assert {event.topic for event in seen if isinstance(event, TopicAway)} == {"no such name", f"{topic_prefix}missing"}
+    assert {event.topic for event in seen if isinstance(event, TopicBecameUnavailable)} == {
+        "no such name",
+        f"{topic_prefix}missing",
+    }

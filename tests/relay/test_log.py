@@ -13,14 +13,20 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.core.relay_rules import EVERY_LANE, Stream
-from bothends.core.snapshots import Snapshot
-from bothends.relay.events import Fenced, Published, Registered, SourceChanged, StoreLost
-from bothends.relay.wal.source import Phase, WalSource
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor
+from bothends.core.snapshots import PostgresqlSnapshot
+from bothends.relay.events import (
+    RecordsPublished,
+    RelayDatabaseUnavailable,
+    RelayLeaseLost,
+    RelayRegistered,
+    RelaySourceChanged,
+)
+from bothends.relay.wal.source import WalSource, WalSourcePhase
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.stores.postgresql.relay_connection import RelayExecutor
-from bothends.stores.postgresql.wal.relay_log import LogSteps
+from bothends.stores.postgresql.relay_connection import RelaySqlExecutor
+from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
 from tests.relay.conftest import NEVER_S, Rig, Running
@@ -30,17 +36,17 @@ pytestmark = pytest.mark.needs("postgresql")
 
 
 def source(running: Running) -> str:
-    return running.saw(SourceChanged)[-1].source if running.saw(SourceChanged) else ""
+    return running.saw(RelaySourceChanged)[-1].source if running.saw(RelaySourceChanged) else ""
 
 
 def reason(running: Running) -> str:
-    return running.saw(SourceChanged)[-1].reason
+    return running.saw(RelaySourceChanged)[-1].reason
 
 
 def polled(running: Running, because: str = "", *, since: int = 0) -> bool:
     """Whether it has polled for that reason after its first ``since`` events, for however short a time."""
     return any(
-        isinstance(event, SourceChanged) and event.source == "poll" and because in event.reason
+        isinstance(event, RelaySourceChanged) and event.source == "poll" and because in event.reason
         for event in running.events[since:]
     )
 
@@ -153,7 +159,7 @@ def test_what_was_there_before_the_slot_comes_first_and_everything_once(pg_log: 
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"1", b"2", b"3", b"4"]
     running.stop()
-    assert sum(event.records for event in running.saw(Published)) == 4
+    assert sum(event.records for event in running.saw(RecordsPublished)) == 4
 
 
 def test_rolled_back_and_savepoints_and_empty_and_null_bodies(pg_log: Rig, other: Connection) -> None:
@@ -270,8 +276,8 @@ def test_one_reads_the_others_stand_by_and_take_over(pg_log: Rig) -> None:
         reader = second if source(second) == "wal" else third
         writer.await_more()
         pg_log.until(lambda: pg_log.sql("delete from bothends.relays where source = 'wal' returning id"))
-        pg_log.until(lambda: reader.saw(Fenced))
-        pg_log.until(lambda: len(reader.saw(Registered)) == 2)
+        pg_log.until(lambda: reader.saw(RelayLeaseLost))
+        pg_log.until(lambda: len(reader.saw(RelayRegistered)) == 2)
         pg_log.until(lambda: sorted((source(second), source(third))) == ["standby", "wal"])
         writer.await_more()
 
@@ -294,7 +300,7 @@ def test_a_connection_that_ends_while_lanes_are_claimed_wakes_nobody(
     turns, plain = Counter[float](), WalSource.wait_for_events
 
     def wait(self: WalSource, wake_up: Any, until: float) -> bool:
-        if self.phase is Phase.CLAIMING:
+        if self.phase is WalSourcePhase.CLAIMING:
             turns[until] += 1  # by the time of the next renewal
         return plain(self, wake_up, until)
 
@@ -321,7 +327,7 @@ def test_a_slot_that_keeps_too_much_is_dropped_and_polling_takes_over(pg_log: Ri
         bulk = pg_log.store.connect(name="bulk")
         bulk.execute(Sql("create table bulk (x text)", rows=False))
         bulk.execute(Sql("insert into bulk select repeat('x', 1000) from generate_series(1, 25000)", rows=False))
-        pg_log.until(lambda: any("budget" in event.reason for event in running.saw(SourceChanged)))
+        pg_log.until(lambda: any("budget" in event.reason for event in running.saw(RelaySourceChanged)))
         pg_log.until(lambda: slots(pg_log) == [] or source(running) == "poll")
         writer.await_more()
         other.rollback()
@@ -345,7 +351,7 @@ def bulky(pg_log: Rig, other: Connection) -> Iterator[None]:
 @pytest.mark.parametrize("told", ["poll", "message", "auto"])
 def test_a_slot_that_was_left_behind_is_dropped_by_those_who_do_not_read_it(pg_log: Rig, other: Connection, told: str) -> None:
     """From wal to poll: nobody else would watch what it keeps."""
-    steps = LogSteps(pg_log.store.schema)
+    steps = WalRelaySteps(pg_log.store.schema)
     slot, retained = run(steps.unwanted(), other)
     assert [slot] == [name for name, _ in slots(pg_log)]
     assert retained > 16 * 2**20
@@ -361,14 +367,14 @@ def test_a_slot_that_was_left_behind_stays_within_the_budget_or_while_somebody_w
 ) -> None:
     monkeypatch.setattr("bothends.relay.wal.source.WATCH_S", 0.0)
     asked: list[tuple[str, int]] = []
-    unwanted = LogSteps.unwanted
+    unwanted = WalRelaySteps.unwanted
 
-    def counting(self: LogSteps) -> Steps[tuple[str, int]]:
+    def counting(self: WalRelaySteps) -> Steps[tuple[str, int]]:
         found = yield from unwanted(self)
         asked.append(found)
         return found
 
-    monkeypatch.setattr(LogSteps, "unwanted", counting)
+    monkeypatch.setattr(WalRelaySteps, "unwanted", counting)
     ample_mb = 8_000
     poller = pg_log.start(source="poll", wal_budget_mb=ample_mb)
     pg_log.until(lambda: len(asked) > 2)
@@ -390,7 +396,7 @@ def test_the_slot_on_record_is_another_database_s_in_a_copy(pg_log: Rig, other: 
     apply(copy)
     connection = copy.connect(name="test")
     connection.execute(Sql("update bothends.relay_log set slot = :slot where not messages", {"slot": slot}, rows=False))
-    assert run(LogSteps(copy.schema).unwanted(), connection) == (slot, 0)
+    assert run(WalRelaySteps(copy.schema).unwanted(), connection) == (slot, 0)
     connection.close()
 
 
@@ -403,7 +409,7 @@ def test_a_poller_that_may_not_drop_the_slot_says_so_and_goes_on(
     pg_log.until(lambda: caplog.text.count("slot_not_dropped") >= 2)
     pg_log.add("t", b"k", b"1")
     pg_log.until(lambda: pg_log.bodies("t") == [b"1"])
-    assert len(running.saw(Registered)) == 1
+    assert len(running.saw(RelayRegistered)) == 1
 
 
 def test_an_idle_outbox_keeps_no_log_of_a_busy_database(pg_log: Rig, other: Connection) -> None:
@@ -470,7 +476,7 @@ def test_a_role_that_may_not_replicate_polls_and_says_why(pg_log: Rig, plain: St
     pg_log.broker.create_topic("t", 1)
     pg_log.add("t", b"k", b"1")
     running = start_plain(pg_log, plain)
-    pg_log.until(lambda: running.saw(SourceChanged) and "REPLICATION" in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceChanged) and "REPLICATION" in reason(running))
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"1"]
 
@@ -481,7 +487,7 @@ def test_a_role_that_may_not_publish_says_what_the_owner_must_run(
 ) -> None:
     other.execute(Sql(f"alter role {urlsplit(plain.url).username} replication", rows=False))
     running = start_plain(pg_log, plain, source=told)
-    pg_log.until(lambda: running.saw(SourceChanged) and "let " in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceChanged) and "let " in reason(running))
     statement = reason(running).partition(" run: ")[2]
     assert statement.startswith("create publication")
     other.execute(Sql(statement, rows=False))
@@ -501,8 +507,8 @@ def test_a_stand_by_that_may_not_drop_a_slot_goes_on_standing_by(
     bulk.execute(Sql("insert into bulk select repeat('x', 1000) from generate_series(1, 25000)", rows=False))
     running = start_plain(pg_log, plain, wal_budget_mb=16)
     pg_log.until(lambda: caplog.text.count("slot_not_dropped") >= 2)
-    assert len(running.saw(Registered)) == 1
-    assert not running.saw(StoreLost)
+    assert len(running.saw(RelayRegistered)) == 1
+    assert not running.saw(RelayDatabaseUnavailable)
     assert source(running) == "standby"
     other.rollback()
     bulk.execute(Sql("drop table bulk", rows=False))
@@ -535,16 +541,16 @@ def test_reading_asks_the_database_for_nothing_per_page(
     pg_log.until(pg_log.drained)
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
         pg_log.haste.setattr(f"bothends.relay.wal.reader.{name}", NEVER_S)
-    execute = RelayExecutor.execute
+    execute = RelaySqlExecutor.execute
 
-    def counting(self: RelayExecutor, statement: Sql, /) -> Any:
+    def counting(self: RelaySqlExecutor, statement: Sql, /) -> Any:
         asked.append(statement.text)
         return execute(self, statement)
 
-    monkeypatch.setattr(RelayExecutor, "execute", counting)
+    monkeypatch.setattr(RelaySqlExecutor, "execute", counting)
     for n in range(200):
         pg_log.add("t", b"k", b"%d" % n)
-    pg_log.until(lambda: sum(event.records for event in running.saw(Published)) >= 201)
+    pg_log.until(lambda: sum(event.records for event in running.saw(RecordsPublished)) >= 201)
     assert not [text for text in asked if "outbox o" in text or "unnest(:hwms" in text]
     assert len([text for text in asked if "pg_logical_emit_message" in text]) <= 2, "those that were due before"
 
@@ -562,14 +568,14 @@ def test_the_slot_of_wal_is_on_record_after_auto_and_before(pg_log: Rig) -> None
 
 def test_what_a_slot_does_not_show_is_polled_before_it_is_read() -> None:
     """A commit may be in the log before it is visible: then neither a later snapshot nor a position tells. The seam does."""
-    fetcher = SimpleNamespace(lanes=EVERY_LANE, caught_up=True, streams=[Stream(EVERY_LANE, 5, "7:9:7")])
+    fetcher = SimpleNamespace(lanes=EVERY_LANE, caught_up=True, streams=[LaneGroupCursor(EVERY_LANE, 5, "7:9:7")])
     log = WalSource.__new__(WalSource)
     log._pipeline = SimpleNamespace(fetcher=fetcher)  # type: ignore[assignment]
     log._reads_messages = False
-    log.phase = Phase.CLAIMING
-    log._slot_snapshot = Snapshot.parse("8:8:")  # 7 had committed, by the log, when the slot was made
+    log.phase = WalSourcePhase.CLAIMING
+    log._slot_snapshot = PostgresqlSnapshot.parse("8:8:")  # 7 had committed, by the log, when the slot was made
     assert not log.is_polling_suspended
-    fetcher.streams = [Stream(EVERY_LANE, 5, "9:9:")]
+    fetcher.streams = [LaneGroupCursor(EVERY_LANE, 5, "9:9:")]
     assert log.is_polling_suspended
     fetcher.caught_up = False
     assert not log.is_polling_suspended
@@ -632,7 +638,7 @@ def test_a_publication_that_does_not_show_the_outbox_is_not_read(pg_log: Rig, de
     pg_log.sql(f"do $$ begin create publication {PUBLICATION} {definition}; end $$")
     running = pg_log.start()
     pg_log.add("t", b"k", b"1", b"2")
-    pg_log.until(lambda: running.saw(SourceChanged) and "does not publish" in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceChanged) and "does not publish" in reason(running))
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"1", b"2"]
     assert slots(pg_log) == []

@@ -15,11 +15,11 @@ from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.errors import Blame
 from bothends.message import Record
-from bothends.relay.events import BrokerPaused, Published, SourceChanged
-from bothends.relay.pipeline import Pipeline
+from bothends.relay.events import PublishingPaused, RecordsPublished, RelaySourceChanged
+from bothends.relay.pipeline import PublishPipeline
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, pack, prefix
 from bothends.stores.steps import Sql
-from bothends.system.wakeup import WakeUp
+from bothends.system.wakeup import RelayWakeUpListener
 from tests.relay.conftest import Rig, Running
 from tests.relay.test_log import drop_slot, end_sender, reason, slots, source
 from tests.relay.unruly import UnrulyPublisher, refuse
@@ -87,7 +87,7 @@ def test_messages_arrive_in_commit_order_and_rolled_back_ones_never(rig: Rig) ->
     other.commit()
     other.close()
     rig.until(lambda: rig.bodies("t") == [b"1", b"2", b"3"])
-    rig.until(lambda: sum(event.records for event in running.saw(Published)) == 3)
+    rig.until(lambda: sum(event.records for event in running.saw(RecordsPublished)) == 3)
     assert rig.sql("select count(*) from bothends.outbox") == [(0,)]
 
 
@@ -119,7 +119,7 @@ def test_while_no_relay_runs_the_slot_keeps_them(rig: Rig) -> None:
     say(rig, "t", b"k", b"3")
     rig.until(lambda: arrived(rig, b"0", b"1", b"2", b"3"))
     second.stop()  # it reports what it has published after that is in the topic
-    assert sum(event.records for event in second.saw(Published)) == 3  # not the first one again
+    assert sum(event.records for event in second.saw(RecordsPublished)) == 3  # not the first one again
 
 
 def test_no_message_is_lost_when_the_wal_sender_is_ended_again_and_again(rig: Rig) -> None:
@@ -234,11 +234,11 @@ def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: py
     running = reading(rig, wal_budget_mb=0)
     rig.broker.down.set()
     say(rig, "t", b"k", b"0")
-    rig.until(lambda: running.saw(BrokerPaused))
+    rig.until(lambda: running.saw(PublishingPaused))
     rig.connection.execute(Sql("alter table bothends.outbox add constraint no_two check (body <> '2')", rows=False))
     say(rig, "t", b"k", b"1")
     say(rig, "t", b"k", b"2")
-    rig.until(lambda: any("no_two" in event.reason for event in running.saw(SourceChanged)))
+    rig.until(lambda: any("no_two" in event.reason for event in running.saw(RelaySourceChanged)))
     rig.connection.execute(Sql("alter table bothends.outbox drop constraint no_two", rows=False))
     say(rig, "t", b"k", b"3")
     rig.broker.down.clear()
@@ -251,9 +251,9 @@ def test_a_refusal_amid_the_recovery_before_messages_are_put_into_the_table_stal
     """The publisher is gone by then, so nobody would ever report on the batches in flight."""
     monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
     monkeypatch.setattr("bothends.relay.pipeline._LAST_REPORTS_WAIT_S", 0.0)
-    abandon, refused = Pipeline.abandon, threading.Event()
+    abandon, refused = PublishPipeline.abandon, threading.Event()
 
-    def refuse_once(pipeline: Pipeline) -> None:
+    def refuse_once(pipeline: PublishPipeline) -> None:
         abandon(pipeline)
         if not refused.is_set():
             refused.set()
@@ -261,14 +261,14 @@ def test_a_refusal_amid_the_recovery_before_messages_are_put_into_the_table_stal
             raise psycopg.errors.ReadOnlySqlTransaction("as the renewal that follows would in a failover")
 
     rig.haste.setattr("bothends.relay.wal.source.AGAIN", Backoff(1.0, 1.0))
-    monkeypatch.setattr(Pipeline, "abandon", refuse_once)
+    monkeypatch.setattr(PublishPipeline, "abandon", refuse_once)
     reading(rig, wal_budget_mb=0)
     rig.broker.down.set()
     say(rig, "t", b"k", b"0")
     rig.until(refused.is_set)
     say(rig, "t", b"k", b"1")
     rig.until(lambda: arrived(rig, b"0", b"1"))
-    rig.until(lambda: sum(one.records for one in rig.running[0].saw(Published)) >= 2)
+    rig.until(lambda: sum(one.records for one in rig.running[0].saw(RecordsPublished)) >= 2)
 
 
 def test_what_lies_in_the_table_goes_too(rig: Rig) -> None:
@@ -288,10 +288,10 @@ def test_somebody_else_s_messages_are_theirs(rig: Rig) -> None:
 
 
 def test_a_slot_that_was_prepared_keeps_what_is_said_before_the_first_relay(rig: Rig) -> None:
-    from bothends.stores.postgresql.wal.slots import SlotSteps
+    from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
     from bothends.stores.steps import run
 
-    steps = SlotSteps("bothends", messages=True)
+    steps = ReplicationSlotSteps("bothends", messages=True)
     name = run(steps.prepare(), rig.connection)
     assert name
     assert run(steps.prepare(), rig.connection) is None  # once is enough
@@ -303,12 +303,12 @@ def test_a_slot_that_was_prepared_keeps_what_is_said_before_the_first_relay(rig:
 
 def test_a_slot_that_is_gone_is_prepared_anew_and_what_came_in_between_is_confessed(rig: Rig) -> None:
     """Messages were given up and are taken up again: from then on nothing is missed, though no relay runs."""
-    from bothends.stores.postgresql.wal.slots import SlotSteps
+    from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
     from bothends.stores.steps import run
 
     reading(rig).stop()
     drop_slot(rig)
-    assert run(SlotSteps("bothends", messages=True).prepare(), rig.connection)
+    assert run(ReplicationSlotSteps("bothends", messages=True).prepare(), rig.connection)
     say(rig, "t", b"k", b"1")
     reading(rig)
     rig.until(lambda: arrived(rig, b"1"))
@@ -317,18 +317,18 @@ def test_a_slot_that_is_gone_is_prepared_anew_and_what_came_in_between_is_confes
 
 def test_a_slot_that_schema_apply_is_still_making_is_left_to_it(rig: Rig) -> None:
     """It waits for open transactions. A relay that starts meanwhile ended it, and said that events were lost."""
-    from bothends.stores.postgresql.wal.slots import SlotSteps
+    from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
     from bothends.stores.steps import run
 
     other, maker = rig.store.connect(name="open"), rig.store.connect(name="apply")
     other.begin()
     other.execute(Sql("create temporary table old (x text)", rows=False))
     made: list[str | None] = []
-    thread = threading.Thread(target=lambda: made.append(run(SlotSteps("bothends", messages=True).prepare(), maker)))
+    thread = threading.Thread(target=lambda: made.append(run(ReplicationSlotSteps("bothends", messages=True).prepare(), maker)))
     thread.start()
     rig.until(lambda: slots(rig))
     running = rig.start()
-    rig.until(lambda: running.saw(SourceChanged) and "making the slot" in reason(running))
+    rig.until(lambda: running.saw(RelaySourceChanged) and "making the slot" in reason(running))
     other.rollback()
     thread.join(HANG_S)
     assert made == [slots(rig)[0][0]]
@@ -369,9 +369,9 @@ def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeyp
     """More waits in the log, so whoever waits for that turns without pause."""
     refused: list[float] = []
     """For each refusal, the seconds for which the relay has waited for nothing but a ring afterwards."""
-    plain, plain_wait = UnrulyPublisher.send, WakeUp.wait
+    plain, plain_wait = UnrulyPublisher.send, RelayWakeUpListener.wait
 
-    def wait(self: WakeUp, timeout_s: float, also: Any = ()) -> bool:
+    def wait(self: RelayWakeUpListener, timeout_s: float, also: Any = ()) -> bool:
         if refused and not also:
             refused[-1] += timeout_s
         return plain_wait(self, timeout_s, also)
@@ -384,7 +384,7 @@ def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeyp
 
     room = threading.Event()
     monkeypatch.setattr(UnrulyPublisher, "send", full)
-    monkeypatch.setattr(WakeUp, "wait", wait)
+    monkeypatch.setattr(RelayWakeUpListener, "wait", wait)
     running = reading(rig, batch_max=10)
     say(rig, "t", b"k", *[b"%d" % n for n in range(100)])
     rig.until(lambda: len(refused) >= 20)

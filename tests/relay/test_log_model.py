@@ -1,7 +1,7 @@
 """A model of a relay that goes to and fro between the table and the log, over histories that hypothesis makes up.
 
 The database is simulated, with the trap that it really has: a transaction is in the log, and decoded, before others can see
-it. What decides is the product's own: ``advance``, ``Snapshot.includes``, ``covers``.
+it. What decides is the product's own: ``advance``, ``PostgresqlSnapshot.includes``, ``covers``.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from bothends.core.relay_rules import EVERY_LANE, Cursor, Stream, advance
-from bothends.core.snapshots import Snapshot, covers
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, OutboxCursor, advance
+from bothends.core.snapshots import PostgresqlSnapshot, covers
 
 SEQ = 1
 LIMIT = 2
@@ -39,7 +39,7 @@ class Machine(RuleBasedStateMachine):
         self.visible: set[int] = set()
         self.done: list[int] = []
         """Everything that was handed out, in order."""
-        self.stored = Cursor(0, self.snapshot())
+        self.stored = OutboxCursor(0, self.snapshot())
         self.position: int | None = None
         self.slot: int | None = None
         """What the server would send from."""
@@ -98,16 +98,16 @@ class Machine(RuleBasedStateMachine):
     # The relay
 
     def poll_anew(self) -> None:
-        self.stream = Stream(EVERY_LANE, *self.stored)
+        self.stream = LaneGroupCursor(EVERY_LANE, *self.stored)
         self.caught_up, self.reading, self.seam = False, False, None
         self.at = 0
-        self.markers: list[tuple[int, Cursor]] = []
+        self.markers: list[tuple[int, OutboxCursor]] = []
 
     @precondition(lambda self: not self.reading)
     @rule()
     def poll(self) -> None:
         now, stream = self.snapshot(), self.stream
-        before, target = Snapshot.parse(stream.snapshot), Snapshot.parse(stream.target or now)
+        before, target = PostgresqlSnapshot.parse(stream.snapshot), PostgresqlSnapshot.parse(stream.target or now)
         late = [
             (0, seq)
             for seq, xid in self.rows()
@@ -122,7 +122,7 @@ class Machine(RuleBasedStateMachine):
         self.caught_up = not late_full and not new_full
         self.done += [row[SEQ] for row in late + (new if with_new else [])]
         if self.stream.target is None:
-            self.stored = Cursor(self.stream.hwm, self.stream.snapshot)
+            self.stored = OutboxCursor(self.stream.hwm, self.stream.snapshot)
 
     @precondition(lambda self: not self.reading and self.slot is None)
     @rule()
@@ -130,7 +130,9 @@ class Machine(RuleBasedStateMachine):
         """Its snapshot is the log's: what has committed by now is seen by it, visible or not."""
         self.slot, self.position = len(self.log), None
         running = [t.xid for t in self.open]
-        self.seam = Snapshot.parse(f"{min(running, default=self.xid + 1)}:{self.xid + 1}:{','.join(map(str, sorted(running)))}")
+        self.seam = PostgresqlSnapshot.parse(
+            f"{min(running, default=self.xid + 1)}:{self.xid + 1}:{','.join(map(str, sorted(running)))}"
+        )
 
     @precondition(lambda self: not self.reading and self.slot is not None)
     @rule()
@@ -147,13 +149,13 @@ class Machine(RuleBasedStateMachine):
         self.covers: Any = covers([self.stream])
         self.mark()
 
-    def may_read(self, seam: Snapshot) -> bool:
-        here = self.stream.target is None and Snapshot.parse(self.stream.snapshot).includes(seam)
+    def may_read(self, seam: PostgresqlSnapshot) -> bool:
+        here = self.stream.target is None and PostgresqlSnapshot.parse(self.stream.snapshot).includes(seam)
         return self.caught_up and here
 
     def mark(self) -> None:
         """The statement's snapshot is older than its message."""
-        self.markers.append((len(self.log), Cursor(self.seq, self.snapshot())))
+        self.markers.append((len(self.log), OutboxCursor(self.seq, self.snapshot())))
 
     @precondition(lambda self: self.reading)
     @rule()
@@ -197,7 +199,7 @@ class Machine(RuleBasedStateMachine):
         if not hasattr(self, "done"):
             return
         done = set(self.done)
-        snapshot = Snapshot.parse(self.stored.snapshot)
+        snapshot = PostgresqlSnapshot.parse(self.stored.snapshot)
         for place, transaction in enumerate(self.log):
             for seq in transaction.seqs:
                 if seq in done:
@@ -221,20 +223,22 @@ TestLogModel = Machine.TestCase
 class TrustsLaterSnapshots(Machine):
     """A slot was made, the table was polled after that: so all is well?"""
 
-    def may_read(self, seam: Snapshot) -> bool:
-        return self.caught_up and self.stream.target is None and Snapshot.parse(self.stream.snapshot).xmax >= seam.xmax
+    def may_read(self, seam: PostgresqlSnapshot) -> bool:
+        return (
+            self.caught_up and self.stream.target is None and PostgresqlSnapshot.parse(self.stream.snapshot).xmax >= seam.xmax
+        )
 
 
 class TrustsFullPages(Machine):
-    def may_read(self, seam: Snapshot) -> bool:
-        return self.stream.target is None and Snapshot.parse(self.stream.snapshot).includes(seam)
+    def may_read(self, seam: PostgresqlSnapshot) -> bool:
+        return self.stream.target is None and PostgresqlSnapshot.parse(self.stream.snapshot).includes(seam)
 
 
 class StoresTooEarly(Machine):
     """A marker's cursor is stored before the stream has passed the marker."""
 
     def mark(self) -> None:
-        self.markers.append((0, Cursor(self.seq, self.snapshot())))
+        self.markers.append((0, OutboxCursor(self.seq, self.snapshot())))
 
 
 class KeepsWhatNobodyKnows(Machine):

@@ -11,13 +11,13 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.relay.events import SourceChanged, StoreLost
+from bothends.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
 from bothends.stores import open_store
-from bothends.stores.postgresql.wal.pgoutput import PgOutput
-from bothends.stores.postgresql.wal.replication import Replication
-from bothends.stores.postgresql.wal.slots import SlotSteps
+from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
+from bothends.stores.postgresql.wal.replication import ReplicationConnection
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.schema import apply, grants
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 from tests.conftest import fresh_database
 from tests.relay.conftest import Rig
 from tests.relay.test_log import drop_slot, free_slot, polled, reading, reason, slots, source
@@ -34,11 +34,11 @@ pytestmark = pytest.mark.needs("postgresql")
 )
 def test_a_slot_is_lost_when_its_log_is_removed_not_before(status: str | None, lost: bool) -> None:
     """'unreserved' may be removed at the next checkpoint. Messages in it were thrown away while they could be read."""
-    steps: Any = SlotSteps("bothends", messages=True).facts("be_m", ["message"])
+    steps: Any = ReplicationSlotSteps("bothends", messages=True).facts("be_m", ["message"])
     next(steps)
-    steps.send(Result([(150_000, True, False, True, 5, 5, 0, "", "", 7, False)], 1))
+    steps.send(SqlResult([(150_000, True, False, True, 5, 5, 0, "", "", 7, False)], 1))
     with pytest.raises(StopIteration) as done:
-        steps.send(Result([(True, 9, 64_000_000, status)], 1))
+        steps.send(SqlResult([(True, 9, 64_000_000, status)], 1))
     assert done.value.value.slot.lost is lost
 
 
@@ -81,8 +81,8 @@ def test_a_slot_that_somebody_else_reads_leaves_the_table_to_polling(pg_log: Rig
     reading(pg_log).stop()
     slot = free_slot(pg_log)
     url = str(pg_log.store.url)
-    other = Replication(url, "an operator")
-    other.start(slot, 0, "bothends_outbox", PgOutput("bothends", messages=False, covers=None))
+    other = ReplicationConnection(url, "an operator")
+    other.start(slot, 0, "bothends_outbox", PgOutputDecoder("bothends", messages=False, covers=None))
     pg_log.until(lambda: other.answer() is not None)
     place = urlsplit(url)
     plain = open_store(place._replace(netloc=f"{plain_role}:x@{place.hostname}:{place.port}").geturl())
@@ -92,7 +92,7 @@ def test_a_slot_that_somebody_else_reads_leaves_the_table_to_polling(pg_log: Rig
         pg_log.add("t", b"k", b"1")
         pg_log.until(lambda: pg_log.bodies("t") == [b"1"])
         pg_log.until(lambda: polled(running, "in use by a session that this role may not end"))
-        assert not running.saw(StoreLost)
+        assert not running.saw(RelayDatabaseUnavailable)
         other.close()
         pg_log.until(lambda: source(running) == "wal")
     finally:
@@ -195,7 +195,7 @@ def test_a_publication_of_messages_that_went_is_made_again_and_what_cannot_be_re
 
     def ways_out() -> list[str]:
         """All that were said: the relay tries again, and says something else then."""
-        reasons = [event.reason for event in running.saw(SourceChanged)]
+        reasons = [event.reason for event in running.saw(RelaySourceChanged)]
         return [way for text in reasons for way in re.findall(r"select pg_replication_slot_advance\(.*\)", text)]
 
     pg_log.until(ways_out)

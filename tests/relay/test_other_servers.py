@@ -15,7 +15,7 @@ import pytest
 
 from bothends.config.urls import normal_database
 from bothends.errors import ConfigError
-from bothends.relay.events import SourceChanged, StoreLost
+from bothends.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
 from bothends.stores import open_store
 from bothends.stores.postgresql.connection import dsn
 from bothends.stores.schema import apply, script
@@ -71,8 +71,8 @@ def publish_one(rig: Rig) -> Running:
     rig.broker.create_topic("t", 1)
     rig.add("t", b"k", b"1")
     relay = rig.start()
-    rig.until(lambda: rig.bodies("t") or relay.saw(StoreLost))
-    assert not relay.saw(StoreLost)
+    rig.until(lambda: rig.bodies("t") or relay.saw(RelayDatabaseUnavailable))
+    assert not relay.saw(RelayDatabaseUnavailable)
     return relay
 
 
@@ -105,7 +105,7 @@ def test_on_aurora_without_logical_replication_relays_poll_and_doctor_says_what_
     rig = rig_of(store, "auto")
     rig.sql("update bothends.relay_log set slot = 'of_earlier_days' where messages returning slot")
     relay = publish_one(rig)
-    rig.until(lambda: any(one.reason == "wal_level of the server is not logical" for one in relay.saw(SourceChanged)))
+    rig.until(lambda: any(one.reason == "wal_level of the server is not logical" for one in relay.saw(RelaySourceChanged)))
     assert run(store.relay.leases.identity(), rig.connection) == before, "turning it on or off publishes nothing again"
     assert len(run(store.admin.slots(), rig.connection).rows) == 1
     assert ("warning", "timeline") in risks(url)
@@ -151,8 +151,8 @@ def test_on_rds_the_log_is_read_by_a_role_that_lacks_the_attribute(url: str, rig
     )
     rig = rig_of(open_store(url), "auto")
     relay = publish_one(rig)
-    rig.until(lambda: any(one.source == "wal" or "REPLICATION" in one.reason for one in relay.saw(SourceChanged)))
-    assert not any("REPLICATION" in one.reason for one in relay.saw(SourceChanged))
+    rig.until(lambda: any(one.source == "wal" or "REPLICATION" in one.reason for one in relay.saw(RelaySourceChanged)))
+    assert not any("REPLICATION" in one.reason for one in relay.saw(RelaySourceChanged))
 
 
 def test_on_neon_fsync_is_off_by_design(url: str) -> None:

@@ -10,11 +10,18 @@ import psycopg
 import pytest
 
 from bothends.errors import StoreUnavailable
-from bothends.relay.events import LanesChanged, Published, Registered, Rejected, SourceChanged, StoreLost
+from bothends.relay.events import (
+    EventRejectedByBroker,
+    RecordsPublished,
+    RelayDatabaseUnavailable,
+    RelayLanesChanged,
+    RelayRegistered,
+    RelaySourceChanged,
+)
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.pipeline import Pipeline
+from bothends.relay.pipeline import PublishPipeline
 from bothends.stores import Store, open_store
-from bothends.system.wakeup import WakeUp, database_of, notify, postgresql_of
+from bothends.system.wakeup import RelayWakeUpListener, database_of, notify, postgresql_of
 from tests.ports import reserved_port
 from tests.relay.conftest import Rig
 from tests.waiting import HANG_S
@@ -37,40 +44,40 @@ def test_a_connection_that_is_cut_costs_duplicates_at_most(pg: Rig) -> None:
         pg.add("t", b"k", *(b"%d" % m for m in range(n * 50, n * 50 + 50)))
         if n % 5 == 4:
             # Not while it registers: a registration whose answer is lost keeps its share of the lanes for a lease.
-            pg.until(lambda n=n: len(relay.saw(Registered)) > n // 5)
+            pg.until(lambda n=n: len(relay.saw(RelayRegistered)) > n // 5)
             assert end_relays(pg)
     pg.until(pg.drained)
     assert list(dict.fromkeys(pg.bodies("t"))) == [b"%d" % n for n in range(1000)]
-    pg.until(lambda: relay.saw(StoreLost))
-    pg.until(lambda: len(relay.saw(Registered)) == 5)
-    assert not relay.saw(Rejected)
+    pg.until(lambda: relay.saw(RelayDatabaseUnavailable))
+    pg.until(lambda: len(relay.saw(RelayRegistered)) == 5)
+    assert not relay.saw(EventRejectedByBroker)
 
 
 def test_a_failure_right_after_registering_leaves_no_registration(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would count for a share of the lanes, which nobody would publish until its lease has run out."""
     failures = [StoreUnavailable("the connection was lost")]
 
-    def fail_once(store: Store, pipeline: Pipeline) -> RelayHooks:
+    def fail_once(store: Store, pipeline: PublishPipeline) -> RelayHooks:
         if failures:
             raise failures.pop()
         return relay_hooks(store, pipeline)
 
     monkeypatch.setattr("tests.relay.conftest.relay_hooks", fail_once)
     relay = sqlite.start()
-    sqlite.until(lambda: relay.saw(LanesChanged))
-    assert (len(relay.saw(StoreLost)), relay.saw(LanesChanged)[0].lanes) == (1, 64)
+    sqlite.until(lambda: relay.saw(RelayLanesChanged))
+    assert (len(relay.saw(RelayDatabaseUnavailable)), relay.saw(RelayLanesChanged)[0].lanes) == (1, 64)
 
 
 def test_the_lanes_of_its_former_self_are_free_at_once(pg: Rig) -> None:
     relay = pg.start()
-    pg.until(lambda: relay.saw(LanesChanged))
+    pg.until(lambda: relay.saw(RelayLanesChanged))
     end_relays(pg)
-    pg.until(lambda: len(relay.saw(LanesChanged)) == 2)
+    pg.until(lambda: len(relay.saw(RelayLanesChanged)) == 2)
     assert pg.sql("select count(*) from bothends.relays") == [(1,)]
 
 
 def test_a_ring_reaches_only_its_own_database(short_path: Path) -> None:
-    mine, other = WakeUp("mine", str(short_path)), WakeUp("other", str(short_path))
+    mine, other = RelayWakeUpListener("mine", str(short_path)), RelayWakeUpListener("other", str(short_path))
     notify("mine", str(short_path))
     assert mine.wait(HANG_S)
     assert not other.was_notified()
@@ -81,7 +88,7 @@ def test_a_ring_reaches_only_its_own_database(short_path: Path) -> None:
 
 
 def test_rings_never_wait_and_never_raise(short_path: Path) -> None:
-    wake_up = WakeUp("mine", str(short_path))
+    wake_up = RelayWakeUpListener("mine", str(short_path))
     for _ in range(2000):
         notify("mine", str(short_path))
     assert wake_up.wait(HANG_S)
@@ -95,7 +102,7 @@ def test_rings_never_wait_and_never_raise(short_path: Path) -> None:
 
 
 def test_the_socket_of_a_dead_relay_is_removed(short_path: Path) -> None:
-    wake_up = WakeUp("mine", str(short_path))
+    wake_up = RelayWakeUpListener("mine", str(short_path))
     wake_up._socket.close()  # type: ignore[union-attr]
     assert len(list(short_path.iterdir())) == 1
     notify("mine", str(short_path))
@@ -135,7 +142,7 @@ def test_a_relay_with_several_hosts_works_on_the_one_that_answers(pg_log: Rig, r
         rig = rig_of(open_store(several), "wal")
         rig.broker.create_topic("t", 1)
         relay = rig.start()
-        rig.until(lambda: any(event.source == "wal" for event in relay.saw(SourceChanged)))
+        rig.until(lambda: any(event.source == "wal" for event in relay.saw(RelaySourceChanged)))
         rig.add("t", b"k", b"1")
         rig.until(lambda: rig.bodies("t") == [b"1"])
         relay.stop()
@@ -146,16 +153,16 @@ def test_an_outage_of_the_database_ends_with_everything_published(pg: Rig, postg
     pg.broker.create_topic("t", 1)
     relay = pg.start()
     pg.add("t", b"k", b"1")
-    pg.until(lambda: relay.saw(Published))
+    pg.until(lambda: relay.saw(RecordsPublished))
     name = pg.sql("select current_database()")[0][0]
     with psycopg.connect(postgresql_url, autocommit=True) as server:
         server.execute(f'alter database "{name}" allow_connections false')
         end_relays(pg)
-        pg.until(lambda: len(relay.saw(StoreLost)) >= 3)
+        pg.until(lambda: len(relay.saw(RelayDatabaseUnavailable)) >= 3)
         pg.add("t", b"k", b"2")
         server.execute(f'alter database "{name}" allow_connections true')
     pg.until(pg.drained)
     assert list(dict.fromkeys(pg.bodies("t"))) == [b"1", b"2"]
-    pg.until(lambda: sum(p.records for p in relay.saw(Published)) == 2)
-    assert len(relay.stopping.pauses) == len(relay.saw(StoreLost)), "it asked without pause"
+    pg.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == 2)
+    assert len(relay.stopping.pauses) == len(relay.saw(RelayDatabaseUnavailable)), "it asked without pause"
     assert min(relay.stopping.pauses) > 0.03

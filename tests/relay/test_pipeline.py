@@ -5,23 +5,23 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from bothends.core.relay_rules import BLOCKED, Hold
-from bothends.relay.pipeline import Pipeline
+from bothends.core.relay_rules import BLOCKED, OutboxRowToHold
+from bothends.relay.pipeline import PublishPipeline
 from bothends.relay.settings import RelaySettings
 from bothends.stores.steps import Steps
 
 
-def pipeline() -> tuple[Pipeline, list[list[Hold]]]:
-    settled: list[list[Hold]] = []
+def pipeline() -> tuple[PublishPipeline, list[list[OutboxRowToHold]]]:
+    settled: list[list[OutboxRowToHold]] = []
 
-    def settle(me: int, segments: Any, holds: list[Hold], delays: Any) -> Steps[bool]:
+    def settle(me: int, segments: Any, holds: list[OutboxRowToHold], delays: Any) -> Steps[bool]:
         settled.append(holds)
         yield from ()
         return True
 
     steps: Any = SimpleNamespace(leases=None, held=None, rows=SimpleNamespace(settle=settle))
     nothing: Any = SimpleNamespace(execute=None)
-    return Pipeline(1, nothing, steps, nothing, nothing, RelaySettings(), "p", lambda: None), settled
+    return PublishPipeline(1, nothing, steps, nothing, nothing, RelaySettings(), "p", lambda: None), settled
 
 
 def row(seq: int, key: bytes, flag: int = 0) -> tuple[Any, ...]:

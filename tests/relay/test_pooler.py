@@ -4,7 +4,7 @@ import pytest
 
 from bothends.admin.health import ALLOWS
 from bothends.core.sources import POOLED
-from bothends.relay.events import SourceChanged
+from bothends.relay.events import RelaySourceChanged
 from bothends.stores import open_store
 from bothends.stores.postgresql import PostgresqlStore
 
@@ -21,7 +21,7 @@ def test_a_relay_behind_a_pooler_polls_and_says_why_once(pooled, pg_log, rig_of,
     rig.add("t", b"k", b"1", b"2")
     rig.until(lambda: len(tries) > 2 and rig.bodies("t") == [b"1", b"2"])
     running.stop()
-    [said] = [one for one in running.saw(SourceChanged) if POOLED in one.reason]
-    assert (said, said.source) == (running.saw(SourceChanged)[-1], "poll")
+    [said] = [one for one in running.saw(RelaySourceChanged) if POOLED in one.reason]
+    assert (said, said.source) == (running.saw(RelaySourceChanged)[-1], "poll")
     assert "server's own URL" in next(fix for part, fix in ALLOWS if part in said.reason)
     assert rig.sql("select pubname from pg_publication") == []

@@ -6,7 +6,7 @@ import random
 from pathlib import Path
 
 from bothends.errors import ConfigError
-from bothends.relay.events import Published, Stopped
+from bothends.relay.events import RecordsPublished, RelayStopped
 from bothends.system.wakeup import database_of, notify
 from tests.relay.conftest import NEVER_S, Rig
 
@@ -27,7 +27,7 @@ def test_events_arrive_in_order_with_their_bytes_and_names(rig: Rig) -> None:
     assert headers["ce_type"] == b"thing.happened"
     assert headers["ce_id"].startswith(b"e")
     assert headers["content-type"] == b"application/json"
-    rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 5)
+    rig.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == 5)
 
 
 def test_a_tombstone_an_empty_body_and_null_are_three_things(rig: Rig) -> None:
@@ -79,7 +79,7 @@ def test_a_restart_goes_on_where_the_last_one_stopped(rig: Rig) -> None:
     rig.add("t", b"k", b"1")
     rig.until(rig.drained)
     first.stop()
-    assert first.saw(Stopped)[-1].drained
+    assert first.saw(RelayStopped)[-1].drained
     rig.add("t", b"k", b"2")
     rig.start()
     rig.until(rig.drained)
@@ -132,7 +132,7 @@ def test_a_ring_wakes_a_relay_that_sleeps(rig: Rig, short_path: Path) -> None:
 
     def published() -> bool:
         notify(database_of(rig.store.url, rig.store.schema), where)
-        return bool(relay.saw(Published))
+        return bool(relay.saw(RecordsPublished))
 
     rig.add("t", b"k", b"1")
     rig.until(published)

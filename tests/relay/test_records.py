@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.codecs.cloudevents import pack_attributes, pack_headers
-from bothends.relay.records import outgoing, with_read_errors
+from bothends.relay.records import rows_to_records, with_read_errors
 from tests.events.wire import to_headers
 
 texts = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs")), min_size=1, max_size=20)
@@ -62,7 +62,7 @@ def test_the_hot_path_makes_what_the_codec_makes(
     attributes: dict[str, str],
     headers: list[tuple[str, bytes]],
 ) -> None:
-    (record,) = outgoing([row(id, source, type, key, content, version, attributes, headers)])
+    (record,) = rows_to_records([row(id, source, type, key, content, version, attributes, headers)])
     assert record.headers == to_headers(
         id,
         source,
@@ -80,7 +80,7 @@ def test_the_hot_path_makes_what_the_codec_makes(
 def test_caches_are_bounded() -> None:
     from bothends.relay import records
 
-    outgoing([row("i", f"source {n}", f"type {n}", None, None, n + 1, {}, []) for n in range(3000)])
+    rows_to_records([row("i", f"source {n}", f"type {n}", None, None, n + 1, {}, []) for n in range(3000)])
     assert len(records._source_headers) <= records._CACHED_MAX
     assert len(records._type_headers) <= records._CACHED_MAX
 

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends.brokers.contract import Outgoing
-from bothends.core.relay_rules import BODY_MAX, EVERY_LANE, TOO_LARGE, Hold, Stream
+from bothends.core.relay_rules import BODY_MAX, EVERY_LANE, TOO_LARGE, LaneGroupCursor, OutboxRowToHold
 from bothends.core.retry import Retry
 from bothends.errors import Blame, PublishError
-from bothends.relay.events import DeadLettered, Published, Registered, Rejected
+from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished, RelayRegistered
 from bothends.relay.records import BODY, FLAG
 from bothends.stores.steps import run
 from tests.relay.conftest import NEVER_S, QUICK, Rig
@@ -36,15 +36,15 @@ def test_one_oversized_event_among_ten_takes_nobody_along(rig: Rig) -> None:
     for n in range(7):
         rig.add("t", b"C%d" % n, b"c%d" % n)
     relay = rig.start()
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.until(lambda: len(rig.records("t")) == 8)
     rig.until(lambda: len(rig.held()) == 2)
     assert [(state, attempts, reason) for _, state, attempts, reason in rig.held()] == [
         ("dead", 1, "too_large"),
         ("behind", 0, ""),
     ]
-    assert relay.saw(Rejected) == [Rejected("t", "too_large", 1)]
-    assert relay.saw(DeadLettered) == [DeadLettered("t", "too_large", True)]
+    assert relay.saw(EventRejectedByBroker) == [EventRejectedByBroker("t", "too_large", 1)]
+    assert relay.saw(OutboxEventDeadLettered) == [OutboxEventDeadLettered("t", "too_large", True)]
 
 
 def test_with_pass_the_key_goes_on_after_a_dead_event(rig: Rig) -> None:
@@ -54,8 +54,8 @@ def test_with_pass_the_key_goes_on_after_a_dead_event(rig: Rig) -> None:
     relay = rig.start(publish=Retry(attempts=3, first_s=0.01, factor=1.0, then="pass"))
     rig.until(lambda: rig.bodies("t") == [b"1", b"3", b"4"])
     rig.until(lambda: rig.held() == [(BAD, "dead", 3, "policy")])
-    assert [r.attempts for r in relay.saw(Rejected)] == [1, 2, 3]
-    assert relay.saw(DeadLettered) == [DeadLettered("t", "policy", False)]
+    assert [r.attempts for r in relay.saw(EventRejectedByBroker)] == [1, 2, 3]
+    assert relay.saw(OutboxEventDeadLettered) == [OutboxEventDeadLettered("t", "policy", False)]
     rig.add("t", b"k", b"5")
     rig.until(lambda: rig.bodies("t") == [b"1", b"3", b"4", b"5"])
 
@@ -80,7 +80,7 @@ def test_a_key_keeps_its_order_over_retries_and_others_do_not_wait(rig: Rig, fai
     rig.until(rig.drained)
     assert rig.bodies("t", b"K") == [b"K1", b"K2", b"K3", b"K6"]
     assert rig.bodies("t", b"L") == [b"L4", b"L5"]
-    assert [r.attempts for r in relay.saw(Rejected)] == list(range(1, fails + 1))
+    assert [r.attempts for r in relay.saw(EventRejectedByBroker)] == list(range(1, fails + 1))
 
 
 def test_attempts_count_runs_alone_and_the_last_one_is_still_a_run(rig: Rig) -> None:
@@ -89,9 +89,9 @@ def test_attempts_count_runs_alone_and_the_last_one_is_still_a_run(rig: Rig) -> 
     rig.add("t", b"k", BAD)
     rig.add("t", None, BAD)
     relay = rig.start(publish=Retry(attempts=2, first_s=0.01, factor=1.0, then="hold"))
-    rig.until(lambda: len(relay.saw(DeadLettered)) == 2)
+    rig.until(lambda: len(relay.saw(OutboxEventDeadLettered)) == 2)
     assert sorted(row[1:] for row in rig.held()) == [("dead", 2, "policy")] * 2
-    assert len(relay.saw(Rejected)) == 4
+    assert len(relay.saw(EventRejectedByBroker)) == 4
 
 
 def test_events_without_a_key_never_wait_for_each_other(rig: Rig) -> None:
@@ -109,14 +109,14 @@ def test_attempts_and_order_survive_a_restart(rig: Rig) -> None:
     rig.broker.judge = bad_only
     rig.add("t", b"k", BAD, b"2")
     first = rig.start(publish=Retry(attempts=1000, first_s=0.01, factor=1.0, then="hold"))
-    rig.until(lambda: len(first.saw(Rejected)) >= 2)
+    rig.until(lambda: len(first.saw(EventRejectedByBroker)) >= 2)
     first.stop()
     spent = rig.held()[0][2]
     assert rig.held()[0][:2] == (BAD, "retrying")
     rig.add("t", b"k", b"3")
     second = rig.start(publish=Retry(attempts=spent + 3, first_s=0.01, factor=1.0, then="hold"))
-    rig.until(lambda: second.saw(DeadLettered))
-    assert [r.attempts for r in second.saw(Rejected)] == [spent + 1, spent + 2, spent + 3]
+    rig.until(lambda: second.saw(OutboxEventDeadLettered))
+    assert [r.attempts for r in second.saw(EventRejectedByBroker)] == [spent + 1, spent + 2, spent + 3]
     rig.until(lambda: [row[:2] for row in rig.held()] == [(BAD, "dead"), (b"2", "behind"), (b"3", "behind")])
     assert rig.bodies("t") == []
 
@@ -133,7 +133,7 @@ def test_operators_requests_are_carried_out_by_the_owner(
     rig.broker.judge = bad_only
     rig.add("t", b"k", BAD, b"2", b"3")
     relay = rig.start()
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.broker.judge = lambda record: None
     _ask(rig, request_)
     published = [b"2", b"3"] if request_ != "retry" else [BAD, b"2", b"3"]
@@ -153,7 +153,7 @@ def test_a_failing_key_costs_the_others_nothing_but_its_lane(rig: Rig) -> None:
         rig.add("t", b"k%d" % (n % 8), *(b"%d" % (n * 25 + m) for m in range(25)))
         rig.add("t", b"bad", b"after")
     relay = rig.start(publish=Retry(attempts=4, first_s=0.05, factor=1.0, then="hold"))
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.until(lambda: len(rig.records("t")) == 1000)
     for n in range(8):
         bodies = [int(b or b"0") for b in rig.bodies("t", b"k%d" % n)]
@@ -167,7 +167,7 @@ def test_a_large_held_backlog_is_released_in_order_while_more_comes(rig: Rig) ->
     rig.broker.judge = bad_only
     rig.add("t", b"k", BAD, *(b"%d" % n for n in range(700)))
     relay = rig.start(count_topics=True)
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.until(lambda: len(rig.held()) == 701)
     rig.broker.judge = lambda record: None
     _ask(rig, "retry")
@@ -175,8 +175,8 @@ def test_a_large_held_backlog_is_released_in_order_while_more_comes(rig: Rig) ->
         rig.add("t", b"k", *(b"%d" % m for m in range(n, n + 10)))
     rig.until(rig.drained)
     assert rig.bodies("t") == [BAD, *(b"%d" % n for n in range(1000))]
-    rig.until(lambda: sum(p.records for p in relay.saw(Published)) == 1001)
-    assert all(p.topics == (("t", p.records),) for p in relay.saw(Published))
+    rig.until(lambda: sum(p.records for p in relay.saw(RecordsPublished)) == 1001)
+    assert all(p.topics == (("t", p.records),) for p in relay.saw(RecordsPublished))
 
 
 def test_a_whole_batch_of_suspects_is_cleared_one_by_one(rig: Rig) -> None:
@@ -197,7 +197,7 @@ def test_a_whole_batch_of_suspects_is_cleared_one_by_one(rig: Rig) -> None:
         rig.connection.execute(rig.insert("t", b"k%d" % (n % 20), BAD if n == 30 else b"%d" % n))
     rig.connection.commit()
     relay = rig.start()
-    rig.until(lambda: relay.saw(DeadLettered))
+    rig.until(lambda: relay.saw(OutboxEventDeadLettered))
     rig.until(lambda: len(rig.records("t")) == 58)  # 30 is dead, 50 waits behind it
     for n in range(20):
         bodies = [int(b or b"0") for b in rig.bodies("t", b"k%d" % n)]
@@ -317,8 +317,8 @@ def test_a_row_that_is_held_before_the_head_of_its_key_is_its_head(rig: Rig) -> 
     steps: Any = rig.store.relay
     me = run(steps.leases.register(name="r", pid=1, host="h", lease_s=NEVER_S, former=None), rig.connection)
     one, two = (row[0] for row in rig.sql(f"select seq from {rig.table('outbox')} order by seq"))
-    assert run(steps.rows.settle(me, [], [Hold(two, "behind")], []), rig.connection)
-    assert run(steps.rows.settle(me, [], [Hold(one, "behind")], []), rig.connection)
+    assert run(steps.rows.settle(me, [], [OutboxRowToHold(two, "behind")], []), rig.connection)
+    assert run(steps.rows.settle(me, [], [OutboxRowToHold(one, "behind")], []), rig.connection)
     assert one in [row[1] for row in run(steps.held.due(EVERY_LANE, [], 10), rig.connection)]
     run(steps.leases.leave(me), rig.connection)
 
@@ -329,7 +329,9 @@ def test_a_body_of_hundreds_of_megabytes_is_rejected_without_being_read(rig: Rig
     rig.broker.create_topic("t", 1)
     rig.add("t", b"A", b"a1", bytes(BODY_MAX + 1), b"a3")
     rig.add("t", b"B", *(b"b%d" % n for n in range(200)))
-    read = run(rig.store.relay.rows.fetch([Stream(EVERY_LANE, 0, "")], limit=50), rig.store.relay.executor(rig.connection))
+    read = run(
+        rig.store.relay.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "")], limit=50), rig.store.relay.executor(rig.connection)
+    )
     assert (read.rows[1][FLAG], read.rows[1][BODY], read.full) == (TOO_LARGE, None, True)
     assert len(read.rows) == 2, "the page ends with it, as it does in bytes"
     rig.start(publish=QUICK if then == "hold" else Retry(attempts=1, then="pass"))
@@ -355,12 +357,12 @@ def test_each_applications_policy_holds_for_its_own_events_alone(rig: Rig) -> No
     shop = {"shop": Retry(attempts=1, then="pass"), "till": Retry(attempts=2, first_s=0.01, then="pass")}
     bank = {"bank": Retry(attempts=3, first_s=0.01, then="hold")}
     other = rig.start(policies=bank)
-    rig.until(lambda: other.saw(Registered))  # it has run here once
+    rig.until(lambda: other.saw(RelayRegistered))  # it has run here once
     other.stop()
     relay = rig.start(policies=shop, publish=Retry(attempts=4, first_s=0.01, then="hold"))
     for source in ("shop", "till", "bank", "nobody"):
         rig.add("t", source.encode(), BAD, b"next", source=source)
-    rig.until(lambda: len(relay.saw(DeadLettered)) == 4)
+    rig.until(lambda: len(relay.saw(OutboxEventDeadLettered)) == 4)
     rig.until(lambda: len(rig.records("t")) == 2)
     found = rig.sql(f"select source, attempts, passed from {rig.table('held')} where state = 'dead' order by seq")
     assert [(source, attempts, bool(passed)) for source, attempts, passed in found] == [

@@ -11,11 +11,11 @@ import psycopg
 import pytest
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import EVERY_LANE, Segment
+from bothends.core.relay_rules import EVERY_LANE, LaneProgress
 from bothends.errors import ConfigError
 from bothends.relay import Relay
-from bothends.relay.events import Fenced, LanesChanged, Published, Registered
-from bothends.relay.pipeline import FencedOff
+from bothends.relay.events import RecordsPublished, RelayLanesChanged, RelayLeaseLost, RelayRegistered
+from bothends.relay.pipeline import RelayFencedOff
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from tests.conftest import fresh_database
@@ -152,21 +152,21 @@ def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
         assert list(dict.fromkeys(rig.bodies("t", key))) == [b"%d" % n for n in range(count[key])]
     for each in rig.running:
         each.stop()  # a relay reports what it has published after the database has it on record
-    assert sum(p.records for r in rig.running for p in r.saw(Published)) == sum(count.values())
+    assert sum(p.records for r in rig.running for p in r.saw(RecordsPublished)) == sum(count.values())
 
 
 def test_a_relay_that_was_taken_for_dead_begins_anew_with_another_id(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     relay = rig.start()
-    rig.until(lambda: relay.saw(LanesChanged))
-    with_it = relay.saw(Registered)[0].relay
+    rig.until(lambda: relay.saw(RelayLanesChanged))
+    with_it = relay.saw(RelayRegistered)[0].relay
     rig.sql(f"delete from {rig.table('relays')} where id = {with_it} returning id")
     if rig.sqlite:
         rig.sql("update bothends_relay_lanes set relay = null returning lane")
-    rig.until(lambda: relay.saw(Fenced))
+    rig.until(lambda: relay.saw(RelayLeaseLost))
     rig.add("t", b"k", b"1")
     rig.until(rig.drained)
-    assert [r.relay for r in relay.saw(Registered)] != [with_it]
+    assert [r.relay for r in relay.saw(RelayRegistered)] != [with_it]
     assert rig.bodies("t") == [b"1"]
 
 
@@ -184,7 +184,7 @@ def test_a_zombie_can_mark_nothing_after_another_has_taken_over(rig: Rig) -> Non
     relay = rig.start()
     expire(rig, zombie)
     rig.until(rig.drained)
-    segment = Segment(EVERY_LANE, 10**9, "" if rig.sqlite else "1:1:", 2, ([(0, seq) for seq in seqs],))
+    segment = LaneProgress(EVERY_LANE, 10**9, "" if rig.sqlite else "1:1:", 2, ([(0, seq) for seq in seqs],))
     held = steps.held
     assert run(steps.rows.settle(zombie, [segment], [], []), connection) is False
     assert run(held.release(zombie, seqs), connection) is False
@@ -244,7 +244,7 @@ def test_held_keys_move_with_their_lanes(polling_rig: Rig) -> None:
 
 def test_a_relay_that_is_fenced_again_and_again_pauses_longer_each_time(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     def fenced(*_: object) -> None:
-        raise FencedOff
+        raise RelayFencedOff
 
     class Stop(threading.Event):
         def wait(self, timeout: float | None = None) -> bool:

@@ -11,29 +11,29 @@ from contextlib import closing
 import pytest
 
 from bothends.admin import scheduled, steering
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.outbox_numbers import outbox_status
-from bothends.admin.scheduled import Search
+from bothends.admin.scheduled import ScheduledEventFilter
 from bothends.admin.trace import trace
-from bothends.core.relay_rules import DELAYED, EVERY_LANE, Stream
+from bothends.core.relay_rules import DELAYED, EVERY_LANE, LaneGroupCursor
 from bothends.relay.records import FLAG
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import open_store
 from bothends.stores.operations import scheduled_changes, scheduled_rows
-from bothends.stores.operations.scheduled_rows import Entry
+from bothends.stores.operations.scheduled_rows import ScheduledEventRow
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
 from tests.relay.conftest import NEVER_S, Rig
 
-ANNA = Actor("anna", "asked for")
+ANNA = AuditActor("anna", "asked for")
 
 
 class Operator:
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
         self.admin = rig.store.admin
-        self.database = Database("shop", rig.store, rig.connection)
+        self.database = AdminDatabase("shop", rig.store, rig.connection)
         self.where = {self.database: ["test"]}
         rig.broker.create_topic("t", 1)
 
@@ -41,17 +41,17 @@ class Operator:
         self.rig.add("t", b"k", id.encode(), id=id, due_in_s=due_in_s)
 
     def listed(self) -> list[tuple[str, str]]:
-        return [(one["id"], one["state"]) for one in scheduled.page(self.where, Search(), 10)["scheduled"]]
+        return [(one["id"], one["state"]) for one in scheduled.page(self.where, ScheduledEventFilter(), 10)["scheduled"]]
 
-    def see(self, id: str = "e") -> Entry:
+    def see(self, id: str = "e") -> ScheduledEventRow:
         found = scheduled.find(self.where, id, None)
         assert found is not None
         return found.entry
 
-    def cancel(self, seen: Entry | None = None) -> str:
+    def cancel(self, seen: ScheduledEventRow | None = None) -> str:
         return steering.cancel(self.database, seen or self.see(), ANNA).outcome
 
-    def run_now(self, seen: Entry | None = None) -> str:
+    def run_now(self, seen: ScheduledEventRow | None = None) -> str:
         return steering.run_now(self.database, seen or self.see(), ANNA).outcome
 
     def sql(self, text: str, **params: object) -> list[tuple]:
@@ -218,7 +218,7 @@ def test_a_fetch_that_stalls_judges_by_the_time_at_which_it_began(pg: Rig) -> No
             "create schema later; set local search_path = later, pg_catalog; "
             "create function later.clock_timestamp() returns timestamptz return 'infinity'::timestamptz"
         )
-        page = run(pg.store.relay.rows.fetch([Stream(EVERY_LANE, 0, "1:1:")], limit=10), stalled)
+        page = run(pg.store.relay.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=10), stalled)
     assert [row[FLAG] for row in page.rows] == [DELAYED]
 
 
@@ -241,7 +241,7 @@ def test_beside_a_publication_a_cancel_has_the_identities_that_subscribers_need(
             owner.driver.execute(publish)
             for child in range(3 * by_root):  # as a relay of an earlier release does after a restore
                 owner.driver.execute(f"alter table bothends.outbox_{child} replica identity full")
-            with pytest.raises(Refused, match="a publication forbids") as refused:
+            with pytest.raises(OperatorCommandRefused, match="a publication forbids") as refused:
                 anna.cancel()
             assert anna.listed() == [("e", "in_outbox")]
             owner.driver.execute(str(refused.value).partition("once: ")[2])

@@ -11,8 +11,8 @@ import pytest
 from bothends import ForeignJson, Service, event, running
 from bothends.codecs import resent
 from bothends.codecs.cloudevents import from_record
-from bothends.core.timers import BATCH_MAX, EVER_S, SWEEP_S, FiringSchedule
-from bothends.relay.events import BrokerPaused, LanesChanged
+from bothends.core.timers import BATCH_MAX, EVER_S, SWEEP_S, TimerFiringSchedule
+from bothends.relay.events import PublishingPaused, RelayLanesChanged
 from bothends.stores import open_store, restores
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
@@ -51,7 +51,7 @@ def none_waits(rig):
 def test_two_relays_publish_each_timer_once_in_the_order_of_due_times(rig):
     rig.broker.create_topic("t", 1)
     relays = [rig.start(name=name) for name in "ab"]
-    rig.until(lambda: sum(bool(one.saw(LanesChanged)) for one in relays) >= 1)
+    rig.until(lambda: sum(bool(one.saw(RelayLanesChanged)) for one in relays) >= 1)
     ids = set_timers(rig, **{f"t{n}": SOON * (n + 1) for n in range(5)})
     rig.until(lambda: len(set(published(rig))) == 5)
     assert list(dict.fromkeys(published(rig))) == ids
@@ -80,10 +80,10 @@ def test_a_timer_fires_at_its_time_and_not_with_the_next_renewal(sqlite):
 def test_timers_fire_while_the_broker_is_away(sqlite):
     sqlite.broker.create_topic("t", 1)
     relay = sqlite.start()
-    sqlite.until(lambda: relay.saw(LanesChanged))
+    sqlite.until(lambda: relay.saw(RelayLanesChanged))
     sqlite.broker.down.set()
     sqlite.add("t", b"k", b"{}")
-    sqlite.until(lambda: relay.saw(BrokerPaused))
+    sqlite.until(lambda: relay.saw(PublishingPaused))
     set_timers(sqlite, t=SOON)
     sqlite.until(lambda: none_waits(sqlite))
 
@@ -91,7 +91,7 @@ def test_timers_fire_while_the_broker_is_away(sqlite):
 def test_a_timer_that_appears_long_after_its_time_is_found_by_a_sweep(sqlite):
     sqlite.broker.create_topic("t", 1)
     relay = sqlite.start()
-    sqlite.until(lambda: relay.saw(LanesChanged))
+    sqlite.until(lambda: relay.saw(RelayLanesChanged))
     ids = set_timers(sqlite, t=timedelta(hours=1))
     run(clock_forward(sqlite.store, 7_200), sqlite.connection)
     sqlite.until(lambda: published(sqlite) == ids)
@@ -135,7 +135,7 @@ def test_a_role_that_cannot_fire_still_publishes(pg, caplog):
 
 
 def test_a_probe_looks_back_only_to_the_first_timer_that_was_waiting():
-    schedule = FiringSchedule()
+    schedule = TimerFiringSchedule()
     assert schedule.back_s(100.0) == EVER_S
     schedule.record_probe(100.0, EVER_S, -50.0)
     assert 51 < schedule.back_s(101.0) < 60

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bothends.core.relay_rules import Hold
+from bothends.core.relay_rules import OutboxRowToHold
 from bothends.stores.steps import run
 from tests.relay.conftest import Rig
 
@@ -51,7 +51,10 @@ def test_of_each_key_the_lowest_row_has_its_turn_and_no_other(rig: Rig, seed: in
 
     def hold() -> None:
         step = chance.sample([seq for seq in seqs if seq not in late_seqs], 3)
-        rows = [Hold(seq, chance.choice(["retrying", "behind", "behind", "unavailable", "dead", "passed"])) for seq in step]
+        rows = [
+            OutboxRowToHold(seq, chance.choice(["retrying", "behind", "behind", "unavailable", "dead", "passed"]))
+            for seq in step
+        ]
         assert run(steps.rows.settle(me, [], rows, []), rig.connection)
 
     def come_due() -> None:

@@ -12,8 +12,15 @@ from bothends.brokers.contract import Outgoing
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.errors import Blame
-from bothends.relay.events import BrokerPaused, BrokerResumed, Registered, Rejected, TopicAway, TopicBack
-from bothends.relay.lease import RelayLease
+from bothends.relay.events import (
+    EventRejectedByBroker,
+    PublishingPaused,
+    PublishingResumed,
+    RelayRegistered,
+    TopicBecameAvailable,
+    TopicBecameUnavailable,
+)
+from bothends.relay.lease import LeasedRelayLoop
 from tests.relay.conftest import Rig
 from tests.relay.unruly import refuse
 
@@ -36,9 +43,9 @@ def test_a_missing_topic_holds_only_its_own_events(rig: Rig) -> None:
     rig.until(rig.drained)
     assert rig.bodies("gone", b"k") == [b"1", b"2", b"3"]
     assert len(rig.records("gone")) == 4
-    assert relay.saw(TopicAway)[0].topic == "gone"
-    assert relay.saw(TopicBack) == [TopicBack("gone")]
-    assert not relay.saw(Rejected)
+    assert relay.saw(TopicBecameUnavailable)[0].topic == "gone"
+    assert relay.saw(TopicBecameAvailable) == [TopicBecameAvailable("gone")]
+    assert not relay.saw(EventRejectedByBroker)
 
 
 def test_new_events_do_not_overtake_those_that_wait_for_their_topic(rig: Rig) -> None:
@@ -53,7 +60,7 @@ def test_new_events_do_not_overtake_those_that_wait_for_their_topic(rig: Rig) ->
         if not back.is_set():
             back.set()
             rig.broker.away.clear()
-        return bool(relay.saw(TopicBack))
+        return bool(relay.saw(TopicBecameAvailable))
 
     rig.until(returns)
     for n in range(250, 400, 10):
@@ -101,7 +108,7 @@ def test_a_topic_that_refuses_by_record_alone_is_probed_with_one(rig: Rig) -> No
     denied.clear()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"%d" % n for n in range(50)]
-    assert not relay.saw(Rejected)
+    assert not relay.saw(EventRejectedByBroker)
 
 
 def test_an_outage_costs_no_attempt_and_keeps_the_order(rig: Rig) -> None:
@@ -114,19 +121,19 @@ def test_an_outage_costs_no_attempt_and_keeps_the_order(rig: Rig) -> None:
     for n in range(1, 1000):
         rig.connection.execute(rig.insert("t", b"k%d" % (n % 5), b"%d" % n))
     rig.connection.commit()
-    rig.until(lambda: relay.saw(BrokerPaused))
+    rig.until(lambda: relay.saw(PublishingPaused))
     rig.until(lambda: rig.sql(f"select state from {rig.table('relays')}") == [("paused",)])
     handed_over = sum(map(len, rig.broker.sent))
     assert handed_over <= 1 + 4 * 100, "it claimed on although the broker was away"
     assert rig.held() == []
     rig.broker.down.clear()
     rig.until(rig.drained)
-    assert relay.saw(BrokerResumed)
+    assert relay.saw(PublishingResumed)
     for n in range(5):
         bodies = list(dict.fromkeys(int(b or b"0") for b in rig.bodies("t", b"k%d" % n)))
         assert bodies == sorted(bodies)
         assert len(bodies) == 200
-    assert not relay.saw(Rejected)
+    assert not relay.saw(EventRejectedByBroker)
 
 
 def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Rig) -> None:
@@ -136,11 +143,11 @@ def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Ri
     rig.broker.judge = lambda record: refuse(Blame.BROKER, "fatal") if failing.is_set() else None
     rig.add("t", b"k", b"1", b"2", b"3")
     relay = rig.start()
-    rig.until(lambda: len(relay.saw(BrokerPaused)) >= 2)
+    rig.until(lambda: len(relay.saw(PublishingPaused)) >= 2)
     failing.clear()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"1", b"2", b"3"]
-    assert not relay.saw(Rejected)
+    assert not relay.saw(EventRejectedByBroker)
 
 
 def test_a_publisher_that_says_nothing_is_given_up(rig: Rig) -> None:
@@ -155,7 +162,7 @@ def test_a_publisher_that_says_nothing_is_given_up(rig: Rig) -> None:
     assert list(dict.fromkeys(bodies)) == [b"1", b"2"]
     ids = {value: {dict(r.headers)["ce_id"] for r in rig.records("t") if r.value == value} for value in (b"1", b"2")}
     assert all(len(found) == 1 for found in ids.values()), "published again under another id"
-    assert not relay.saw(Rejected)
+    assert not relay.saw(EventRejectedByBroker)
 
 
 @pytest.mark.parametrize("waiting", [240, 260, 1_100])
@@ -179,22 +186,22 @@ def test_a_topic_that_is_back_is_looked_through_to_its_end(rig: Rig, waiting: in
 
 def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """With records on their way too: the relay turned 45,000 times a second, on a processor of its own."""
-    turns, plain = Counter[int](), RelayLease._do_iteration
+    turns, plain = Counter[int](), LeasedRelayLoop._do_iteration
 
-    def turn(self: RelayLease, *arguments: Any, **options: Any) -> None:
+    def turn(self: LeasedRelayLoop, *arguments: Any, **options: Any) -> None:
         turns[self._breaker.failures] += 1
         plain(self, *arguments, **options)
 
-    monkeypatch.setattr(RelayLease, "_do_iteration", turn)
+    monkeypatch.setattr(LeasedRelayLoop, "_do_iteration", turn)
     rig.haste.setattr("bothends.core.backoff._PAUSES", Backoff(0.1, 0.1))
     rig.broker.create_topic("t", 1)
     relay = rig.start(silence_s=0.2, renew_s=0.25)
-    rig.until(lambda: relay.saw(Registered))
+    rig.until(lambda: relay.saw(RelayRegistered))
     rig.broker.silent.set()
     rig.broker.down.set()
     rig.add("t", b"k", b"1")
-    rig.until(lambda: relay.saw(BrokerPaused))
-    rig.until(lambda: len(relay.saw(BrokerPaused)) > 4)
+    rig.until(lambda: relay.saw(PublishingPaused))
+    rig.until(lambda: len(relay.saw(PublishingPaused)) > 4)
     assert 0 < turns[3] + turns[4] < 300, "in two pauses of 0.1 s"
     rig.broker.silent.clear()
     rig.broker.down.clear()

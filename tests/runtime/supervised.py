@@ -11,7 +11,7 @@ import threading
 from types import SimpleNamespace
 from typing import Any
 
-from bothends.runtime.child_link import Link
+from bothends.runtime.child_link import SupervisorConnection
 from bothends.system import deadline
 
 
@@ -21,7 +21,7 @@ def hold_the_lock(fifo: str) -> None:
 
 
 def main() -> int:
-    link = Link(int(sys.argv[1]))
+    link = SupervisorConnection(int(sys.argv[1]))
     task: dict[str, Any] = link.task()
     if task.get("stand_by"):
         task = link.task(wait=True)

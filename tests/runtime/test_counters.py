@@ -7,8 +7,8 @@ import pytest
 
 from bothends.relay import events
 from bothends.runtime import counters as counting
-from bothends.runtime.counters import Counters
-from bothends.worker.events import Delivered, Failed
+from bothends.runtime.counters import MessageCountLogger
+from bothends.worker.events import BatchHandled, MessageFailed
 from tests.waiting import HANG_S, until
 
 
@@ -24,11 +24,11 @@ def level(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_counts_are_what_came_since_the_last_line(caplog: pytest.LogCaptureFixture) -> None:
-    counters = Counters(60)
+    counters = MessageCountLogger(60)
     for outcomes in ({"processed": 3, "duplicate": 1}, {"processed": 2}):
-        counters.observe(Delivered("a.b", outcomes, 0.1))
-    counters.observe(Delivered("a.c", {"dead": 1}, 0.1))
-    counters.observe(events.Published(7))
+        counters.observe(BatchHandled("a.b", outcomes, 0.1))
+    counters.observe(BatchHandled("a.c", {"dead": 1}, 0.1))
+    counters.observe(events.RecordsPublished(7))
     counters.flush()
     assert said(caplog, "consumer", "processed", "duplicate", "dead", "published") == [
         ("counts", None, None, None, None, 7),
@@ -40,9 +40,9 @@ def test_counts_are_what_came_since_the_last_line(caplog: pytest.LogCaptureFixtu
 
 
 def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFixture) -> None:
-    counters = Counters(60)
-    counters.observe(events.SourceChanged(7, "wal", ""))
-    counters.observe(events.SourceChanged(7, "poll", "the slot was dropped"))
+    counters = MessageCountLogger(60)
+    counters.observe(events.RelaySourceChanged(7, "wal", ""))
+    counters.observe(events.RelaySourceChanged(7, "poll", "the slot was dropped"))
     assert said(caplog, "source", "reason", "relay") == [
         ("relay_source", "wal", None, None),
         ("relay_source", "poll", "the slot was dropped", None),
@@ -50,10 +50,10 @@ def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFix
 
 
 def test_news_is_logged_at_once(caplog: pytest.LogCaptureFixture) -> None:
-    counters = Counters(60)
-    counters.observe(events.TopicAway("orders", "missing"))
-    counters.observe(events.TopicBack("orders"))
-    counters.observe(events.DeadLettered("orders", "too_large", True))
+    counters = MessageCountLogger(60)
+    counters.observe(events.TopicBecameUnavailable("orders", "missing"))
+    counters.observe(events.TopicBecameAvailable("orders"))
+    counters.observe(events.OutboxEventDeadLettered("orders", "too_large", True))
     assert said(caplog, "topic", "reason", "consumer") == [
         ("topic_unavailable", "orders", "missing", None),
         ("topic_available", "orders", None, None),
@@ -62,16 +62,16 @@ def test_news_is_logged_at_once(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_each_message_that_dies_has_a_line_with_its_id(caplog: pytest.LogCaptureFixture) -> None:
-    counters = Counters(60)
+    counters = MessageCountLogger(60)
     for id in ("17", "18", "19"):
-        counters.observe(Failed("a.b", "dead", "order.created", id, 5, "handler_error", "ValueError: x", "f1"))
+        counters.observe(MessageFailed("a.b", "dead", "order.created", id, 5, "handler_error", "ValueError: x", "f1"))
     assert said(caplog, "id", "more_since") == [("message_dead", id, None) for id in ("17", "18", "19")]
 
 
 def test_runs_that_failed_alike_are_counted_although_no_other_follows(caplog: pytest.LogCaptureFixture) -> None:
-    counters = Counters(60)
+    counters = MessageCountLogger(60)
     for id in ("17", "18", "19"):
-        counters.observe(Failed("a.b", "parked", "order.created", id, 1, "handler_error", "ValueError: x", "f1"))
+        counters.observe(MessageFailed("a.b", "parked", "order.created", id, 1, "handler_error", "ValueError: x", "f1"))
     counters.flush()
     counters.flush()
     assert said(caplog, "id", "fingerprint", "more_since") == [
@@ -83,8 +83,8 @@ def test_runs_that_failed_alike_are_counted_although_no_other_follows(caplog: py
 def test_a_failure_is_logged_once_and_then_counted(caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> None:
     now = 100.0
     monkeypatch.setattr(counting, "time", SimpleNamespace(monotonic=lambda: now))
-    counters = Counters(60)
-    parked = Failed("a.b", "parked", "order.created", "17", 1, "handler_error", "ValueError: " + "x" * 400, "f1")
+    counters = MessageCountLogger(60)
+    parked = MessageFailed("a.b", "parked", "order.created", "17", 1, "handler_error", "ValueError: " + "x" * 400, "f1")
     for _ in range(3):
         counters.observe(parked)
     counters.observe(parked._replace(outcome="dead", attempts=5))
@@ -102,19 +102,19 @@ def test_a_failure_is_logged_once_and_then_counted(caplog: pytest.LogCaptureFixt
 
 
 def test_failures_that_are_remembered_are_bounded(caplog: pytest.LogCaptureFixture) -> None:
-    counters = Counters(60)
+    counters = MessageCountLogger(60)
     for n in range(3000):
-        counters.observe(Failed("a.b", "parked", "t", "1", 1, "handler_error", "e", f"f{n}"))
+        counters.observe(MessageFailed("a.b", "parked", "t", "1", 1, "handler_error", "e", f"f{n}"))
     assert len(counters._failures) <= counting._FAILURES_MAX
 
 
 def test_counters_are_flushed_until_their_thread_is_stopped(caplog: pytest.LogCaptureFixture) -> None:
-    counters, stop, ready = Counters(0.01), threading.Event(), threading.Event()
+    counters, stop, ready = MessageCountLogger(0.01), threading.Event(), threading.Event()
     thread = threading.Thread(target=counters.run, args=(stop, ready))
     thread.start()
     try:
         assert ready.wait(HANG_S)
-        counters.observe(events.Published(1))
+        counters.observe(events.RecordsPublished(1))
         until(lambda: caplog.records)
     finally:
         stop.set()

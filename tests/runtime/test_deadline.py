@@ -14,7 +14,7 @@ from bothends.system import deadline, processes
 class Process:
     """Has the clock, and the supervisor's view of the memory."""
 
-    def __init__(self, page: deadline.Page) -> None:
+    def __init__(self, page: deadline.SharedDeadlineMemory) -> None:
         self.now_s, self.page = 0.0, page
 
     def monotonic(self) -> float:
@@ -34,9 +34,9 @@ def process(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
     if request.param == "in a file":
         monkeypatch.delattr(os, "memfd_create", raising=False)
     memory = deadline.new_memory()
-    made = Process(deadline.Page(memory))
+    made = Process(deadline.SharedDeadlineMemory(memory))
     monkeypatch.setattr(deadline, "time", made)
-    deadline.attach(deadline.Page(memory))
+    deadline.attach(deadline.SharedDeadlineMemory(memory))
     os.close(memory)
     yield made
     deadline.detach()

@@ -19,7 +19,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.runtime import embedded as embedding
-from bothends.runtime.assembly import Assembly
+from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.stores import open_store
 from bothends.stores.consumers import applications
 from bothends.stores.schema import apply
@@ -82,7 +82,7 @@ async def test_the_log_has_full_names_as_status_has(
 
     app = of(shop)
     task = {"role": "both", "stop_timeout_s": HANG_S}
-    async with Assembly(app, asyncio.Event()).threads(task) as threads:
+    async with RelayAndWorkerBuilder(app, asyncio.Event()).threads(task) as threads:
         assert threads.describes["consumers"] == ["eu-shop.stock"]
     async with running(shop):
         place(shop, tmp_path, "o1")
@@ -120,7 +120,7 @@ async def test_a_worker_records_the_application_that_was_started(urls: dict[str,
     with contextlib.closing(store.connect()) as connection:
         connection.execute(store.admin.change("delete from {s}.meta where name like 'application:%'"))
     assert known() == []
-    async with Assembly(of(shop), asyncio.Event()).threads(
+    async with RelayAndWorkerBuilder(of(shop), asyncio.Event()).threads(
         {"role": "work", "app": "orders.main:shop", "stop_timeout_s": HANG_S}
     ) as threads:
         threads.start()

@@ -25,18 +25,18 @@ from bothends.app import observed, of
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.codecs import manifests
 from bothends.errors import StoreUnavailable
-from bothends.repairs.retentions import retentions_beside
-from bothends.runtime.assembly import Assembly
-from bothends.runtime.purger import Purger
+from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.runtime.assembly import RelayAndWorkerBuilder
+from bothends.runtime.purger import RetentionPurger
 from bothends.stores import Store
 from bothends.stores.postgresql import PostgresqlStore
 from bothends.stores.steps import Sql
 from bothends.verification import verifier
-from bothends.verification.verifier import Verifier
+from bothends.verification.verifier import DeliveryVerifier
 from bothends.worker import Worker, host_connections
-from bothends.worker.host import Host
-from bothends.worker.maintenance import Maintenance
-from bothends.worker.suspect_isolation import SuspectIsolation
+from bothends.worker.host import WorkerHost
+from bothends.worker.maintenance import ConsumerMaintenance
+from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import (
@@ -108,13 +108,13 @@ def simulated_process(desk: Desk, broker: Broker, consumers: int, jobs: int = 0)
         patch.setattr("bothends.worker.worker._IDLE_POLL_S", 5.0)
         stage.on_forward = age
         store: Any = Counted(desk.store, stage)
-        host, mine = Host(store), list(app.consumers(None, ()))
-        workers = [Worker(one, store, broker, host=host, isolation=SuspectIsolation()) for one in mine]
-        one_for_all = Verifier(workers[0])
+        host, mine = WorkerHost(store), list(app.consumers(None, ()))
+        workers = [Worker(one, store, broker, host=host, isolation=CrashSuspectIsolation()) for one in mine]
+        one_for_all = DeliveryVerifier(workers[0])
         for worker in workers[1:consumers]:
             one_for_all.add(worker)
         settings = replace(app.settings[service.name], purge_grace_s=0.0)
-        purger = Purger(store, broker, mine, settings, retentions_beside(app, service), host.connect)
+        purger = RetentionPurger(store, broker, mine, settings, retentions_sharing_tables(app, service), host.connect)
         for part in (*workers, one_for_all, purger):
             stage.start("thread", lambda _, part=part: part.run(stop, threading.Event()))
         yield store
@@ -145,9 +145,9 @@ def test_an_idle_process_costs_the_same_however_many_consumers_it_has(
 def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
     desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    calls, perform = list[int](), Maintenance._perform_due_duties
+    calls, perform = list[int](), ConsumerMaintenance._perform_due_duties
 
-    def counted(maintenance: Maintenance, now: float) -> None:
+    def counted(maintenance: ConsumerMaintenance, now: float) -> None:
         events = Counter[tuple[str, str]]()
         sys.setprofile(lambda frame, event, _: events.update([(event, frame.f_globals["__name__"].split(".")[0])]))
         try:
@@ -162,7 +162,7 @@ def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
         for number in range(4):
             if number == 2:  # the start is over
                 store.statements.clear()
-                monkeypatch.setattr(Maintenance, "_perform_due_duties", counted)
+                monkeypatch.setattr(ConsumerMaintenance, "_perform_due_duties", counted)
             publish(broker, desk, [(str(number), "a")])
             time.sleep(6.0)
         assert not [text for text in store.statements if text.startswith("insert into") and "sessions" not in text]
@@ -174,7 +174,7 @@ def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
 
 def send_manifest(broker: Broker, number: int, began: float, ids: Sequence[str] = ()) -> None:
     pages = [msgspec.Raw(msgspec.json.encode([began, {"order.placed": ids}]))] if ids else []
-    manifest = manifests.Manifest(
+    manifest = manifests.PublishedEventsManifest(
         "orders", TOPIC, "outbox", "e", number, began=began, until=began + number, sent=0.0, pages=pages
     )
     publisher = broker.publisher("test")
@@ -223,8 +223,8 @@ def test_the_broker_is_asked_for_manifests_once_for_each_topic(
 
 
 def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    opened, most, purges = list[Any](), [0], Counter[Purger]()
-    connect, purge = PostgresqlStore.connect, Purger._once
+    opened, most, purges = list[Any](), [0], Counter[RetentionPurger]()
+    connect, purge = PostgresqlStore.connect, RetentionPurger._once
 
     def counted(store: PostgresqlStore, **options: Any) -> Any:
         connection = connect(store, **options)
@@ -234,7 +234,7 @@ def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch
         return connection
 
     async def run(services: Sequence[Service]) -> tuple[int, Counter[str]]:
-        async with Assembly(observed(*services), asyncio.Event()).threads(
+        async with RelayAndWorkerBuilder(observed(*services), asyncio.Event()).threads(
             {"role": "work", "stop_timeout_s": HANG_S}
         ) as threads:
             threads.start()
@@ -246,7 +246,7 @@ def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch
 
     prepared(pg_database)
     monkeypatch.setattr(PostgresqlStore, "connect", counted)
-    monkeypatch.setattr(Purger, "_once", lambda purger, stop: (purge(purger, stop), purges.update([purger])))
+    monkeypatch.setattr(RetentionPurger, "_once", lambda purger, stop: (purge(purger, stop), purges.update([purger])))
     monkeypatch.setattr(host_connections, "_SLOW_S", HANG_S)
     monkeypatch.setattr(host_connections, "_AGAIN_S", 0.0)
     for name, value in {"CREATE_TOPICS": "true", "PURGE_GRACE_S": "0", "PURGE_INTERVAL_S": "1", "LEASE_S": "60"}.items():
@@ -258,7 +258,7 @@ def test_the_services_of_one_database_share_a_host(pg_database: str, monkeypatch
             service.consumer(f"c{number}", concurrency=1).handle(Placed)(lambda event, ctx: None)
     connections, threads = asyncio.run(run(services))
     assert connections == 2
-    assert [threads[f"bothends-{name}"] for name in ("pulse", "chores", "clock", "verifier")] == [1] * 4
+    assert [threads[f"bothends-{name}"] for name in ("heartbeat", "maintenance", "clock", "verifier")] == [1] * 4
     until(lambda: all(one.closed for one in opened))
 
 

@@ -224,11 +224,11 @@ def test_an_exit_without_atexit_sends_what_waits(tmp_path):
     (tmp_path / "reporting.py").write_text(SENTRY)
     code = """
 import reporting
-from bothends.relay.events import DeadLettered
+from bothends.relay.events import OutboxEventDeadLettered
 from bothends.runtime import child, counters
 
 reporting.start(logs=True)
-counters.Counters(0).observe(DeadLettered("shop.events", "too_large", True))
+counters.MessageCountLogger(0).observe(OutboxEventDeadLettered("shop.events", "too_large", True))
 child._exit_with_threads(3)
 """
     assert subprocess.run([sys.executable, "-c", code], cwd=tmp_path, check=False, timeout=HANG_S).returncode == 3

@@ -38,12 +38,13 @@ PREPARED = f"""
 import asyncio, json, sys
 from bothends.runtime import child
 from bothends.app import load
-from bothends.runtime.assembly import Assembly, prepare
+from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
 prepare(load("app"))
 before = set(sys.modules)
 async def begin():
     changed = asyncio.Event()
-    async with Assembly(load("app"), changed).threads({{"role": sys.argv[1], "stop_timeout_s": {HANG_S}}}) as threads:
+    builder = RelayAndWorkerBuilder(load("app"), changed)
+    async with builder.threads({{"role": sys.argv[1], "stop_timeout_s": {HANG_S}}}) as threads:
         threads.start()
         while not threads.is_ready():
             changed.clear()

@@ -20,7 +20,7 @@ PARENT = """
 import json, sys
 from pathlib import Path
 from bothends.runtime import supervisor
-from bothends.runtime.supervisor import Supervisor, Task
+from bothends.runtime.supervisor import Supervisor, ChildProcessAssignment
 from bothends.telemetry import logs
 given = json.loads(sys.argv[1])
 
@@ -35,7 +35,7 @@ class Clock:
 
 supervisor.time, supervisor._TICK_S = Clock(), 0.02
 logs.setup("json", "info")
-tasks = [Task(f"c{n}", task, module="tests.runtime.supervised") for n, task in enumerate(given["tasks"])]
+tasks = [ChildProcessAssignment(f"c{n}", task, module="tests.runtime.supervised") for n, task in enumerate(given["tasks"])]
 sys.exit(Supervisor(tasks, stop_timeout_s=given["stop"], silence_s=given["silence"], spares=given["spares"]).run())
 """
 

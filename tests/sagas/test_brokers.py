@@ -120,7 +120,7 @@ async def test_no_deadline_fires_before_the_backlog_is_read(here: Deployment, mo
     await _be_down_while_payments_answers(here)
     may_read = threading.Event()
     unfired: list[int] = []
-    subscribe, do_round = EmbeddedBroker.subscribe, deadline_thread.DeadlineThread._do_round
+    subscribe, do_round = EmbeddedBroker.subscribe, deadline_thread.SagaDeadlineThread._do_round
 
     def subscribe_held(*arguments: Any, **options: Any) -> Any:
         subscription: Any = subscribe(*arguments, **options)
@@ -134,7 +134,7 @@ async def test_no_deadline_fires_before_the_backlog_is_read(here: Deployment, mo
         subscription.poll = poll_held
         return subscription
 
-    def do_counted_round(thread: deadline_thread.DeadlineThread, connection: Any) -> None:
+    def do_counted_round(thread: deadline_thread.SagaDeadlineThread, connection: Any) -> None:
         has_joined = all(worker.active_registration for worker in thread.workers)
         do_round(thread, connection)
         if has_joined and not may_read.is_set():
@@ -143,7 +143,7 @@ async def test_no_deadline_fires_before_the_backlog_is_read(here: Deployment, mo
                 may_read.set()
 
     monkeypatch.setattr(EmbeddedBroker, "subscribe", subscribe_held)
-    monkeypatch.setattr(deadline_thread.DeadlineThread, "_do_round", do_counted_round)
+    monkeypatch.setattr(deadline_thread.SagaDeadlineThread, "_do_round", do_counted_round)
     await _restart_and_see_one_timeout(here)
     assert unfired == [len(_PAID) + 1] * 3
 

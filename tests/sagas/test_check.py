@@ -8,11 +8,11 @@ import pydantic
 import pytest
 
 from bothends import Service
-from bothends.codecs.requests import Failed
-from bothends.core.sagas import Instance
+from bothends.codecs.requests import FailureReply
+from bothends.core.sagas import SagaInstanceState
 from bothends.explorer import explore, explore_saga
 from bothends.sagas.search import search_from_samples
-from bothends.service.sagas.machine import CARRIED_OUT, Answer, Due, Event, advance
+from bothends.service.sagas.machine import CARRIED_OUT, SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, advance
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
 
 
@@ -81,18 +81,18 @@ def test_a_missing_sample_a_bound_and_a_write_give_no_proof(tmp_path):
 def test_in_every_order_and_with_copies_a_step_is_undone_once_if_it_was_done_and_aborted(second):
     """Any message that can exist may come at any time, and again. Only equal instances are merged here."""
     saga = trips.definition
-    first = (advance(saga, "t", Instance(), Event(Wanted("t"))).instance, ())
+    first = (advance(saga, "t", SagaInstanceState(), SagaEventSignal(Wanted("t"))).instance, ())
     seen = {first}
     left = [first]
     ends = set()
     while left:
         instance, undos = left.pop()
         assert len(set(undos)) == len(undos)
-        signals = [Event(Cancelled("t"))]
+        signals = [SagaEventSignal(Cancelled("t"))]
         for step, answer in zip(instance.steps, [Booked(), second], strict=True):
-            replies = [answer, Failed("permanent", ""), Failed("outcome_unknown", "")]
-            signals += [Due(step.name), *(Answer(step, reply) for reply in replies)]
-            signals += [Answer(step, reply, True) for reply in (CARRIED_OUT, replies[1]) if step.name in undos]
+            replies = [answer, FailureReply("permanent", ""), FailureReply("outcome_unknown", "")]
+            signals += [SagaDeadlineSignal(step.name), *(SagaReplySignal(step, reply) for reply in replies)]
+            signals += [SagaReplySignal(step, reply, True) for reply in (CARRIED_OUT, replies[1]) if step.name in undos]
         changes = [advance(saga, "t", instance, signal) for signal in signals]
         reached = {(one.instance, (*undos, *(sent.step for sent in one.outgoing if sent.role == "undo"))) for one in changes}
         assert instance.is_closed == (reached == {(instance, undos)})

@@ -9,7 +9,7 @@ from bothends import ConfigError, Permanent, Service, StepFailed, TimedOut, even
 from bothends.codecs.cloudevents import from_record
 from bothends.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.telemetry.logs import MessageFields
 from bothends.testing import Harness
 from bothends.testing.relay_driver import records_of
@@ -157,14 +157,14 @@ def test_state_that_is_no_field_is_logged_and_an_old_context_is_refused(world, c
 
 
 def test_a_batch_shares_its_statements_and_may_have_an_instance_twice(world, monkeypatch):
-    upserts, upsert = [], SqlTexts.upsert
+    upserts, upsert = [], SqlBuilder.upsert
 
     def counted(texts, insert, **options):
         upserts.append(insert)
         return upsert(texts, insert, **options)
 
     world.deploy()
-    monkeypatch.setattr(SqlTexts, "upsert", counted)
+    monkeypatch.setattr(SqlBuilder, "upsert", counted)
     world.add(*(Wanted(key, part) for key in "abcdefgh" for part in (key, "z")))
     assert sorted(one.part for one in world.h.published(Book)) == list("abcdefgh")
     assert sum(".sagas" in text for text in upserts) == 2

@@ -6,7 +6,7 @@ from dataclasses import make_dataclass
 import pytest
 
 from bothends import Service
-from bothends.codecs.requests import Failed
+from bothends.codecs.requests import FailureReply
 from bothends.stores import open_store
 from tests.cli.conftest import Cli
 from tests.sagas import trips
@@ -34,14 +34,14 @@ def test_a_failed_undo_and_an_unknown_outcome_are_reported_until_they_are_resolv
     world.answer(Book("a"), Booked())
     assert "undoing" in bothends("sagas", "abort", "trips", "t", "--yes")
     world.settle()
-    world.answer(Free("a"), Failed("permanent", ""))
+    world.answer(Free("a"), FailureReply("permanent", ""))
     assert (world.ended, troubles(bothends)) == (["AbortRequested"], {"t": "undo_failed"})
     assert "in 1 instance an undo has failed" in bothends("health", status=1)
     assert 'sagas_stuck{consumer="travel.trips"} 1' in bothends("metrics")
     shown = bothends("sagas", "show", "trips", "t")
     assert ("undo:part.book#1" in shown, "ann@" in shown) == (True, False)
     bothends("sagas", "resolve", "trips", "t", "undo:part.book#1", "--done", "--yes")
-    world.answer(Book("b"), Failed("outcome_unknown", ""))
+    world.answer(Book("b"), FailureReply("outcome_unknown", ""))
     assert troubles(bothends) == {"t": "outcome_unknown"}
     bothends("sagas", "resolve", "trips", "t", "part.book#2", "--not-done", "--yes")
     assert (bothends.json("sagas", "list"), world.freed) == ([], "a")

@@ -16,7 +16,7 @@ def test_only_time_in_which_the_worker_reads_counts(monkeypatch, is_reading, is_
     lock = nullcontext(Stub(is_reading=lambda: is_reading))
     worker = Stub(idle_loop_count=0, group="trips", consumer=Stub(topics=["trips"]), in_flight_lock=lock)
     broker = Stub(features=Stub(positions=False), queues=Stub(state=lambda group, topic: Stub(oldest_s=None, lease_s=lease_s)))
-    watch = deadline_thread._Watch(worker, "trips", broker)
+    watch = deadline_thread._SagaConsumerProgress(worker, "trips", broker)
     clock = Stub()
     monkeypatch.setattr(deadline_thread, "time", clock)
 

@@ -6,7 +6,7 @@ import pytest
 
 from bothends import ConfigError
 from bothends.admin.consumers import detach
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.worker.registration import register
@@ -56,6 +56,6 @@ def test_a_detached_copy_may_leave_the_topic_of_its_original(world):
     world.add(Wanted("t", "a"))
     store = open_store(world.url)
     with closing(store.connect()) as connection:
-        run(detach(store.admin, "travel", Actor("me")), connection)
+        run(detach(store.admin, "travel", AuditActor("me")), connection)
     copy = start_worker(world, "staging.replies", prefix="staging.")
     assert (copy.id, copy.group) == (original.id, "staging.travel.trips")

@@ -14,13 +14,13 @@ import pytest
 
 from bothends import NOT_DONE, Permanent
 from bothends.core.consuming import OutcomeUnknown
-from bothends.core.effect_states import EffectMove, EffectState, next_move
+from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move
 from bothends.errors import EffectNotAllowed, NotSent
-from bothends.handling.running.once import Effects, RunIsVoid, effect_key
-from bothends.handling.transactions.commands import Pause
+from bothends.handling.running.once import OnceCallExecutor, RunIsVoid, effect_key
+from bothends.handling.transactions.commands import SleepCommand
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.stores.steps import Result, Sql, run, run_async
+from bothends.stores.steps import Sql, SqlResult, run, run_async
 from tests.waiting import HANG_S
 
 LEASE_S = 1_000.0
@@ -41,7 +41,7 @@ class Dying:
     def __init__(self, connection: Connection, at: int, after: bool) -> None:
         self.driver, self._connection, self._left, self._after = connection.driver, connection, at, after
 
-    def execute(self, statement: Sql) -> Result:
+    def execute(self, statement: Sql) -> SqlResult:
         self._left -= 1
         if self._left == 0 and not self._after:
             raise Died
@@ -96,8 +96,8 @@ def message() -> str:
     return uuid.uuid4().hex
 
 
-def effects(store: Store, message: str, worker: str = "w1", lease_s: float = LEASE_S) -> Effects:
-    return Effects(
+def effects(store: Store, message: str, worker: str = "w1", lease_s: float = LEASE_S) -> OnceCallExecutor:
+    return OnceCallExecutor(
         store.effects,
         consumer=1,
         consumer_name="payments.charge",
@@ -129,11 +129,11 @@ class Steps:
     def execute(self, wanted: Any) -> Any:
         if isinstance(wanted, Sql):
             return self._connection.execute(wanted)
-        return threading.Event().wait(wanted.seconds) if isinstance(wanted, Pause) else wanted()
+        return threading.Event().wait(wanted.seconds) if isinstance(wanted, SleepCommand) else wanted()
 
 
 def once(
-    e: Effects,
+    e: OnceCallExecutor,
     c: Any,
     call: Callable[[str], Any],
     if_unknown: Any = "hold",
@@ -286,7 +286,7 @@ def test_a_call_that_another_live_worker_makes_is_waited_for(store: Store, conne
 
     class Waiting(Steps):
         def execute(self, wanted: Any) -> Any:
-            if isinstance(wanted, Pause):
+            if isinstance(wanted, SleepCommand):
                 leave.set()
             return super().execute(wanted)
 
@@ -430,10 +430,10 @@ def test_a_plain_effect_costs_two_statements(store: Store, connection: Connectio
 def test_the_table_of_moves(known: EffectState, if_unknown: Any, leased: bool) -> None:
     move = next_move(known, leased=leased, if_unknown=if_unknown)
     if known is EffectState.COMPLETED:
-        assert move is EffectMove.RETURN
+        assert move is OutsideCallNextAction.RETURN
     elif known in (EffectState.NOT_SENT, EffectState.REFUSED):
-        assert move is EffectMove.CALL
+        assert move is OutsideCallNextAction.CALL
     elif leased and known is EffectState.IN_PROGRESS:
-        assert move is EffectMove.WAIT
+        assert move is OutsideCallNextAction.WAIT
     else:
         assert move.value == {"hold": "hold", "repeat": "call", "find_out": "find_out"}[if_unknown]

@@ -8,12 +8,12 @@ from typing import Any, TypeVar
 import pytest
 
 from bothends.stores import Store, open_store
-from bothends.stores.groups import GroupShare, Load, LogPosition, TopicLog
+from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartitionOffset, MemberPartitionAssignment
 from bothends.stores.steps import Sql, Steps, run
 from tests.waiting import HANG_S
 
 T = TypeVar("T")
-LOG = TopicLog("orders", "log-1", 2)
+LOG = BrokerTopicInfo("orders", "log-1", 2)
 LEASE_S = 1_000.0
 
 
@@ -22,7 +22,7 @@ class Member:
 
     def __init__(self, store: Store, group: str, name: str) -> None:
         self.rows, self.group, self.name, self.token = store.groups, group, name, f"{name}'s token"
-        self.load = Load.FREE
+        self.load = GroupMemberLoad.FREE
         self.connection = store.connect_groups()
         if store.dialect.name == "postgresql":
             self.connection.execute(Sql(f"set lock_timeout = '{HANG_S}s'", rows=False))
@@ -30,7 +30,7 @@ class Member:
     def do(self, steps: Steps[T]) -> T:
         return run(steps, self.connection)
 
-    def beating(self) -> Steps[GroupShare | None]:
+    def beating(self) -> Steps[MemberPartitionAssignment | None]:
         return self.rows.beat(self.group, self.name, self.token, [LOG], ["orders"], lease_s=LEASE_S, load=self.load)
 
     def begin(self, steps: Steps[Any], statements: int) -> Sql:
@@ -43,7 +43,7 @@ class Member:
     def join(self) -> None:
         self.do(self.rows.join(self.group, self.name, self.token, ["orders"]))
 
-    def beat(self) -> list[LogPosition]:
+    def beat(self) -> list[GroupPartitionOffset]:
         share = self.do(self.beating())
         assert share is not None
         return share.mine
@@ -144,13 +144,13 @@ def test_a_member_that_has_stepped_aside_is_still_a_member(pair: tuple[Member, M
     aside, other = pair
     aside.join()
     before = tokens()
-    aside.load = Load.ASIDE
+    aside.load = GroupMemberLoad.ASIDE
     assert aside.beat() == []
     assert tokens() != before
     assert len(other.beat()) == 2
     other.ages()
     assert other.do(other.rows.forget(other.group, lease_s=LEASE_S)) is False
-    aside.load = Load.BUSY
+    aside.load = GroupMemberLoad.BUSY
     assert len(aside.beat()) == 2
     assert tokens() == before
 

@@ -11,8 +11,8 @@ import pytest
 from bothends.repairs.purge import with_old_rows
 from bothends.stores import Store
 from bothends.stores.common.hosts import HostSteps
-from bothends.stores.inbox_types import Entry, Lease
-from bothends.stores.rows import EffectKey, OrderingKey
+from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
+from bothends.stores.rows import ExternalCallKey, OrderingKey
 from bothends.stores.steps import Steps, drive
 from tests.waiting import HANG_S
 from tests.worker.conftest import Desk, pg_store, sqlite_store, store  # noqa: F401
@@ -56,7 +56,7 @@ def block(desk: Desk, key: bytes, state: str, due_s: float) -> None:
 def test_only_leases_that_are_still_the_same_are_renewed(desk: Desk, hosts: HostSteps) -> None:
     for key in (b"mine", b"taken", b"other"):
         block(desk, key, "retrying", 0.0)
-    leases = [Lease(OrderingKey("t", True, key), "retrying", epoch) for key, epoch in ((b"mine", 1), (b"taken", 0))]
+    leases = [BlockedKeyLease(OrderingKey("t", True, key), "retrying", epoch) for key, epoch in ((b"mine", 1), (b"taken", 0))]
     desk.run(hosts.renew_keys({desk.config.number: leases}, lease_s=9e5))
     renewed = sql(desk, "select key from {s}.blocked_keys where consumer = :consumer and lease_until > {lease:s}", s=9e4)
     assert renewed == [(b"mine",)]
@@ -64,7 +64,7 @@ def test_only_leases_that_are_still_the_same_are_renewed(desk: Desk, hosts: Host
 
 def test_many_calls_are_renewed_with_one_statement(desk: Desk, hosts: HostSteps) -> None:
     own = hosts is desk.store.hosts
-    calls = [EffectKey(desk.config.number, "shop", f'm"{number}', "charge") for number in range(CALLS if own else 5)]
+    calls = [ExternalCallKey(desk.config.number, "shop", f'm"{number}', "charge") for number in range(CALLS if own else 5)]
     desk.connection.begin()
     for call in calls:
         desk.run(desk.store.effects.start(call, key="", worker="another" if call is calls[0] else "me", lease_s=1.0))
@@ -81,7 +81,7 @@ def test_a_purge_leaves_out_only_inboxes_without_old_rows(desk: Desk) -> None:
 
     def add(id: str, age_s: float) -> None:
         desk.connection.begin()
-        admitted = desk.run(inbox.admit(number, [Entry("s", id, b"")], lock_timeout_ms=None, lease_s=HANG_S))
+        admitted = desk.run(inbox.admit(number, [NewInboxEntry("s", id, b"")], lock_timeout_ms=None, lease_s=HANG_S))
         sql(desk, "update {s}.inbox set changed_at = {ago:age_s} where consumer = :consumer and id = :id", id=id, age_s=age_s)
         desk.run(inbox.check_commit(None, admitted.transaction, last=True))
         desk.connection.commit()

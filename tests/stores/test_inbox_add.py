@@ -27,8 +27,8 @@ from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
 from bothends.config.resolving import resolve
-from bothends.repairs.purge import Purged, purge
-from bothends.repairs.retentions import Retention
+from bothends.repairs.purge import PurgeStatistics, purge
+from bothends.repairs.retentions import ServiceRetentionPeriods
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.worker.renamed_consumers import find_consumer_row
@@ -198,8 +198,8 @@ def test_a_purge_removes_a_row_only_after_its_own_time(engine: Engine, url: str,
             store.admin,
             {f"{service.name}.invoices": 0.0},
             resolve(service, {"purge_grace_s": 0}),
-            retentions=[Retention(service.name, service.source, 1e6, 1e6)],
-            purged=Purged(),
+            retentions=[ServiceRetentionPeriods(service.name, service.source, 1e6, 1e6)],
+            purged=PurgeStatistics(),
         )
     assert [service.inbox.state("invoices", id=id) for id in keeps] == ["unseen", "processed", "processed"]
 

@@ -21,11 +21,11 @@ from bothends import ConfigError, InvalidEvent, NoTransaction, Service, Tombston
 from bothends import event as declare
 from bothends.codecs.cloudevents import unpack_attributes, unpack_headers
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
-from bothends.relay.records import outgoing
+from bothends.relay.records import rows_to_records
 from bothends.stores import open_store
 from bothends.stores.connection import Connection
-from bothends.stores.postgresql.wal.messages import EVENTS_MAX, PostgresqlMessages, check, pack, unpack
-from bothends.stores.steps import Result, Sql, run
+from bothends.stores.postgresql.wal.messages import EVENTS_MAX, WalMessageOutbox, check, pack, unpack
+from bothends.stores.steps import Sql, SqlResult, run
 from tests.stores.handles import POSTGRESQL, SQLITE, Held
 from tests.stores.logs import Log
 from tests.stores.test_outbox_order import blocked
@@ -98,7 +98,7 @@ def test_every_event_comes_back(made: OutboxRow) -> None:
     )
     assert unpack_attributes(attributes) == made.attributes
     assert unpack_headers(headers) == made.headers
-    [record] = outgoing([(0, 1, 0, *row)])  # it is what a relay publishes
+    [record] = rows_to_records([(0, 1, 0, *row)])  # it is what a relay publishes
     assert (record.topic, record.key, record.value) == (made.topic, made.key, made.body)
 
 
@@ -283,7 +283,7 @@ def test_many_go_in_few_statements_in_their_order(pg15_url: str, log: Log, count
     connection = store.connect()
     counted = Counting(connection)
     connection.begin()
-    run(PostgresqlMessages("bothends").add(made), counted)
+    run(WalMessageOutbox("bothends").add(made), counted)
     connection.commit()
     connection.close()
     assert log.ids == [one.id for one in made]
@@ -296,7 +296,7 @@ class Counting:
         self._connection = connection
         self.statements, self.waited = 0, 0
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         self.statements += 1
         self.waited += statement.rows
         return self._connection.execute(statement)

@@ -15,7 +15,7 @@ import pytest
 from psycopg import IsolationLevel
 
 from bothends import DuplicateEventId, Service
-from bothends.repairs.purge import Purged, purge_given_ids
+from bothends.repairs.purge import PurgeStatistics, purge_given_ids
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database
@@ -252,7 +252,7 @@ def test_a_given_id_is_remembered_for_one_time_on_every_store(
             handle.commit()
 
     def forget() -> dict[str, int]:
-        purged = Purged()
+        purged = PurgeStatistics()
         purge_given_ids(connection, store.admin, 7 * 86_400.0, purged=purged)
         return purged.rows
 

@@ -23,7 +23,7 @@ from bothends import event as declare
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.core.lanes import lane
 from bothends.stores import open_store
-from bothends.stores.steps import Result, Sql, run
+from bothends.stores.steps import Sql, SqlResult, run
 from tests.stores.conftest import Look
 from tests.waiting import HANG_S, until
 
@@ -244,9 +244,9 @@ class Counting:
         self.connection = connection
         self.texts: list[str] = []
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         self.texts.append(statement.text)
-        result: Result = self.connection.execute(statement)
+        result: SqlResult = self.connection.execute(statement)
         return result
 
 

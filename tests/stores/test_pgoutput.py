@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bothends.core.relay_rules import DELAYED, EVERY_LANE, UNREADABLE, Cursor, Stream
+from bothends.core.relay_rules import DELAYED, EVERY_LANE, UNREADABLE, LaneGroupCursor, OutboxCursor
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.inserts import COLUMNS, LogUnreadable
-from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ, LogEnded, LogPage, PgOutput
-from bothends.stores.postgresql.wal.replication import Replication, ReplicationFailed
+from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ, PgOutputDecoder, WalEventPage, WalStreamEnded
+from bothends.stores.postgresql.wal.replication import ReplicationConnection, ReplicationFailed
 from bothends.stores.postgresql.wal.slots import lsn_text, publication_of
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
@@ -41,11 +41,11 @@ rows = st.fixed_dictionaries(
 )
 
 
-def patient(url: str) -> Replication:
+def patient(url: str) -> ReplicationConnection:
     """A connection that the server does not end for its silence."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("bothends.stores.postgresql.wal.replication.SENDER_TIMEOUT", "1h")
-        return Replication(url, "test")
+        return ReplicationConnection(url, "test")
 
 
 class Both:
@@ -61,7 +61,7 @@ class Both:
         self.log = patient(url)
         self.log.create("be_test_pgoutput", keeps=False)
         self.await_answer()
-        self.decoder = PgOutput("bothends.bothends", messages=False, covers=None)
+        self.decoder = PgOutputDecoder("bothends.bothends", messages=False, covers=None)
         self.log.start("be_test_pgoutput", 0, "bothends_outbox", self.decoder)
         self.await_answer()
         self.count = 0
@@ -88,7 +88,7 @@ class Both:
 
         def read() -> bool:
             self.log.feed(0)
-            page: LogPage = self.log.page(limit)
+            page: WalEventPage = self.log.page(limit)
             assert len(page.rows) <= limit
             found.extend(page.rows)
             return len(found) >= count
@@ -98,7 +98,9 @@ class Both:
 
     def polled(self, above: int) -> list[tuple[Any, ...]]:
         executor = self.steps.executor(self.connection)
-        stream = Stream(EVERY_LANE, above, self.connection.execute(Sql("select pg_current_snapshot()::text")).rows[0][0])
+        stream = LaneGroupCursor(
+            EVERY_LANE, above, self.connection.execute(Sql("select pg_current_snapshot()::text")).rows[0][0]
+        )
         return list(run(self.steps.rows.fetch([stream], limit=1000), executor).rows)
 
 
@@ -155,24 +157,24 @@ class Said:
         return len(message), memoryview(message)
 
 
-def page(decoder: PgOutput, *messages: bytes, ended: bool = False) -> LogPage:
+def page(decoder: PgOutputDecoder, *messages: bytes, ended: bool = False) -> WalEventPage:
     return decoder.page(Said(*messages, ended=ended), lambda: None, 100)
 
 
 def test_another_schema_s_columns_are_refused() -> None:
     with pytest.raises(LogUnreadable, match="apply the schema"):
-        page(PgOutput("bothends.bothends", messages=False, covers=None), _relation("seq", "xid", "id"))
+        page(PgOutputDecoder("bothends.bothends", messages=False, covers=None), _relation("seq", "xid", "id"))
 
 
 def test_another_outbox_of_the_database_is_not_this_one() -> None:
     """A publication for all tables shows it too: neither are its rows ours, nor are ours passed over for it."""
-    decoder = PgOutput("bothends.other", messages=False, covers=None)
+    decoder = PgOutputDecoder("bothends.other", messages=False, covers=None)
     page(decoder, _relation(*COLUMNS), _relation("seq", "xid", "id"))
     assert not page(decoder, _data(b"I" + struct.pack(">I", 7) + b"N" + bytes(80))).rows
 
 
 def test_values_as_text_are_refused() -> None:
-    decoder = PgOutput("bothends.bothends", messages=False, covers=None)
+    decoder = PgOutputDecoder("bothends.bothends", messages=False, covers=None)
     row = b"I" + struct.pack(">I", 7) + b"N" + struct.pack(">h", 14) + b"b\0\0\0\x08" + bytes(8) + b"b\0\0\0\x08" + bytes(8)
     row += _value(b"id") + b"t\0\0\0\x01x"
     with pytest.raises(LogUnreadable, match="not binary"):
@@ -180,12 +182,12 @@ def test_values_as_text_are_refused() -> None:
 
 
 def test_the_end_of_the_stream_is_said() -> None:
-    with pytest.raises(LogEnded):
-        page(PgOutput("p", messages=False, covers=None), ended=True)
+    with pytest.raises(WalStreamEnded):
+        page(PgOutputDecoder("p", messages=False, covers=None), ended=True)
 
 
 def test_others_messages_are_theirs_and_unreadable_ones_of_ours_are_named() -> None:
-    decoder = PgOutput("p", messages=True, covers=None)
+    decoder = PgOutputDecoder("p", messages=True, covers=None)
 
     def message(prefix: bytes, content: bytes) -> bytes:
         return _data(b"M\1" + struct.pack(">q", 99) + prefix + b"\0" + struct.pack(">i", len(content)) + content)
@@ -196,16 +198,16 @@ def test_others_messages_are_theirs_and_unreadable_ones_of_ours_are_named() -> N
 
 
 def test_a_marker_gives_its_cursor_once_and_ends_the_covering() -> None:
-    decoder = PgOutput("p", messages=False, covers=lambda seq, xid, key: True)
-    decoder.markers[b"1"] = Cursor(5, "9:9:")
+    decoder = PgOutputDecoder("p", messages=False, covers=lambda seq, xid, key: True)
+    decoder.markers[b"1"] = OutboxCursor(5, "9:9:")
     marker = _data(b"M\0" + struct.pack(">q", 99) + b"p.marker\0" + struct.pack(">i", 1) + b"1")
     found = page(decoder, marker)
-    assert (found.cursor, found.position, decoder.markers, decoder.covers) == (Cursor(5, "9:9:"), 99, {}, None)
+    assert (found.cursor, found.position, decoder.markers, decoder.covers) == (OutboxCursor(5, "9:9:"), 99, {}, None)
     assert page(decoder, marker).cursor is None
 
 
 def test_a_keepalive_moves_the_position_and_may_want_an_answer() -> None:
-    decoder = PgOutput("p", messages=False, covers=None)
+    decoder = PgOutputDecoder("p", messages=False, covers=None)
     found = page(decoder, b"k" + struct.pack(">qqB", 77, 0, 1))
     assert (found.position, decoder.reply) == (77, True)
     assert page(decoder, b"k" + struct.pack(">qqB", 70, 0, 0)).position == 0  # never back
@@ -218,13 +220,13 @@ def test_positions_are_written_as_the_server_writes_them() -> None:
 @pytest.mark.needs("postgresql")
 def test_what_the_server_refuses_has_its_code(postgresql_url: str) -> None:
     connection = patient(postgresql_url)
-    connection.start("be_no_such_slot", 0, "p", PgOutput("p", messages=False, covers=None))
+    connection.start("be_no_such_slot", 0, "p", PgOutputDecoder("p", messages=False, covers=None))
     with pytest.raises(ReplicationFailed) as caught:
         until(lambda: connection.answer() is not None)
     assert caught.value.sqlstate == "42704"
     connection.close()
     with reserved_port() as port, pytest.raises(ReplicationFailed):
-        Replication(f"postgresql://postgres@127.0.0.1:{port}/postgres", "test")
+        ReplicationConnection(f"postgresql://postgres@127.0.0.1:{port}/postgres", "test")
 
 
 @pytest.mark.parametrize("names", [("s" * 50 + "a", "s" * 50 + "b"), ("\u65e5" * 21, "\u65e5" * 20)])

@@ -14,8 +14,8 @@ from bothends.errors import ConfigError
 from bothends.stores.connection import CommitRefused
 from bothends.stores.postgresql.connection import BEGIN, COMMIT, PostgresqlConnection, connect, connect_async
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
-from bothends.stores.postgresql.guard import GuardedPsycopg
-from bothends.stores.steps import Result, Sql
+from bothends.stores.postgresql.guard import GuardedPsycopgConnection
+from bothends.stores.steps import Sql, SqlResult
 
 pytestmark = pytest.mark.needs("postgresql")
 
@@ -34,7 +34,7 @@ async def test_a_url_that_cannot_be_read_is_refused_without_its_password() -> No
 
 @pytest.fixture
 def connection(postgresql_url: str) -> Iterator[PostgresqlConnection]:
-    found = connect(postgresql_url, factory=GuardedPsycopg)
+    found = connect(postgresql_url, factory=GuardedPsycopgConnection)
     found.execute(Sql("create temporary table note (text text)"))
     yield found
     found.close()
@@ -47,7 +47,7 @@ def notes(connection: PostgresqlConnection) -> list[str]:
 def test_the_answers_come_in_order_with_their_tags(connection: PostgresqlConnection) -> None:
     for _ in range(3):
         found = connection.begin_with(Sql("select :a::text, :b::int, :c::text", {"a": "hé\n'\"", "b": -7, "c": None}))
-        assert found == Result([("hé\n'\"", -7, None)], 1, "SELECT 1")
+        assert found == SqlResult([("hé\n'\"", -7, None)], 1, "SELECT 1")
         assert connection.in_transaction()
         connection.commit_with(Sql("select 1"))
         assert not connection.in_transaction()

@@ -7,7 +7,7 @@ import pytest
 from bothends.core import spans
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import EVERY_LANE
-from bothends.core.snapshots import Snapshot
+from bothends.core.snapshots import PostgresqlSnapshot
 from tests.stores.test_relay_cursor import reader, store, writers
 
 __all__ = ["reader", "store", "writers"]
@@ -116,6 +116,6 @@ def test_the_transactions_that_have_ended_between_two_snapshots():
         for moment in (0, 1):
             xmax = max((xid for xid, end in ends.items() if end <= moment), default=0) + 1
             running = frozenset(xid for xid in range(1, xmax) if ends[xid] > moment)
-            snapshots.append(Snapshot(min(running, default=xmax), xmax, running))
+            snapshots.append(PostgresqlSnapshot(min(running, default=xmax), xmax, running))
         found = [xid for first, last in snapshots[1].ended_since(snapshots[0]) for xid in range(first, last + 1)]
         assert found == [xid for xid, end in ends.items() if end == 1]

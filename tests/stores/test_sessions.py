@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.core.liveness import SessionWatch
+from bothends.core.liveness import FrozenSessionDetector
 from bothends.stores import open_store
-from bothends.stores.inbox_types import Entry, Lease
+from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
 from bothends.stores.rows import OrderingKey
 from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Sql, run, run_async
@@ -164,7 +164,7 @@ def test_a_frozen_transaction_is_ended_when_its_lease_is_over(desk, statement, w
     connection, _, pid = desk.opened()
     send(connection, statement)
     until(lambda: desk.activity(pid) == (waits,))
-    watch = SessionWatch(LEASE_S)
+    watch = FrozenSessionDetector(LEASE_S)
     assert [run(desk.steps.end_frozen(watch, lambda at=at: at), desk.other) for at in range(6)] == [0, 0, 0, 0, 1, 0]
     desk.ends(pid)
     assert desk.names() == set()
@@ -289,7 +289,10 @@ def test_maintenance_waits_for_no_transaction_since_its_heartbeat_would_stop(des
     desk.other.execute(Sql("set lock_timeout = 1"))
     with desk.db.transaction():
         desk.db.execute("select from bothends.blocked_keys, bothends.runs where key = 'a' for update")
-        run(inbox.renew(1, [Lease(OrderingKey("t", True, key), "schema", 1) for key in (b"a", b"b")], lease_s=9e5), desk.other)
+        run(
+            inbox.renew(1, [BlockedKeyLease(OrderingKey("t", True, key), "schema", 1) for key in (b"a", b"b")], lease_s=9e5),
+            desk.other,
+        )
         run(inbox.wake_schema(1), desk.other)
         assert not run(inbox.mark_lapses(marker, 1, alone=False), desk.other)
         assert len(run(inbox.open_runs(1, "me"), desk.other)) == 1
@@ -318,7 +321,7 @@ def test_behind_a_pooler_the_next_user_of_the_server_process_is_left_alone(desk,
         assert desk.expire() == 0
         run(desk.steps.end(session), desk.other)
     handler.begin()
-    run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
+    run(open_store(url).inbox.admit(1, [NewInboxEntry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
     run(desk.steps.end(session), desk.other)
     desk.ends(pid)
 
@@ -421,5 +424,5 @@ def test_behind_a_pooler_a_frozen_worker_of_the_last_release_is_ended(desk, pool
     handler.execute(Sql("set application_name = 'bothends session 0123'"))
     run(desk.steps.renew(["bothends session 0123"], LEASE_S), handler)
     handler.begin()
-    run(open_store(url).inbox.admit(1, [Entry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
+    run(open_store(url).inbox.admit(1, [NewInboxEntry("s", "m", b"h")], lock_timeout_ms=None, lease_s=HANG_S), handler)
     assert desk.expire() == 1

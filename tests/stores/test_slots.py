@@ -3,7 +3,7 @@
 from concurrent.futures import ThreadPoolExecutor
 
 from bothends.stores import open_store
-from bothends.stores.postgresql.wal.slots import SlotSteps
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql, run
 from tests.waiting import HANG_S, until
 
@@ -22,10 +22,10 @@ def test_an_operator_at_work_on_a_slot_is_left_alone(pg_database: str) -> None:
             operator.execute, Sql("select pg_create_logical_replication_slot(:slot, 'pgoutput')", {"slot": SLOT})
         )
         until(lambda: made.done() or relay.execute(IN_USE).rows[0][0])
-        ended = run(SlotSteps("bothends").free(SLOT), relay)
+        ended = run(ReplicationSlotSteps("bothends").free(SLOT), relay)
         writer.commit()
         assert made.result(HANG_S).rows
     assert not ended
-    assert run(SlotSteps("bothends").drop(SLOT), relay)
+    assert run(ReplicationSlotSteps("bothends").drop(SLOT), relay)
     for connection in (writer, operator, relay):
         connection.close()

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.brokers.embedded import LogFile
+from bothends.brokers.embedded import SqliteLogConnection
 from bothends.errors import StoreUnavailable
 from bothends.stores.sqlite.connection import connect, connect_async
 from bothends.system import sqlite_wal
@@ -30,7 +30,7 @@ def open_in_a_coroutine(path: Path) -> None:
 
 
 def open_log(path: Path) -> None:
-    file = LogFile(str(path))
+    file = SqliteLogConnection(str(path))
     with file.reading() as connection:
         connection.execute("select count(*) from meta").fetchone()
     file.close()

@@ -10,7 +10,7 @@ import pytest
 from bothends import Service
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.sqlite import turns
-from bothends.stores.sqlite.guard import GuardedSqlite
+from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql
 from bothends.testing import Harness
 from tests.worker.conftest import Desk, Placed, prepared
@@ -92,14 +92,17 @@ def test_the_application_writes_between_the_batches_of_any_loop(desk, applicatio
 
 @pytest.mark.parametrize("waited_s", [3, 6])
 def test_a_consumer_that_has_waited_for_another_does_not_take_the_gap(desk, application, waited_s):
-    class Waiting(GuardedSqlite):
+    class Waiting(GuardedSqliteConnection):
         def execute(self, sql, *parameters):
             if sql == "begin immediate" and first.in_transaction():
                 application.now_s += waited_s
                 first.commit()
             return super().execute(sql, *parameters)
 
-    with closing(desk.store.connect(factory=GuardedSqlite)) as first, closing(desk.store.connect(factory=Waiting)) as second:
+    with (
+        closing(desk.store.connect(factory=GuardedSqliteConnection)) as first,
+        closing(desk.store.connect(factory=Waiting)) as second,
+    ):
         first.begin()
         if waited_s > 5:
             with pytest.raises(sqlite3.OperationalError) as raised:
@@ -111,7 +114,7 @@ def test_a_consumer_that_has_waited_for_another_does_not_take_the_gap(desk, appl
 
 
 def test_nobody_pauses_where_gaps_come_by_themselves_and_a_single_write_never_does(desk, application):
-    with closing(desk.store.connect(factory=GuardedSqlite)) as handlers:
+    with closing(desk.store.connect(factory=GuardedSqliteConnection)) as handlers:
         for seconds in [0.5] * 10 + [3]:
             application.now_s += 0.2
             handlers.begin()

@@ -24,7 +24,7 @@ _CLASSES = {
     "bothends.stores.postgresql.connection": ("PostgresqlConnection", "PostgresqlAsyncConnection"),
 }
 _HOST = "bothends.worker.host_connections"
-_LENDERS = ("HostConnections.leave", "GroupsConnection.run", "GroupsConnection.close")
+_LENDERS = ("BackgroundConnectionPool.leave", "GroupDatabaseConnection.run", "GroupDatabaseConnection.close")
 """These use a connection under a lock."""
 _BORROWER = "bothends.worker.connection_borrower"
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
@@ -100,7 +100,7 @@ def _watch(module: ModuleType) -> None:
     if module.__name__ == _BORROWER:
         _follow_loans(module)
     if module.__name__ == _HOST:
-        _follow_turns(module.HostConnections)
+        _follow_turns(module.BackgroundConnectionPool)
     for kind in _CLASSES.get(module.__name__, ()):
         for name in _ATTRIBUTES:
             setattr(getattr(module, kind), name, _owned(name))

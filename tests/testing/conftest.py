@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.testing.databases import StageDatabase, memory_url
+from bothends.testing.databases import HarnessDatabase, memory_url
 from tests.brokers.conftest import nowhere  # noqa: F401
 
 
@@ -20,8 +20,8 @@ def database_url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.fixture
-def database(database_url: str) -> Iterator[StageDatabase]:
-    database = StageDatabase(database_url, "bothends")
+def database(database_url: str) -> Iterator[HarnessDatabase]:
+    database = HarnessDatabase(database_url, "bothends")
     database.open()
     try:
         yield database

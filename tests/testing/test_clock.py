@@ -4,10 +4,10 @@ import pytest
 
 from bothends.stores.steps import Sql, run
 from bothends.testing.clock import retry_now, table
-from bothends.testing.databases import StageDatabase
+from bothends.testing.databases import HarnessDatabase
 
 
-def block(database: StageDatabase, key: bytes, state: str, in_s: float) -> None:
+def block(database: HarnessDatabase, key: bytes, state: str, in_s: float) -> None:
     """A blocked key whose next attempt is due ``in_s`` seconds from now."""
     name = table(database.store, "blocked_keys")
     due = (
@@ -30,29 +30,29 @@ def block(database: StageDatabase, key: bytes, state: str, in_s: float) -> None:
         connection.close()
 
 
-def test_nothing_waits_in_an_empty_database(database: StageDatabase) -> None:
+def test_nothing_waits_in_an_empty_database(database: HarnessDatabase) -> None:
     assert database.next_retry_s([1]) is None
 
 
-def test_the_next_retry_is_the_earliest(database: StageDatabase) -> None:
+def test_the_next_retry_is_the_earliest(database: HarnessDatabase) -> None:
     block(database, b"a", "retrying", 60.0)
     block(database, b"b", "retrying", 30.0)
     assert database.next_retry_s([1]) == pytest.approx(30.0, abs=2.0)
 
 
 @pytest.mark.parametrize("state", ["held", "schema"])
-def test_keys_that_wait_for_somebody_are_no_retries(database: StageDatabase, state: str) -> None:
+def test_keys_that_wait_for_somebody_are_no_retries(database: HarnessDatabase, state: str) -> None:
     block(database, b"a", state, 30.0)
     assert database.next_retry_s([1]) is None
 
 
-def test_a_retry_of_somebody_else_does_not_count(database: StageDatabase) -> None:
+def test_a_retry_of_somebody_else_does_not_count(database: HarnessDatabase) -> None:
     block(database, b"a", "retrying", 30.0)
     assert database.next_retry_s([2, 3]) is None
     assert database.next_retry_s([]) is None
 
 
-def test_a_retry_can_be_made_due_without_moving_the_clock(database: StageDatabase) -> None:
+def test_a_retry_can_be_made_due_without_moving_the_clock(database: HarnessDatabase) -> None:
     block(database, b"a", "retrying", 600.0)
     block(database, b"b", "held", 600.0)
     database.run(retry_now(database.store, 2))
@@ -61,13 +61,13 @@ def test_a_retry_can_be_made_due_without_moving_the_clock(database: StageDatabas
     assert database.next_retry_s([1]) == pytest.approx(0.0, abs=0.1)
 
 
-def test_moving_the_clock_brings_a_retry_closer(database: StageDatabase) -> None:
+def test_moving_the_clock_brings_a_retry_closer(database: HarnessDatabase) -> None:
     block(database, b"a", "retrying", 60.0)
     database.forward(45.0)
     assert database.next_retry_s([1]) == pytest.approx(15.0, abs=2.0)
 
 
-def test_what_is_overdue_is_due_now(database: StageDatabase) -> None:
+def test_what_is_overdue_is_due_now(database: HarnessDatabase) -> None:
     block(database, b"a", "retrying", 60.0)
     database.forward(7200.0)
     due = database.next_retry_s([1])
@@ -77,10 +77,10 @@ def test_what_is_overdue_is_due_now(database: StageDatabase) -> None:
 
 def test_a_harness_that_is_not_open_says_so() -> None:
     with pytest.raises(RuntimeError, match="with Harness"):
-        StageDatabase("sqlite://", "bothends").next_retry_s([1])
+        HarnessDatabase("sqlite://", "bothends").next_retry_s([1])
 
 
-def test_an_open_write_transaction_is_named_before_anybody_waits_for_it(database: StageDatabase) -> None:
+def test_an_open_write_transaction_is_named_before_anybody_waits_for_it(database: HarnessDatabase) -> None:
     if database.store.dialect.name == "postgresql":
         database.refuse_open_writers()  # PostgreSQL has many writers: nothing to refuse
         return

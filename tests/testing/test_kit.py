@@ -18,7 +18,7 @@ from bothends.brokers.contract import Outgoing
 from bothends.explorer import case
 from bothends.explorer.cases import CASE_MARK
 from bothends.testing import Harness
-from bothends.testing.databases import StageDatabase
+from bothends.testing.databases import HarnessDatabase
 from tests.testing.shops import OrderPlaced
 
 
@@ -253,7 +253,7 @@ def test_services_of_one_outbox_may_have_policies_of_their_own() -> None:
         pass
 
 
-def test_a_second_harness_on_the_same_database_goes_on_where_the_first_ended(database: StageDatabase) -> None:
+def test_a_second_harness_on_the_same_database_goes_on_where_the_first_ended(database: HarnessDatabase) -> None:
     """A rolling upgrade in a test: what the old version could not read waits for the new one."""
 
     @event("order.placed", version=2, oldest=True, key="order", topic="kit.orders")

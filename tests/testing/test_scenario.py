@@ -11,7 +11,7 @@ from sqlalchemy import text
 
 from bothends import AsyncContext, ConfigError, Context, Permanent, Retry, Service
 from bothends.testing import Scenario
-from bothends.testing.callers import RefusingCaller, asking_through
+from bothends.testing.callers import RefusingRequestCaller, asking_through
 from tests.testing.shops import OrderPlaced, StockUpdated
 
 COSTS = {"card": 2, "warehouse": 3, "mail": 25, "ledger": 4}
@@ -201,7 +201,7 @@ def test_an_ending_scenario_leaves_the_inbox_to_a_later_one_of_its_service() -> 
 
 
 def test_users_of_one_service_give_its_caller_back_in_any_order() -> None:
-    service, callers = shop(), [RefusingCaller(), RefusingCaller()]
+    service, callers = shop(), [RefusingRequestCaller(), RefusingRequestCaller()]
     own, (first, second) = service.caller, (ExitStack(), ExitStack())
     first.enter_context(asking_through(service, callers[0]))
     second.enter_context(asking_through(service, callers[1]))

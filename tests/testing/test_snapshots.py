@@ -3,15 +3,15 @@
 import pytest
 
 from bothends.testing import snapshots
-from bothends.testing.databases import StageDatabase
+from bothends.testing.databases import HarnessDatabase
 from bothends.testing.snapshots import difference
 
 
-def test_our_own_tables_are_not_compared(database: StageDatabase) -> None:
+def test_our_own_tables_are_not_compared(database: HarnessDatabase) -> None:
     assert database.snapshot() == {}
 
 
-def test_a_table_that_stayed_the_same_makes_no_difference(database: StageDatabase) -> None:
+def test_a_table_that_stayed_the_same_makes_no_difference(database: HarnessDatabase) -> None:
     database.connection.execute("create table stock (sku text, units integer)")
     database.connection.execute("insert into stock values ('brie', 3), ('feta', 2)")
     before = database.snapshot()
@@ -20,7 +20,7 @@ def test_a_table_that_stayed_the_same_makes_no_difference(database: StageDatabas
     assert difference(before, database.snapshot()) == []
 
 
-def test_changed_rows_are_shown_with_both_values(database: StageDatabase) -> None:
+def test_changed_rows_are_shown_with_both_values(database: HarnessDatabase) -> None:
     database.connection.execute("create table stock (sku text, units integer)")
     database.connection.execute("insert into stock values ('brie', 8)")
     before = database.snapshot()
@@ -31,7 +31,7 @@ def test_changed_rows_are_shown_with_both_values(database: StageDatabase) -> Non
     assert come.endswith(": + ('brie', 6)")
 
 
-def test_equal_rows_are_counted(database: StageDatabase) -> None:
+def test_equal_rows_are_counted(database: HarnessDatabase) -> None:
     database.connection.execute("create table mails (who text)")
     database.connection.execute("insert into mails values ('anna')")
     before = database.snapshot()
@@ -40,7 +40,7 @@ def test_equal_rows_are_counted(database: StageDatabase) -> None:
     assert line.endswith(": + ('anna')")
 
 
-def test_a_long_difference_is_cut(database: StageDatabase) -> None:
+def test_a_long_difference_is_cut(database: HarnessDatabase) -> None:
     database.connection.execute("create table mails (who text)")
     before = database.snapshot()
     for number in range(9):
@@ -50,7 +50,7 @@ def test_a_long_difference_is_cut(database: StageDatabase) -> None:
     assert lines[-1].endswith("+ ... and 4 more rows")
 
 
-def test_strange_names_and_bytes(database: StageDatabase) -> None:
+def test_strange_names_and_bytes(database: HarnessDatabase) -> None:
     kind = "bytea" if database.store.dialect.name == "postgresql" else "blob"
     database.connection.execute(f'create table "Odd ""name" (b {kind})')
     blob = "'\\x00ff'" if kind == "bytea" else "x'00ff'"
@@ -60,7 +60,7 @@ def test_strange_names_and_bytes(database: StageDatabase) -> None:
     assert line.endswith(r": + (b'\x00\xff')")
 
 
-def test_a_table_that_is_too_big_is_refused(database: StageDatabase, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_table_that_is_too_big_is_refused(database: HarnessDatabase, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(snapshots, "ROWS_MAX", 2)
     database.connection.execute("create table mails (who text)")
     database.connection.execute("insert into mails values ('a'), ('b'), ('c')")

@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from bothends.core.relay_rules import Hold, Page, Segment, Stream, signed
+from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, LaneProgress, OutboxRowToHold, signed
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql import PostgresqlStore
-from bothends.stores.postgresql.relay import PostgresqlRelay
-from bothends.stores.postgresql.relay_rows import PostgresqlRows
+from bothends.stores.postgresql.relay import PostgresqlRelaySteps
+from bothends.stores.postgresql.relay_rows import PostgresqlOutboxReader
 from bothends.stores.schema import apply
-from bothends.stores.steps import Result, Sql, Steps
-from bothends.testing.conformance.bench import Bench
+from bothends.stores.steps import Sql, SqlResult, Steps
+from bothends.testing.conformance.bench import StoreConformanceBase
 from tests.conftest import fresh_database
 from tests.testing.test_stores_conform import OnPostgresql as Suite
 
@@ -42,14 +42,16 @@ def caught(test: Test) -> Test:
     return fails
 
 
-class NumbersAlone(PostgresqlRows):
+class NumbersAlone(PostgresqlOutboxReader):
     """Goes by the highest number, as a store with one writer may: reads what is above it, deletes what is not."""
 
-    def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
+    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         nothing_is_late = f"{2**62}:{2**62}:"
         return (yield from super().fetch([s._replace(snapshot=nothing_is_late) for s in streams], limit=limit))
 
-    def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
+    def settle(
+        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+    ) -> Steps[bool]:
         mine = yield from super().settle(me, segments, holds, delays)
         for segment in segments if mine else ():
             yield Sql(
@@ -60,13 +62,13 @@ class NumbersAlone(PostgresqlRows):
         return mine
 
 
-class TestNumbersAlone(Bench):
+class TestNumbersAlone(StoreConformanceBase):
     """With two writers it loses events."""
 
     @pytest.fixture
     def store(self, url: str) -> Store:
         store = PostgresqlStore(url)
-        store.relay = PostgresqlRelay(store.admin)
+        store.relay = PostgresqlRelaySteps(store.admin)
         store.relay.rows = NumbersAlone(store.admin)
         return store
 
@@ -104,7 +106,7 @@ class MisspokenConnection:
     def __getattr__(self, name: str) -> Any:
         return getattr(self._connection, name)
 
-    def execute(self, statement: Sql) -> Result:
+    def execute(self, statement: Sql) -> SqlResult:
         return self._connection.execute(self._store.change(statement))
 
 
@@ -189,7 +191,7 @@ PROMISES: dict[str, tuple[Test, str, str]] = {
 }
 
 
-class TestOnePromiseBroken(Bench):
+class TestOnePromiseBroken(StoreConformanceBase):
     @pytest.fixture(params=PROMISES)
     def broken(self, request: pytest.FixtureRequest) -> str:
         return str(request.param)

@@ -16,8 +16,8 @@ from bothends import Service, cli, event, running
 from bothends.brokers import open_broker
 from bothends.codecs import manifests, resent
 from bothends.demo.lossy import LossyPublisher
-from bothends.relay.pipeline import Pipeline
-from bothends.runtime.assembly import Assembly
+from bothends.relay.pipeline import PublishPipeline
+from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.stores import open_store, schema
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
@@ -51,8 +51,8 @@ class Ends:
         self._running = {}
         for name, value in QUICK.items():
             monkeypatch.setattr(f"bothends.{name}", value)
-        plain = Pipeline.new_publisher
-        monkeypatch.setattr(Pipeline, "new_publisher", lambda one, name: LossyPublisher(plain(one, name), self._loses))
+        plain = PublishPipeline.new_publisher
+        monkeypatch.setattr(PublishPipeline, "new_publisher", lambda one, name: LossyPublisher(plain(one, name), self._loses))
         monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", prefix[-20:])
         monkeypatch.setenv("BOTHENDS_PARTITIONS", "2")
         monkeypatch.setenv("BOTHENDS_APP", "both_ends")
@@ -108,8 +108,8 @@ class Ends:
 
     def adopt(self, monkeypatch):
         """Lets them start as with ``--adopt``."""
-        plain = Assembly.threads
-        monkeypatch.setattr(Assembly, "threads", lambda one, task: plain(one, task | {"adopt": True}))
+        plain = RelayAndWorkerBuilder.threads
+        monkeypatch.setattr(RelayAndWorkerBuilder, "threads", lambda one, task: plain(one, task | {"adopt": True}))
 
     def start(self, *names):
         for name in names or ("stock", "shop"):

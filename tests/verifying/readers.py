@@ -9,7 +9,7 @@ from starlette.testclient import TestClient
 
 from bothends.app import observed
 from bothends.web import backend
-from bothends.web.access import Access, User
+from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
 from tests.docs.command_line import commands
@@ -76,8 +76,8 @@ def failed_commands(ends, arguments):
 def dashboard(ends):
     """Gives a client of a dashboard whose clock stands still, so that it reads the status once."""
     app = observed(ends.app.shop, ends.app.stock)
-    with patch.object(backend, "QUERY_S", HANG_S), closing(backend.Backend(lambda: app, lambda: 0.0)) as made:
-        access = Access({_TOKEN: User("anna", "operator")})
+    with patch.object(backend, "QUERY_S", HANG_S), closing(backend.DashboardBackend(lambda: app, lambda: 0.0)) as made:
+        access = DashboardAuthenticator({_TOKEN: User("anna", "operator")})
         yield TestClient(Dashboard(made, access), headers={"authorization": f"Bearer {_TOKEN}"})
 
 

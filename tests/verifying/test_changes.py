@@ -9,12 +9,12 @@ import pytest
 
 from bothends import ForeignJson, Permanent, RetryAfter, Service, event
 from bothends.brokers import open_broker
-from bothends.codecs.manifests import Manifest
+from bothends.codecs.manifests import PublishedEventsManifest
 from bothends.stores import kept_events
 from bothends.stores.received_manifests import receive
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.verification.inbox_comparison import InboxComparison
+from bothends.verification.inbox_comparison import ManifestInboxComparison
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
 
@@ -253,9 +253,9 @@ def test_a_worker_leaves_alone_what_only_the_next_release_reads(ends, new):
     store = ends.stores[1]
     with closing(store.connect()) as connection:
         now_s = run(kept_events.now_s(store.admin), connection) + 1
-        manifest = Manifest("shop", topic, "outbox", "epoch", 1, began=now_s, until=now_s, sent=0.0, pages=[])
+        manifest = PublishedEventsManifest("shop", topic, "outbox", "epoch", 1, began=now_s, until=now_s, sent=0.0, pages=[])
         in_transaction(connection, lambda: receive(store.admin, 1, [(manifest, [(now_s, {"order.paid": ["p1"]})])], young_s=60))
-        comparison = InboxComparison(old, 1, ends.name, store, Mock(**{"caught_up_to.return_value": 0}))
+        comparison = ManifestInboxComparison(old, 1, ends.name, store, Mock(**{"caught_up_to.return_value": 0}))
         comparison.compare_round(connection, 0.0)
         assert ends.sql("select count from {s}.manifests") == [(1,)]
         if new == "topic":  # no release reads it any more

@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from bothends.codecs.manifests import Manifest
+from bothends.codecs.manifests import PublishedEventsManifest
 from bothends.stores import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.verification.inbox_comparison import InboxComparison
+from bothends.verification.inbox_comparison import ManifestInboxComparison
 
 MANIFESTS, EVENTS = 10, 1_000
 
@@ -20,11 +20,15 @@ class Backlog:
     def __init__(self, ends, connection, monkeypatch, type_, *, has_positions=True):
         self._connection, admin = connection, ends.stores[1].admin
         self.progress = Mock(has_positions=has_positions, **{"caught_up_to.return_value": 0, "began_late.return_value": False})
-        self._comparison = InboxComparison(ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.progress)
+        self._comparison = ManifestInboxComparison(
+            ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.progress
+        )
         now_s = run(kept_events.now_s(admin), connection) + 1
         received = [
             (
-                Manifest("shop", ends.topic, "outbox", "epoch", number, began=now_s, until=now_s + number, sent=0.0, pages=[]),
+                PublishedEventsManifest(
+                    "shop", ends.topic, "outbox", "epoch", number, began=now_s, until=now_s + number, sent=0.0, pages=[]
+                ),
                 [(now_s, {type_: [f"{number}-{n}" for n in range(EVENTS)]})],
             )
             for number in range(1, MANIFESTS + 1)

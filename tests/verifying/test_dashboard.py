@@ -13,7 +13,7 @@ from starlette.testclient import TestClient
 from bothends import Service
 from bothends.app import observed
 from bothends.web import backend, resend
-from bothends.web.access import Access, User
+from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.dashboard import Dashboard
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import HANG_S, until
@@ -30,9 +30,9 @@ def dashboard(ends, monkeypatch):
 
     def client(*services):
         app = observed(*services or (ends.app.shop, ends.app.stock))
-        made = stack.enter_context(closing(backend.Backend(lambda: app, count(0, 2).__next__)))
+        made = stack.enter_context(closing(backend.DashboardBackend(lambda: app, count(0, 2).__next__)))
         return TestClient(
-            Dashboard(made, Access({TOKEN: User("anna", "operator")})),
+            Dashboard(made, DashboardAuthenticator({TOKEN: User("anna", "operator")})),
             headers={"sec-fetch-site": "same-origin", "authorization": f"Bearer {TOKEN}"},
         )
 

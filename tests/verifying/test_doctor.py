@@ -9,7 +9,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import queues_for
 from bothends.codecs import manifests
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from tests.cli.conftest import Cli
 
 
@@ -20,7 +20,7 @@ def doctor(ends, *options):
 def test_the_advice_comes_once_names_the_publisher_and_fails_no_run(ends, monkeypatch):
     assert doctor(ends)["advice"] == []
     ends.produce(outbox_keep=None)
-    monkeypatch.setattr("bothends.admin.doctor._of_topic", lambda *_: [Risk("warning", "replicas", "one", "more")])
+    monkeypatch.setattr("bothends.admin.doctor._of_topic", lambda *_: [ConfigurationRisk("warning", "replicas", "one", "more")])
     found = doctor(ends, "--strict", "--ignore", "persistence", "--ignore", "replicas")
     [advice] = found["advice"]
     assert (found["ok"], "(persistence, replicas)" in advice["what"]) == (True, True)

@@ -12,12 +12,12 @@ import pytest
 from bothends.codecs import manifests
 from bothends.errors import StoreUnavailable
 from bothends.relay import Relay
-from bothends.relay.events import BrokerPaused, LanesChanged, SourceChanged, StoreLost
-from bothends.relay.lease import RelayLease
+from bothends.relay.events import PublishingPaused, RelayDatabaseUnavailable, RelayLanesChanged, RelaySourceChanged
+from bothends.relay.lease import LeasedRelayLoop
 from bothends.relay.records import BODY
 from bothends.stores import kept_events, open_store
 from bothends.stores.steps import Sql, run
-from bothends.verification.keeper import Keeper
+from bothends.verification.keeper import PublishedEventArchiver
 from tests.relay.conftest import pg, pg_store, rig_of, sqlite  # noqa: F401
 
 FAILS_ONCE = [
@@ -66,12 +66,14 @@ def test_events_are_kept_before_the_cursor_is_stored(failing, source, count):
     """Of several pages, the next one's insert may meet the failure first. After a single page only the cursor can."""
     rig = failing
     relay = rig.start(source=source, keeps={"test": 3600.0}, batch_max=10)
-    rig.until(lambda: relay.ready.is_set() and (source == "poll" or "wal" in [one.source for one in relay.saw(SourceChanged)]))
+    rig.until(
+        lambda: relay.ready.is_set() and (source == "poll" or "wal" in [one.source for one in relay.saw(RelaySourceChanged)])
+    )
     bodies = [b"%d" % n for n in range(count)]
     rig.add("orders", b"k", *bodies)
     rig.until(rig.drained)
     assert kept_bodies(rig) == bodies
-    assert relay.saw(StoreLost)
+    assert relay.saw(RelayDatabaseUnavailable)
 
 
 @pytest.mark.parametrize("failing", ["insert"], indirect=True)
@@ -82,7 +84,7 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
         rig.haste.setattr(f"bothends.relay.wal.reader.{name}", 0.0)
     relay = rig.start(source="message", keeps={"test": 3600.0}, batch_max=10)
-    rig.until(lambda: "message" in [one.source for one in relay.saw(SourceChanged)])
+    rig.until(lambda: "message" in [one.source for one in relay.saw(RelaySourceChanged)])
     rig.sql(  # at once: pages of a transaction that a poll has seen open store no cursor
         "insert into bothends.outbox (id, source, type, topic, key, body, time) "
         "select n, 'test', 't', 'orders', 'k', n::text::bytea, '' from generate_series(0, 34) n"
@@ -92,7 +94,7 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
 
 
 def lanes_of(relay):
-    return [0, *(one.lanes for one in relay.saw(LanesChanged))][-1]
+    return [0, *(one.lanes for one in relay.saw(RelayLanesChanged))][-1]
 
 
 def wait_s(rig, seconds):
@@ -132,7 +134,7 @@ def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
     rig.until(new.ready.is_set)
     rig.broker.down.set()
     rig.add("orders", b"k", b"0")
-    rig.until(lambda: new.saw(BrokerPaused))
+    rig.until(lambda: new.saw(PublishingPaused))
     old = rig.start(keeps={"test": None}, poll_idle_s=0.5)
     rig.until(old.ready.is_set)
     wait_s(rig, 31.0)
@@ -153,7 +155,7 @@ def cut_off(monkeypatch):
         return refuse
 
     monkeypatch.setattr(Relay, "_check_tables", refusing(Relay._check_tables))
-    monkeypatch.setattr(RelayLease, "_do_iteration", refusing(RelayLease._do_iteration))
+    monkeypatch.setattr(LeasedRelayLoop, "_do_iteration", refusing(LeasedRelayLoop._do_iteration))
     return names
 
 
@@ -192,7 +194,7 @@ def test_keeping_ends_when_a_relay_has_itself_seen_no_declaration_for_a_minute(s
         monkeypatch.setattr(kept_events, "now_s", now_s)
         run(keeper.declare({"test": seconds}), sqlite.connection)
 
-    new, old = (Keeper(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
+    new, old = (PublishedEventArchiver(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
     declare(new, 3600.0, 0)
     for at_s in looks_s:
         if at_s == declared_s:

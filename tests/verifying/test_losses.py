@@ -176,7 +176,7 @@ def test_a_manifest_that_is_lost_before_a_failover_of_the_producer_is_noticed(en
     with ends.stopped("shop"):
         ends.lose_manifests.clear()
         ends.sql("delete from {s}.outbox", 0)
-        monkeypatch.setattr("bothends.stores.sqlite.relay.SqliteLeases.identity", lambda self: _answer("another"))
+        monkeypatch.setattr("bothends.stores.sqlite.relay.SqliteRelayLeases.identity", lambda self: _answer("another"))
     until(lambda: ends.verified()["manifests_missing"])
     ends.repair()
     ends.whole()

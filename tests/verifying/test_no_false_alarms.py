@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry, RetryAfter, event, upcast
-from bothends.brokers.queue.memory import MemoryQueue, MemoryServer
+from bothends.brokers.queue.memory import MemoryQueue, MemoryQueueServer
 from bothends.verification import missing_events
 from bothends.worker.queue_prefetch import QueuePrefetch
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
@@ -44,7 +44,7 @@ def test_events_behind_a_slow_handler_are_not_missing(ends):
 def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     """A worker asks when its thread is free, and has no work until the answer comes. Most queues tell no backlog's age."""
     given, answers = threading.Event(), threading.Event()
-    take, state, ran = MemoryQueue.take, MemoryServer.state, QueuePrefetch.note_batch
+    take, state, ran = MemoryQueue.take, MemoryQueueServer.state, QueuePrefetch.note_batch
 
     def take_slowly(queue, most, wait_s):
         if queue._place.topic != ends.topic or answers.is_set():
@@ -57,7 +57,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
         return [one._replace(record=replace(one.record, timestamp_ms=one.record.timestamp_ms - 60_000)) for one in taken]
 
     monkeypatch.setattr(MemoryQueue, "take", take_slowly)
-    monkeypatch.setattr(MemoryServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
+    monkeypatch.setattr(MemoryQueueServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
     monkeypatch.setattr("bothends.worker.queue_prefetch.ANSWER_S", HANG_S)
     monkeypatch.setattr(
         QueuePrefetch, "note_batch", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s)

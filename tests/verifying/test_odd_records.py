@@ -163,7 +163,7 @@ def test_all_that_a_relay_can_write_is_a_manifest(sent):
     random = Random(1)
     page = (0.0, {odd.widest(random, 255): [odd.widest(random, 255), "\u202e\xa0"]})
     raw = msgspec.Raw(msgspec.json.encode(page))
-    written = manifests.Manifest(
+    written = manifests.PublishedEventsManifest(
         odd.widest(random, 254) + "\xa0", "t" * 249, "0" * 16, "f" * 16, 10**17, 0.0, 1e11, sent, [raw]
     )
     assert manifests.decode(msgspec.json.encode(written)) == (written, [page])

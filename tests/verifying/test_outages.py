@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.repairs.purge import Purged, purge_inbox
+from bothends.repairs.purge import PurgeStatistics, purge_inbox
 from bothends.verification import resend_rows
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
@@ -36,7 +36,7 @@ def back(ends, monkeypatch):
 
 def purge(ends):
     with closing(ends.stores[1].connect()) as connection:
-        purge_inbox(connection, ends.stores[1].admin, 1, ends.name, 10 * DAY_S, grace_s=0.0, purged=Purged())
+        purge_inbox(connection, ends.stores[1].admin, 1, ends.name, 10 * DAY_S, grace_s=0.0, purged=PurgeStatistics())
     return sorted(id for (id,) in ends.sql("select id from {s}.inbox"))
 
 

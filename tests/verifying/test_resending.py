@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from bothends import Permanent, Retry, Service, event
 from bothends.codecs import resent
-from bothends.repairs.purge import Purged, purge_inbox, purge_kept
+from bothends.repairs.purge import PurgeStatistics, purge_inbox, purge_kept
 from bothends.stores import kept_events
 from bothends.stores.steps import run
 from bothends.verification import later_events
@@ -184,7 +184,7 @@ def test_an_event_whose_inbox_row_is_purged_does_not_run_again(ends, monkeypatch
     until(lambda: "b1" in ends.effects())
     ends.compared()
     with closing(ends.stores[1].connect()) as connection:
-        purge_inbox(connection, ends.stores[1].admin, 1, ends.name, 500.0, grace_s=0.0, purged=Purged())
+        purge_inbox(connection, ends.stores[1].admin, 1, ends.name, 500.0, grace_s=0.0, purged=PurgeStatistics())
     assert ends.sql("select id from {s}.inbox") == [("b1",)]
     ends.add("c1", lost=True)
     ends.compared()
@@ -365,8 +365,8 @@ def test_a_purge_that_stops_leaves_no_page_without_its_later_ones(ends):
             no=b"",
         )
     with closing(store.connect()) as connection:
-        run(kept_events.set_keep(store.admin, "shop", kept_events.Keep(60.0, True)), connection)
-        purge_kept(connection, store.admin, purged=Purged(), keep_going=iter([True, False]).__next__)
+        run(kept_events.set_keep(store.admin, "shop", kept_events.PublishedEventRetention(60.0, True)), connection)
+        purge_kept(connection, store.admin, purged=PurgeStatistics(), keep_going=iter([True, False]).__next__)
     assert ends.sql("select min(id), max(id) from {s}.kept", 0) == [(11, 30)]
 
 

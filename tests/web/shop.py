@@ -21,18 +21,18 @@ from bothends import Context, Limit, Service, event
 from bothends.admin import dead_letters
 from bothends.app import of
 from bothends.brokers import open_broker
-from bothends.core.limits import Use
-from bothends.core.start_markers import Call
+from bothends.core.limits import AppliedLimit
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter
 from bothends.stores import Store, kept_events
 from bothends.stores.rows import pack_headers
 from bothends.system.processes import this_process
-from bothends.web.access import Access, User
-from bothends.web.backend import Backend
+from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
-from bothends.web.routes import ROUTES, Route
+from bothends.web.routes import ROUTES, DashboardRoute
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 
@@ -94,8 +94,10 @@ class Shop:
         broker.create_topic("orders.events", 2)
         broker.close()
         self.now_s = 1_000_000.0
-        self.access = Access({OPERATOR: User("anna", "operator"), VIEWER: User("vic")}, clock=lambda: self.now_s)
-        self.backend = Backend(lambda: of(self.service), itertools.count(0, 2).__next__)  # each reading is a new one
+        self.access = DashboardAuthenticator(
+            {OPERATOR: User("anna", "operator"), VIEWER: User("vic")}, clock=lambda: self.now_s
+        )
+        self.backend = DashboardBackend(lambda: of(self.service), itertools.count(0, 2).__next__)  # each reading is a new one
         self.dashboard = Dashboard(self.backend, self.access)
         self.values: dict[str, Any] = {
             **CAUSE,
@@ -137,7 +139,7 @@ class Shop:
         shelf.outbox(2)
         shelf.held(1, "dead")
         shelf.relay("relay-1", left_s=3600)
-        shelf.run(redrive_jobs.start(shelf.admin, Filter(ids=[3]), Actor("bob")))
+        shelf.run(redrive_jobs.start(shelf.admin, DeadLetterFilter(ids=[3]), AuditActor("bob")))
         self.values["seen"] = shelf.run(dead_letters.seen_now(shelf.admin))
         self.loss("lost1")
         self.delayed(-1, "later1", b"k1")
@@ -179,7 +181,7 @@ class Shop:
             ]
             for id_ in ids
         ]
-        shelf.run(kept_events.set_keep(shelf.admin, "inventory", kept_events.Keep(86_400, on=True)))
+        shelf.run(kept_events.set_keep(shelf.admin, "inventory", kept_events.PublishedEventRetention(86_400, on=True)))
         for text in (
             "kept (source, topic, at, count, size, manifest, pages, ids, events) "
             "values ('inventory', 'orders.events', :at, :count, 0, 1, 1, :ids, :events)",
@@ -219,7 +221,12 @@ class Shop:
         return number
 
     def run(
-        self, ids: str, call: Call | None = None, *, worker: str = this_process(has_server=False), age_s: float = 30.0
+        self,
+        ids: str,
+        call: StartMarkerCallInfo | None = None,
+        *,
+        worker: str = this_process(has_server=False),
+        age_s: float = 30.0,
     ) -> None:
         """Leaves the start marker of the messages in ``ids``, which commas separate. For SQLite: it opens no session."""
         self.shelf.sql(
@@ -261,21 +268,21 @@ class Shop:
             "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn) "
             "select consumer, topic, keyed, :b, 'waiting', next_at, :line, 1 from {s}.blocked_keys limit 1",
             b=b"waits " + EVIL.encode(),
-            line=Use("warehouse", "digest", EVIL).line,
+            line=AppliedLimit("warehouse", "digest", EVIL).line,
         )
         self.shelf.sql(
             "insert into {s}.outages (consumer, handler, version, state, system, call, since, next_at, serial, proven, keys, "
             "probe, probes, pace) select id, :t, 1, 'open', :t, :t, {unix}, {unix}, 1, 0, '', '', 0, 0 from {s}.consumers",
             t=EVIL,
         )
-        self.run(EVIL, Call(EVIL, EVIL, EVIL, EVIL.encode(), 2), worker=EVIL)
+        self.run(EVIL, StartMarkerCallInfo(EVIL, EVIL, EVIL, EVIL.encode(), 2), worker=EVIL)
         self.values |= {"consumer": STOCK + EVIL, "key": EVIL, "q": EVIL, "event_id": EVIL, "event_ids": ["lost1", EVIL]}
 
     def client(self, token: str | None = OPERATOR) -> TestClient:
         headers = {"sec-fetch-site": "same-origin"} | ({"authorization": f"Bearer {token}"} if token else {})
         return TestClient(self.dashboard, headers=headers, follow_redirects=False)
 
-    def fields(self, route: Route) -> dict[str, Any]:
+    def fields(self, route: DashboardRoute) -> dict[str, Any]:
         """Returns values with which the route works."""
         values = self.values | (self.of_resend if route.path.endswith("/resend") else {})
         values |= {"name": "warehouse", "running": 3} if "/limits/" in route.path else {}
@@ -283,10 +290,10 @@ class Shop:
             name: values[name] for name in route.takes.__struct_fields__ if name in values and f"{{{name}}}" not in route.path
         }
 
-    def address(self, route: Route) -> str:
+    def address(self, route: DashboardRoute) -> str:
         return f"{route.path.format(**self.values)}?{urlencode(self.fields(route), doseq=True)}"
 
-    def send(self, client: TestClient, route: Route, **changed: Any) -> Any:
+    def send(self, client: TestClient, route: DashboardRoute, **changed: Any) -> Any:
         how = "params" if route.method == "GET" else "data" if route.format == "html" else "json"
         return client.request(route.method, route.path.format(**self.values), **{how: self.fields(route) | changed})
 

@@ -16,18 +16,18 @@ from fastapi.openapi.models import OpenAPI
 
 from bothends import command, running
 from bothends.admin import status
-from bothends.admin.outlook import History
+from bothends.admin.outlook import StatusHistory
 from bothends.app import of
 from bothends.core.display import parse
-from bothends.core.retention import Window
-from bothends.core.start_markers import Call
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.errors import Blame, PublishError
 from bothends.ids import derived_id
 from bothends.repairs import redrive_jobs
 from bothends.stores.rows import pack_headers
 from bothends.web import answers, backend
 from bothends.web.formats import frames
-from bothends.web.routes import ROUTES, Route, openapi
+from bothends.web.routes import ROUTES, DashboardRoute, openapi
 from tests.waiting import HANG_S, until
 from tests.web.conftest import one_store
 from tests.web.shop import BODY, CAUSE, SHOP_ROUTES, STOCK, TRACEBACK, OrderCreated, Shop
@@ -39,7 +39,7 @@ on_postgresql = pytest.mark.parametrize(
 )
 
 
-def as_documented(route: Route, answer: Any) -> Any:
+def as_documented(route: DashboardRoute, answer: Any) -> Any:
     assert answer.status_code == 200, (route.path, answer.text)
     schema = openapi()["paths"][route.path][route.method.lower()]["responses"]["200"]["content"]["application/json"]["schema"]
     jsonschema.validate(answer.json(), schema | {"components": openapi()["components"]})
@@ -65,7 +65,7 @@ def test_every_view_answers_as_the_openapi_document_says(shop: Shop) -> None:
 
 
 @pytest.mark.parametrize("route", [one for one in ROUTES if (one.method, one.format) == ("POST", "json")], ids=lambda r: r.path)
-def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: Shop, route: Route) -> None:
+def test_every_act_names_its_operator_and_a_second_press_changes_nothing(shop: Shop, route: DashboardRoute) -> None:
     client = shop.client()
     if undone := {"release": "hold", "resume": "pause", "reset_limit": "set_limit"}.get(route.work.__name__):
         shop.send(client, next(one for one in ROUTES if one.work.__name__ == undone))
@@ -88,7 +88,7 @@ def test_what_runs_is_on_its_page_and_a_long_run_on_the_first(shop: Shop) -> Non
     client, pages = shop.client(), ("/", f"/consumer?consumer={STOCK}")
     assert "Nothing runs" in client.get("/running").text
     assert not any("Running now" in client.get(page).text for page in pages)
-    shop.run("r1", Call("orders", "r1", "order.created", b"k7", 2), age_s=3_600.0)
+    shop.run("r1", StartMarkerCallInfo("orders", "r1", "order.created", b"k7", 2), age_s=3_600.0)
     shop.run("r2,r3", age_s=2.0)
     for page in (*pages, "/running"):
         assert re.search(r"(?s)order\.created.*k7.*name not known.*one of 2 messages", client.get(page).text)
@@ -304,7 +304,7 @@ def test_a_query_that_hangs_is_ended(shop: Shop, monkeypatch: pytest.MonkeyPatch
 def test_visitors_share_one_reading_until_an_act(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     readings, read, client = [], status.read, shop.client()
     monkeypatch.setattr(status, "read", lambda *given: readings.append(1) or read(*given))
-    with closing(backend.Backend(lambda: of(shop.service), lambda: 0.0)) as shop.dashboard.backend:
+    with closing(backend.DashboardBackend(lambda: of(shop.service), lambda: 0.0)) as shop.dashboard.backend:
         assert [client.get(path).status_code for path in ("/", "/keys", "/api/health")] == [200] * 3
         client.post("/api/consumer/pause", json={"consumer": STOCK})
         assert "is paused" in client.get("/").text
@@ -321,8 +321,8 @@ def test_the_first_page_says_when_a_limit_is_reached(shop: Shop, monkeypatch: py
         return numbers
 
     monkeypatch.setattr(status, "read", growing)
-    monkeypatch.setattr("bothends.brokers.log.broker.LogBroker.window", lambda _, topic: Window(topic, 3600))
-    with closing(backend.Backend(lambda: of(shop.service), lambda: now_s)) as shop.dashboard.backend:
+    monkeypatch.setattr("bothends.brokers.log.broker.LogBroker.window", lambda _, topic: TopicRetentionWindow(topic, 3600))
+    with closing(backend.DashboardBackend(lambda: of(shop.service), lambda: now_s)) as shop.dashboard.backend:
         while now_s < 40:
             now_s += 10
             forecasts = shop.client().get("/api/status").json()["forecasts"]
@@ -331,7 +331,7 @@ def test_the_first_page_says_when_a_limit_is_reached(shop: Shop, monkeypatch: py
 
 
 def test_one_jump_is_no_trend_and_old_numbers_are_forgotten() -> None:
-    history = History()
+    history = StatusHistory()
     for now_s in range(2000):
         consumer = {"consumer": STOCK, "lag": 500 * (now_s > 1950), "parked": 0, "parked_keys": 0, "dead": 0}
         history.add(now_s, {"outboxes": [], "consumers": [consumer]})

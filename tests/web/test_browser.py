@@ -12,9 +12,9 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from starlette.responses import HTMLResponse
 from starlette.routing import compile_path
 
-from bothends.core.circuit import Circuit, CircuitState, circuit_name
-from bothends.core.limits import Use
-from bothends.core.start_markers import Call
+from bothends.core.circuit import CircuitState, HandlerCircuitBreaker, circuit_name
+from bothends.core.limits import AppliedLimit
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.stores import outage_rows
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
@@ -93,7 +93,7 @@ def look(page: Page) -> None:
 
 
 def test_every_page_is_readable(shop: Shop) -> None:
-    shop.run("r1", Call("orders", "r1", "order.created", b"k7", 2))
+    shop.run("r1", StartMarkerCallInfo("orders", "r1", "order.created", b"k7", 2))
     shop.run("r2,r3", worker="elsewhere/1:7:7")
     with browsing(shop, "/nowhere") as page:
         card = page.locator("section", has=page.get_by_role("heading", name=STOCK))
@@ -281,8 +281,8 @@ def test_an_outage_is_shown_and_can_be_tried_now(shop):
     shelf = shop.shelf
     number = shelf.consumer()
     now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
-    circuit = Circuit(1, now_s - 7_200, now_s + 3_000, CircuitState.OPEN, system=EVIL[:100])
-    name = circuit_name("order.created", Use.of_value("", "<b>acme</b>", is_secret=False))
+    circuit = HandlerCircuitBreaker(1, now_s - 7_200, now_s + 3_000, CircuitState.OPEN, system=EVIL[:100])
+    name = circuit_name("order.created", AppliedLimit.of_value("", "<b>acme</b>", is_secret=False))
     shelf.run(outage_rows.write(shelf.admin, number, name, circuit, None))
     with browsing(shop) as page:
         expect(page.locator("main")).to_contain_text("order.created (for '<b>acme</b>') has waited")

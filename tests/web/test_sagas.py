@@ -7,8 +7,8 @@ import pytest
 from starlette.testclient import TestClient
 
 from bothends.app import of
-from bothends.web.access import Access, User
-from bothends.web.backend import Backend
+from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
 from tests.sagas.conftest import world as world
@@ -30,8 +30,8 @@ def travel(world, monkeypatch, tmp_path):
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", world.url)
     monkeypatch.setenv("BOTHENDS_BROKER_URL", f"embedded:///{tmp_path}/events.db")
     monkeypatch.setattr("bothends.web.backend.QUERY_S", HANG_S)
-    with closing(Backend(lambda: of(declare()[0]))) as backend:
-        dashboard = Dashboard(backend, Access({OPERATOR: User("vic")}))
+    with closing(DashboardBackend(lambda: of(declare()[0]))) as backend:
+        dashboard = Dashboard(backend, DashboardAuthenticator({OPERATOR: User("vic")}))
         yield SimpleNamespace(
             dashboard=dashboard, get=TestClient(dashboard, headers={"authorization": f"Bearer {OPERATOR}"}).get
         )

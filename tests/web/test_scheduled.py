@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from bothends.admin import scheduled, steering
-from bothends.admin.console import Database
-from bothends.repairs.audit import Actor
+from bothends.admin.console import AdminDatabase
+from bothends.repairs.audit import AuditActor
 from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import Shop
@@ -102,7 +102,7 @@ def test_another_applications_event_is_neither_shown_nor_changed(busy: Shop) -> 
 @pytest.mark.parametrize(("verb", "act", "fired"), [("cancel", steering.cancel, 0), ("run", steering.run_now, 1)])
 def test_an_act_is_for_the_timer_as_it_was_seen(new_shop: Shop, verb: str, act: Any, fired: int) -> None:
     shop = new_shop
-    database = Database("inventory", shop.shelf.store, shop.shelf.connection, limit_s=HANG_S)
+    database = AdminDatabase("inventory", shop.shelf.store, shop.shelf.connection, limit_s=HANG_S)
 
     def press(seen: dict[str, Any]) -> dict[str, Any]:
         named = {"service": "inventory", "timer": "remind", "version": seen["version"]}
@@ -114,7 +114,7 @@ def test_an_act_is_for_the_timer_as_it_was_seen(new_shop: Shop, verb: str, act: 
     set_timer(shop, "remind")
     before = shop.tables()
     assert "has changed since you saw it" in press(old)["said"]
-    assert act(database, found.entry, Actor("anna")).outcome == "changed"
+    assert act(database, found.entry, AuditActor("anna")).outcome == "changed"
     assert shop.tables() == before
     [new] = pages(shop)[0]["scheduled"]
     assert [press(new)["changed"], press(new)["changed"]] == [True, False]

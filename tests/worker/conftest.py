@@ -17,13 +17,13 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
-from bothends.handling.running.permit import Permit
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Command, Commands
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store, open_store
@@ -101,7 +101,7 @@ def store(request: pytest.FixtureRequest) -> Store:
     return found
 
 
-def go_on(commands: Commands[None], command: Command, runner: Runner) -> None:
+def go_on(commands: Commands[None], command: Command, runner: SyncHandlerRunner) -> None:
     """Carries out ``command`` and what follows, as ``drive`` does from the start."""
     try:
         while True:
@@ -115,7 +115,7 @@ def go_on(commands: Commands[None], command: Command, runner: Runner) -> None:
         return
 
 
-class Fenced(Permit):
+class Fenced(HandlerRunPermit):
     """Forbids commits while ``fence()`` is true, as a worker's permit does when a partition was taken away."""
 
     def __init__(self, fence: Callable[[], bool]) -> None:
@@ -184,10 +184,10 @@ class Desk:
         *,
         fence: Callable[[], bool] | None = None,
         **options: Any,
-    ) -> Runner:
+    ) -> SyncHandlerRunner:
         if fence is not None:
             options["permit"] = Fenced(fence)
-        return Runner(config or self.config, **options)
+        return SyncHandlerRunner(config or self.config, **options)
 
     def record(
         self,
@@ -222,24 +222,24 @@ class Desk:
     def read(self, *records: Record) -> list[Delivery]:
         return [read(self.consumer, record) for record in records]
 
-    def deliver(self, *records: Record, runner: Runner | None = None) -> list[str]:
+    def deliver(self, *records: Record, runner: SyncHandlerRunner | None = None) -> list[str]:
         deliveries = self.read(*records)
         at = runner or self.runner()
         try:
-            at.drive(Batch(at.config, deliveries).commands())
+            at.drive(NewMessageBatch(at.config, deliveries).commands())
         finally:
             if runner is None:
                 at.close()
         return [d.outcome.value if d.outcome else "open" for d in deliveries]
 
-    def retry_keys(self, *, forward_s: float = 400.0, runner: Runner | None = None) -> list[tuple[str, str]]:
+    def retry_keys(self, *, forward_s: float = 400.0, runner: SyncHandlerRunner | None = None) -> list[tuple[str, str]]:
         """Moves the clock and gives each key that is due one turn: (id, outcome) in order."""
         self.forward(forward_s)
         at = runner or self.runner()
         done: list[tuple[str, str]] = []
         try:
             for lease in self.run(self.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100)):
-                retry = KeyRetry(self.config, lease)
+                retry = ParkedKeyRetry(self.config, lease)
                 at.drive(retry.commands())
                 done += [(d.name[1], d.outcome.value) for d in retry.done if d.outcome]
         finally:

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores import open_store
 from tests.worker.conftest import Desk, Placed
 
@@ -54,14 +54,14 @@ def main(url: str, how: str, kind: str) -> None:
         asyncio.run(_drive(desk, deliveries))
     else:
         runner = desk.runner()
-        runner.drive(Batch(runner.config, deliveries).commands())
+        runner.drive(NewMessageBatch(runner.config, deliveries).commands())
         runner.close()
     print([d.outcome.value for d in deliveries if d.outcome], children, desk.effects(), flush=True)
 
 
 async def _drive(desk: Desk, deliveries: Any) -> None:
-    runner = AsyncRunner(desk.config)
-    await runner.drive(Batch(desk.config, deliveries).commands())
+    runner = AsyncHandlerRunner(desk.config)
+    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
     await runner.close()
 
 

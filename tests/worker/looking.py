@@ -7,7 +7,7 @@ from typing import Any
 
 from bothends.brokers.contract import Partition
 from bothends.worker import Worker
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 
 
 def assigned(worker: Worker) -> set[Partition]:
@@ -25,6 +25,6 @@ def unacknowledged(worker: Worker) -> int:
         return len(in_flight)
 
 
-def look(worker: Worker, ask: Callable[[InFlight], Any]) -> Any:
+def look(worker: Worker, ask: Callable[[InFlightTracker], Any]) -> Any:
     with worker.in_flight_lock as in_flight:
         return ask(in_flight)

@@ -15,10 +15,10 @@ import pytest
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.commands import Abandoned, Released
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.commands import Released, ThreadAbandoned
 from bothends.stores.guard import Guard
-from bothends.stores.sqlite.guard import GuardedSqlite
+from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import join, publish, return_when_abandoned, session_is_over, time_out, working
@@ -149,7 +149,7 @@ def test_the_guard_refuses_a_handler_whose_work_was_taken(
     ids=["next", "fetchone", "fetchmany", "fetchall", "execute"],
 )
 def test_a_cursor_from_before_the_cut_of_sqlite_says_why_it_fails_and_can_be_closed(use: Any) -> None:
-    driver = sqlite3.connect(":memory:", factory=GuardedSqlite)
+    driver = sqlite3.connect(":memory:", factory=GuardedSqliteConnection)
     with closing(driver.execute("values (1), (2)")) as cursor:
         driver.cut()
         with pytest.raises(StoreUnavailable, match="given up"):
@@ -188,7 +188,7 @@ def is_open(driver: sqlite3.Connection) -> bool:
         return False
 
 
-class Ending(Permit):
+class Ending(HandlerRunPermit):
     """Lets a test end the runner's session. The guard is not told, so only the cut protects."""
 
     def __init__(self, desk: Desk) -> None:
@@ -238,15 +238,15 @@ def test_a_write_between_the_rollback_and_the_closing_of_sqlite_is_not_committed
             has_tried.set()
             cutting.join()
 
-    def rollback(driver: GuardedSqlite) -> None:
+    def rollback(driver: GuardedSqliteConnection) -> None:
         sqlite3.Connection.rollback(driver)
         rolled_back.set()
         has_tried.wait(20)
 
-    monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
+    monkeypatch.setattr(GuardedSqliteConnection, "rollback", rollback)
     runner = desk.declare(handler).runner(permit=Ending(desk))
     cutting = threading.Thread(target=runner.permit.end)
-    with closing(runner), pytest.raises(Abandoned):
+    with closing(runner), pytest.raises(ThreadAbandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert has_tried.is_set()
     assert desk.effects() == []
@@ -257,7 +257,7 @@ def test_a_write_that_was_allowed_before_the_thread_was_abandoned_is_not_committ
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The handler goes on when the other thread waits for its statement, or else when that has rolled back."""
-    may_write, has_tried, before = threading.Event(), threading.Event(), GuardedSqlite.check_statement
+    may_write, has_tried, before = threading.Event(), threading.Event(), GuardedSqliteConnection.check_statement
 
     class Awaited:
         def __init__(self) -> None:
@@ -282,22 +282,22 @@ def test_a_write_that_was_allowed_before_the_thread_was_abandoned_is_not_committ
             has_tried.set()
             cutting.join()
 
-    def held(driver: GuardedSqlite, text: str) -> None:
+    def held(driver: GuardedSqliteConnection, text: str) -> None:
         before(driver, text)
         if text.startswith("insert into log"):
             cutting.start()
             assert may_write.wait(HANG_S)
 
-    def rollback(driver: GuardedSqlite) -> None:
+    def rollback(driver: GuardedSqliteConnection) -> None:
         sqlite3.Connection.rollback(driver)
         may_write.set()
         has_tried.wait(20)
 
-    monkeypatch.setattr(GuardedSqlite, "check_statement", held)
-    monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
+    monkeypatch.setattr(GuardedSqliteConnection, "check_statement", held)
+    monkeypatch.setattr(GuardedSqliteConnection, "rollback", rollback)
     runner = desk.declare(handler).runner(permit=Ending(desk))
     cutting = threading.Thread(target=runner.permit.end)
-    with closing(runner), pytest.raises(Abandoned):
+    with closing(runner), pytest.raises(ThreadAbandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert may_write.is_set()
     assert desk.effects() == []
@@ -324,14 +324,14 @@ def test_sqlite_is_not_closed_while_another_thread_rolls_it_back(desk: Desk, mon
         runner.close()
         waits_or_has_closed.set()
 
-    def rollback(driver: GuardedSqlite) -> None:
+    def rollback(driver: GuardedSqliteConnection) -> None:
         owner.start()
         waits_or_has_closed.wait(20)
         was_open.append(is_open(driver))
 
     owner = threading.Thread(target=close)
     monkeypatch.setattr(runner.attached.guard, "_cut_lock", Awaited())
-    monkeypatch.setattr(GuardedSqlite, "rollback", rollback)
+    monkeypatch.setattr(GuardedSqliteConnection, "rollback", rollback)
     runner.permit.end()
     owner.join()
     assert was_open == [True]
@@ -350,7 +350,7 @@ def test_a_handler_that_is_stuck_amid_the_rows_of_a_query_keeps_no_lock_on_sqlit
             could_write.append(desk.sql("delete from stock where sku = 'none'") == [])
             break
 
-    with closing(desk.declare(handler).runner(permit=Ending(desk))) as runner, pytest.raises(Abandoned):
+    with closing(desk.declare(handler).runner(permit=Ending(desk))) as runner, pytest.raises(ThreadAbandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert could_write == [True]
     assert desk.effects() == []
@@ -381,7 +381,7 @@ def test_a_handler_that_is_stuck_within_a_statement_commits_nothing(
             ctx.connection.execute("insert into log (id) values (hang())")
 
     monkeypatch.setattr("bothends.stores.sqlite.guard._INTERRUPTED_S", 0.0)
-    with closing(desk.declare(handler).runner(permit=Ending(desk))) as runner, pytest.raises(Abandoned):
+    with closing(desk.declare(handler).runner(permit=Ending(desk))) as runner, pytest.raises(ThreadAbandoned):
         desk.deliver(desk.record("1"), runner=runner)
     assert was_open == [where == "a function of SQL"], "only a function keeps the file locked until it returns"
     assert desk.effects() == []

@@ -10,18 +10,18 @@ from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.core.consuming import HandlerTimeout
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Abandoned, Released
-from bothends.handling.transactions.key_retry import KeyRetry
-from bothends.handling.transactions.verdict import Unattributed
-from bothends.stores.inbox_types import OpenRun
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import Released, ThreadAbandoned
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.handling.transactions.verdict import UnattributedFailure
+from bothends.stores.inbox_types import UnfinishedHandlerRun
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import publish, time_out, working
 
 
-class TooLate(Permit):
+class TooLate(HandlerRunPermit):
     """Takes the work away at the end of each run of these messages."""
 
     def __init__(self, *ids):
@@ -36,14 +36,14 @@ class TooLate(Permit):
 
 
 def abandon(desk, batch, permit):
-    with closing(desk.runner(permit=permit)) as runner, pytest.raises(Abandoned):
+    with closing(desk.runner(permit=permit)) as runner, pytest.raises(ThreadAbandoned):
         runner.drive(batch.commands())
     batch.time_out(permit.culprits, HandlerTimeout("too long"))
 
 
 def test_a_timeout_is_stored_before_the_next_handler_can_hang(desk: Desk) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(attempts=1))
-    batch = Batch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "c")))
+    batch = NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "c")))
     abandon(desk, batch, TooLate("1", "2"))
     abandon(desk, batch, TooLate("1", "2"))
     assert desk.rows("message_id, reason", "dead_letters") == [("1", "handler_timeout")]
@@ -120,17 +120,17 @@ def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_lette
 
     desk.declare(handler, retry=Retry(attempts=2))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["parked", "parked"]
-    desk.config.suspects.load([OpenRun(0, "dead", '[["orders","1"]]', False, 0, False)])
+    desk.config.suspects.load([UnfinishedHandlerRun(0, "dead", '[["orders","1"]]', False, 0, False)])
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1))
-    retry = KeyRetry(desk.config, lease)
+    retry = ParkedKeyRetry(desk.config, lease)
     commit = retry._check_and_commit
 
     def unanswered(*arguments, **options):
         marker = retry.marker.id
         yield from commit(*arguments, **options)
         retry.marker.id, retry._check_and_commit = marker, commit
-        raise Unattributed(HandlerTimeout("COMMIT took too long"))
+        raise UnattributedFailure(HandlerTimeout("COMMIT took too long"))
 
     retry._check_and_commit = unanswered
     with closing(desk.runner()) as runner, suppress(Released):

@@ -11,12 +11,12 @@ import pytest
 
 from bothends import NotSent, Permanent, ReplyTimeout, Retry, Service, command
 from bothends.asking import caller
-from bothends.codecs.requests import Reply, dead_letter_failure, failure
+from bothends.codecs.requests import EncodedReply, dead_letter_failure, failure
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import ExtraConnectionFailed, Released
-from bothends.repairs.redrive import Decision, redrive
+from bothends.repairs.redrive import UnknownEffectDecision, redrive
 from bothends.stores.common.requests import record_reply
 from bothends.stores.operations.purge_rows import delete_effects
 from tests.waiting import HANG_S, until
@@ -24,7 +24,7 @@ from tests.worker.conftest import Booked, Placed, prepared
 from tests.worker.test_not_begun import not_begun
 from tests.worker.test_on_dead import ONCE, OPERATOR, declare, repair, reports
 
-ANSWER = Reply("order.booked", 1, b'{"order":"o1"}')
+ANSWER = EncodedReply("order.booked", 1, b'{"order":"o1"}')
 UNKNOWN = "the outside call '(ask) card' may have happened"
 
 
@@ -69,8 +69,8 @@ def test_on_dead_is_not_called_after_a_timeout(desk, style):
     async def rejected(event, ctx): ...
 
     async def deliver():
-        runner = AsyncRunner(desk.config)
-        await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
+        runner = AsyncHandlerRunner(desk.config)
+        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
         await runner.close()
 
     if style.endswith("coroutine"):
@@ -143,7 +143,7 @@ def test_the_request_of_an_earlier_run_counts_until_an_operator_rules_it_out(des
     desk.deliver(desk.record("1"))
     desk.retry_keys()
     assert reports(desk) == [("permanent", "skipped", UNKNOWN)]
-    repair(desk, redrive, OPERATOR, {"(ask) card": Decision("(ask) card", "not-done")})
+    repair(desk, redrive, OPERATOR, {"(ask) card": UnknownEffectDecision("(ask) card", "not-done")})
     desk.retry_keys()
     desk.retry_keys()
     assert reports(desk)[-1] == ("permanent", "done", "")

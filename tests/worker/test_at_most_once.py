@@ -13,14 +13,14 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Released
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.transaction import HandlerTransaction
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
-from bothends.worker.work import Stall
+from bothends.worker.work import WorkStall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
 from tests.worker.looking import look
@@ -77,7 +77,7 @@ def test_a_deadlock_is_no_reason_to_run_again(desk: Desk) -> None:
 def test_a_database_that_went_away_under_the_run_is_no_reason_to_run_again(desk: Desk) -> None:
     runs = counting(desk, lambda ctx: ctx.connection.execute("select pg_terminate_backend(pg_backend_pid())"))
     runner = desk.runner()
-    batch = Batch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")))
+    batch = NewMessageBatch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")))
     with pytest.raises(StoreUnavailable):
         runner.drive(batch.commands())
     runner.drive(batch.commands())  # as its thread does when the database is back
@@ -91,19 +91,19 @@ def test_a_parked_message_whose_commit_got_no_answer_is_no_dead_letter(desk: Des
     desk.declare(lambda event, ctx: fail(ctx))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["parked", "parked"]
     runs = counting(desk, fail)
-    commit, unanswered = KeyRetry._check_and_commit, [StoreUnavailable("the answer was lost")]
+    commit, unanswered = ParkedKeyRetry._check_and_commit, [StoreUnavailable("the answer was lost")]
 
-    def commit_unanswered_once(self: KeyRetry, *args: Any, **options: Any) -> Any:
+    def commit_unanswered_once(self: ParkedKeyRetry, *args: Any, **options: Any) -> Any:
         marker_id = self.marker.id
         yield from commit(self, *args, **options)
         if unanswered:
             self.marker.id = marker_id  # it is cleared only after an answer
             raise unanswered.pop()
 
-    monkeypatch.setattr(KeyRetry, "_check_and_commit", commit_unanswered_once)
+    monkeypatch.setattr(ParkedKeyRetry, "_check_and_commit", commit_unanswered_once)
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=LEASE_S, most=1))
-    retry = KeyRetry(desk.config, lease)
+    retry = ParkedKeyRetry(desk.config, lease)
     with closing(desk.runner()) as runner:
         with pytest.raises(StoreUnavailable):
             runner.drive(retry.commands())
@@ -141,7 +141,7 @@ def test_a_copy_does_not_run_after_a_crash_amid_the_first_run(desk: Desk, monkey
 def test_each_redrive_is_one_run_even_if_its_worker_dies(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def redrive_letter() -> None:
         [(letter,)] = desk.rows("max(id)", "dead_letters")
-        in_transaction(desk.connection, lambda: redrive(desk.store.admin, letter, Actor("ann")))
+        in_transaction(desk.connection, lambda: redrive(desk.store.admin, letter, AuditActor("ann")))
 
     counting(desk, fail)
     assert desk.deliver(desk.record("1", "bad")) == ["dead"]
@@ -258,7 +258,7 @@ def test_a_run_that_is_undone_while_too_many_handlers_are_stuck_does_not_run_aga
     with working(desk, broker) as worker:
         until(lambda: runs)
         with worker.in_flight_lock as in_flight:
-            in_flight.set_stuck(Stall(0.0, "too many handlers are stuck"))
+            in_flight.set_stuck(WorkStall(0.0, "too many handlers are stuck"))
         go_on.set()
         until(lambda: look(worker, lambda one: not one.unsettled_work()))
         with worker.in_flight_lock as in_flight:

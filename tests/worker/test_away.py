@@ -15,7 +15,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.telemetry import outages
 from bothends.worker import Worker
 from tests.waiting import HANG_S, until
@@ -26,9 +26,9 @@ only_sqlite = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 
 
 @pytest.fixture
-def proxies(kafka_url: str) -> Iterator[Proxies]:
+def proxies(kafka_url: str) -> Iterator[ProxyProcessController]:
     there = urlsplit(kafka_url)
-    proxies = Proxies({"kafka": Address(str(there.hostname), there.port or 9092)}, kafka=["kafka"])
+    proxies = ProxyProcessController({"kafka": Address(str(there.hostname), there.port or 9092)}, kafka=["kafka"])
     yield proxies
     proxies.close()
 
@@ -60,7 +60,7 @@ def told(caplog: pytest.LogCaptureFixture) -> list[str]:
 def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_ready(
     desk: Desk,
     broker: Broker,
-    proxies: Proxies,
+    proxies: ProxyProcessController,
     topic_prefix: str,
     caplog: pytest.LogCaptureFixture,
     monkeypatch: pytest.MonkeyPatch,

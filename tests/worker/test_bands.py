@@ -12,11 +12,11 @@ import pytest
 from bothends import Limit
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition, queues_for
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.message import Record, RecordPosition
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 from bothends.worker.priority_bands import PASSES
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, attentive
@@ -29,7 +29,7 @@ class Flight:
     """Each band is a topic, named by one letter. A retry is shown as the capital one."""
 
     def __init__(self, threads, **options):
-        self.flight, self.now_s, self.count, self.ends = InFlight(threads, 1, bands=BANDS, **options), 0.0, 0, {}
+        self.flight, self.now_s, self.count, self.ends = InFlightTracker(threads, 1, bands=BANDS, **options), 0.0, 0, {}
         self.flight.assign([Partition(band, 0) for band in BANDS])
         self.flight.mark_checked(1)
 
@@ -37,7 +37,7 @@ class Flight:
         for letter in letters:
             self.count += 1
             if letter.isupper():
-                self.flight.take_in_key(Lease(OrderingKey(letter.lower(), False, b"%d" % self.count), "retrying", 1))
+                self.flight.take_in_key(BlockedKeyLease(OrderingKey(letter.lower(), False, b"%d" % self.count), "retrying", 1))
             else:
                 self.flight.take_in([Record(RecordPosition(letter, 0, self.count), None, b"", (), 0)], [None])
         return self
@@ -241,7 +241,7 @@ def test_fresh_urgent_messages_do_not_hide_an_old_one_in_a_lower_queue(on_sqlite
             return any(item.partition.topic.endswith(band) for item in in_flight._dispatcher)
 
     with banded(on_sqlite, f"memqueue://{topic_prefix}", handle, 1) as (broker, send):
-        places = [Place(on_sqlite.consumer.name, topic) for topic in on_sqlite.consumer.topics]
+        places = [ConsumerQueueId(on_sqlite.consumer.name, topic) for topic in on_sqlite.consumer.topics]
         for place in places:
             broker.server.declare(place, keep_s=8 * 3600)
         send("l", 1)

@@ -12,9 +12,9 @@ import pytest
 
 from bothends import Retry, Transient
 from bothends.brokers import open_broker
-from bothends.brokers.log.seat import Seat
+from bothends.brokers.log.seat import GroupMembership
 from bothends.stores import open_store
-from bothends.stores.groups import Load
+from bothends.stores.groups import GroupMemberLoad
 from bothends.worker import Worker
 from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
@@ -78,9 +78,9 @@ def group(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Group]:
         yield made
 
 
-def seat_of(worker: Worker) -> Seat:
+def seat_of(worker: Worker) -> GroupMembership:
     subscription: Any = worker._subscription
-    seat: Seat = subscription.seat
+    seat: GroupMembership = subscription.seat
     return seat
 
 
@@ -99,7 +99,7 @@ def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
     desk = group.desk
     first = group.start(concurrency=3)
     group.publish(done="c", long1="a", long2=None, long3=None, after="a", other="b", keyless=None)
-    until(lambda: seat_of(first).load is Load.BLOCKED)
+    until(lambda: seat_of(first).load is GroupMemberLoad.BLOCKED)
     wait_for_heartbeats(first)
     assert (group.epoch(), keeps_its_partition(first)) == (1, True), "a single worker keeps its partitions"
 
@@ -110,7 +110,7 @@ def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
     assert (desk.effects(), assigned(first), lag(desk, group.broker)) == (["done", "other", "keyless", "later"], set(), 7)
 
     group.may_end.set()
-    until(lambda: lag(desk, group.broker) == 0 and seat_of(first).load is Load.FREE)
+    until(lambda: lag(desk, group.broker) == 0 and seat_of(first).load is GroupMemberLoad.FREE)
     assert sorted(group.begun) == sorted(desk.effects()) == sorted({*desk.effects(), "long1", "long2", "long3", "after"})
     assert desk.effects().index("long1") < desk.effects().index("after")
 
@@ -126,7 +126,7 @@ def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
 def test_nothing_moves_while_all_workers_are_busy(group: Group) -> None:
     first, second = group.start(), group.start()
     group.publish(long1=None, long2=None, waits=None)
-    until(lambda: (seat_of(first).load, seat_of(second).load) == (Load.ASIDE, Load.BLOCKED))
+    until(lambda: (seat_of(first).load, seat_of(second).load) == (GroupMemberLoad.ASIDE, GroupMemberLoad.BLOCKED))
     wait_for_heartbeats(second)
     decisions = [seat_of(one).decided_from for one in (first, second)]
     wait_for_heartbeats(second)
@@ -155,4 +155,4 @@ def test_a_run_that_no_claim_protects_keeps_its_partition(group: Group, options:
     group.publish(long=None, waits=None)
     until(lambda: group.begun)
     wait_for_heartbeats(second)
-    assert (seat_of(first).load, group.epoch(), group.begun) == (Load.FREE, 1, ["long"])
+    assert (seat_of(first).load, group.epoch(), group.begun) == (GroupMemberLoad.FREE, 1, ["long"])

@@ -14,13 +14,13 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Released
 from bothends.stores import open_store
-from bothends.stores.sqlite.guard import GuardedSqlite
+from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked
@@ -68,7 +68,7 @@ class Slow:
 
         desk, over = self.desk, threading.Event()
         desk.service.session_factory = async_sessionmaker()
-        self.runner = runner = AsyncRunner(desk.declare(handler, timeout_s=TIMEOUT_S, **options).config)
+        self.runner = runner = AsyncHandlerRunner(desk.declare(handler, timeout_s=TIMEOUT_S, **options).config)
         deliveries = desk.read(desk.record("1", "slow"), desk.record("2", "next"))
         await runner.connect()
         connection, striker = runner.connection, asyncio.create_task(striking())
@@ -77,7 +77,7 @@ class Slow:
                 await connection.driver.create_function("going", 0, self._going)
             for delivery in deliveries:
                 with suppress(Released):
-                    await runner.drive(Batch(desk.config, [delivery]).commands())
+                    await runner.drive(NewMessageBatch(desk.config, [delivery]).commands())
             assert runner.connection is connection
         finally:
             over.set()
@@ -178,7 +178,7 @@ async def test_a_stop_in_a_statement_gives_the_message_back(desk, place):
 @pytest.mark.parametrize(("ends", "reason"), [(True, "handler_error"), (False, "handler_timeout")])
 async def test_a_handler_may_raise_while_another_of_its_tasks_is_in_a_statement(desk, ends, reason, monkeypatch):
     """Setting SQLite's authorizer during a statement that calls Python would hang the whole process."""
-    move, has_raised, amid_statement = GuardedSqlite.move, threading.Event(), []
+    move, has_raised, amid_statement = GuardedSqliteConnection.move, threading.Event(), []
 
     def move_unless_it_hangs(guard, to):
         if not guard.statement_lock.acquire(blocking=False):
@@ -207,7 +207,7 @@ async def test_a_handler_may_raise_while_another_of_its_tasks_is_in_a_statement(
         else:
             timeout(slow)
 
-    monkeypatch.setattr(GuardedSqlite, "move", move_unless_it_hangs)
+    monkeypatch.setattr(GuardedSqliteConnection, "move", move_unless_it_hangs)
     slow = Slow(desk)
     assert await slow.deliver(place, strike) == ["parked", "processed"]
     assert (amid_statement, desk.rows("attempts, reason", "parked"), amount(desk, slow.sku)) == ([], [(1, reason)], [])
@@ -287,8 +287,8 @@ async def deliver_until_done(desk, work, is_async):
 
 
 async def until_done(desk, is_async):
-    batch, outages = Batch(desk.config, desk.read(desk.record("1"))), 0
-    runner = AsyncRunner(desk.config) if is_async else desk.runner()
+    batch, outages = NewMessageBatch(desk.config, desk.read(desk.record("1"))), 0
+    runner = AsyncHandlerRunner(desk.config) if is_async else desk.runner()
     try:
         while batch.deliveries[0].outcome is None:
             try:
@@ -466,7 +466,7 @@ async def test_a_statement_that_is_cancelled_while_the_database_is_away_costs_no
             with {"anyio": anyio.fail_after, "anyio, and goes on": anyio.move_on_after}.get(by, nullcontext)(0):
                 await ctx.connection.execute("select 1")
 
-    with closing(Proxies({"database": Address(parts.hostname, parts.port)})) as proxies:
+    with closing(ProxyProcessController({"database": Address(parts.hostname, parts.port)})) as proxies:
         there = proxies.addresses["database"]
         desk.store = open_store(parts._replace(netloc=f"{parts.username}@{there.host}:{there.port}").geturl())
         desk.declare(handler, timeout_s=TIMEOUT_S, retry=Retry(attempts=1))

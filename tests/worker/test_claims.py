@@ -12,12 +12,12 @@ import pytest
 
 from bothends import Retry, Transient
 from bothends.admin import resets
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.consumers import consumer_row
 from bothends.brokers.contract import Broker, StartAt
 from bothends.brokers.memory import MemoryBroker
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores.common import inbox
 from bothends.stores.steps import run
 from bothends.system.processes import this_process
@@ -158,9 +158,9 @@ def test_a_lease_that_has_run_out_stays_with_the_live_worker_that_runs_its_key(d
 
 
 def reset_to_the_end(desk: Desk, broker: Broker) -> None:
-    database, to = Database("shop", desk.store, desk.connection), StartAt("latest")
+    database, to = AdminDatabase("shop", desk.store, desk.connection), StartAt("latest")
     row = database.ask(consumer_row(desk.store.admin, desk.config.consumer.name))
-    resets.reset(database, broker, row, resets.moves(broker, row, [TOPIC], to, None), Actor("anna", ""), to)
+    resets.reset(database, broker, row, resets.moves(broker, row, [TOPIC], to, None), AuditActor("anna", ""), to)
 
 
 @real_time
@@ -204,7 +204,7 @@ def test_a_reset_is_refused_while_a_worker_with_a_heartbeat_runs_a_handler(desk:
     with working(desk, broker, lease_s=4.0):
         try:
             assert begun.wait(HANG_S)
-            with pytest.raises(Refused, match="still runs"):
+            with pytest.raises(OperatorCommandRefused, match="still runs"):
                 reset_to_the_end(desk, broker)
         finally:
             go_on.set()

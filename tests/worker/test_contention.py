@@ -11,11 +11,11 @@ import pytest
 
 from bothends import Retry
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import HandlerCall, Released
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import CallHandlerCommand, Released
 from bothends.stores.connection import Connection
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked, Desk, Placed, go_on
 from tests.worker.working import join, session_is_over
@@ -35,11 +35,11 @@ class Counting:
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
 
-    def execute(self, statement: Sql) -> Result:
+    def execute(self, statement: Sql) -> SqlResult:
         self.sent.append(statement.text)
         return self.inner.execute(statement)
 
-    def begin_with(self, first: Sql) -> Result:
+    def begin_with(self, first: Sql) -> SqlResult:
         self.sent += ["begin", first.text]
         return self.inner.begin_with(first)
 
@@ -79,7 +79,7 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     other = psycopg.connect(desk.store.url)
     other.execute("update stock set amount = amount where sku = %s", (f"{name}-b",))
     runner = desk.runner()
-    batch = Batch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
+    batch = NewMessageBatch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
     met = threading.Event()
     original = batch.blame.handle_lock_conflict
 
@@ -152,9 +152,9 @@ def test_when_the_first_of_two_copies_rolls_back_the_second_is_handled(desk: Des
     record = desk.record("1")
     first, second = desk.runner(), desk.runner()
     first.connect()
-    commands = Batch(first.config, desk.read(record)).commands()
+    commands = NewMessageBatch(first.config, desk.read(record)).commands()
     command = next(commands)
-    while not isinstance(command, HandlerCall):  # its inbox row is written, not committed
+    while not isinstance(command, CallHandlerCommand):  # its inbox row is written, not committed
         command = commands.send(first.perform(command))
     outcome: list[list[str]] = []
     thread = threading.Thread(target=lambda: outcome.append(desk_deliver(desk, record, second)))
@@ -168,9 +168,9 @@ def test_when_the_first_of_two_copies_rolls_back_the_second_is_handled(desk: Des
     assert desk.effects() == ["1"]
 
 
-def desk_deliver(desk: Desk, record: Any, runner: Runner) -> list[str]:
+def desk_deliver(desk: Desk, record: Any, runner: SyncHandlerRunner) -> list[str]:
     deliveries = desk.read(record)
-    runner.drive(Batch(runner.config, deliveries).commands())
+    runner.drive(NewMessageBatch(runner.config, deliveries).commands())
     return [d.outcome.value if d.outcome else "open" for d in deliveries]
 
 
@@ -187,7 +187,7 @@ def test_a_connection_that_is_ended_in_a_handler_charges_nobody_and_the_batch_go
 
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
-    batch = Batch(runner.config, desk.read(*(desk.record(str(n), f"k{n}") for n in range(4))))
+    batch = NewMessageBatch(runner.config, desk.read(*(desk.record(str(n), f"k{n}") for n in range(4))))
     with pytest.raises(StoreUnavailable):
         runner.drive(batch.commands())
     runner.drive(batch.commands())
@@ -218,7 +218,7 @@ def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout_the
 
     desk.declare(handler)
     runner = desk.runner()
-    batch = Batch(runner.config, desk.read(desk.record("1")))
+    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
     for _ in range(times):
         with pytest.raises(StoreUnavailable):
             runner.drive(batch.commands())
@@ -242,7 +242,7 @@ def test_a_transaction_ended_for_silence_counts_as_a_timeout_if_the_handler_aske
     desk.connection.execute(Sql(f"create or replace {function}", rows=False))
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
-    batch = Batch(runner.config, desk.read(desk.record("1")))
+    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
     for _ in range(2):
         with pytest.raises(StoreUnavailable):
             runner.drive(batch.commands())
@@ -260,7 +260,7 @@ def test_a_fence_releases_before_the_commit(desk: Desk) -> None:
 
     desk.declare(handler)
     runner = desk.runner(fence=lambda: given_up[0])
-    batch = Batch(runner.config, desk.read(desk.record("1")))
+    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
     with pytest.raises(Released):
         runner.drive(batch.commands())
     runner.close()
@@ -276,10 +276,10 @@ def test_a_worker_whose_marker_was_taken_commits_nothing(desk: Desk) -> None:
     desk.declare(handler)
     runner = desk.runner()
     runner.connect()
-    commands = Batch(runner.config, desk.read(desk.record("1"))).commands()
+    commands = NewMessageBatch(runner.config, desk.read(desk.record("1"))).commands()
     command = next(commands)
     answer = runner.perform(command)
-    while not isinstance(answer, Result) or not answer.rows:
+    while not isinstance(answer, SqlResult) or not answer.rows:
         command = commands.send(answer)
         answer = runner.perform(command)
     command = commands.send(answer)
@@ -297,7 +297,7 @@ def test_a_file_that_stays_locked_is_nobodys_fault(desk: Desk) -> None:
     runner.connect()
     assert runner.connection is not None
     runner.connection.execute(Sql("pragma busy_timeout = 0"))
-    batch = Batch(runner.config, desk.read(desk.record("1")))
+    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
     desk.connection.begin()
     for _ in range(2):
         with pytest.raises(StoreUnavailable):

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Commands
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from tests.worker.conftest import Booked, Desk, Placed
 
 
@@ -19,7 +19,7 @@ class Killed(BaseException):
     """The end of the process: nobody catches it."""
 
 
-def drive_until(commands: Commands[None], runner: Runner, last: int) -> bool:
+def drive_until(commands: Commands[None], runner: SyncHandlerRunner, last: int) -> bool:
     """Carries out ``last`` acts and dies; True when the acts ended before."""
     count = 0
     try:
@@ -38,7 +38,7 @@ def drive_until(commands: Commands[None], runner: Runner, last: int) -> bool:
         return True
 
 
-def each_death(desk: Desk, make: Callable[[Runner], Commands[None]]) -> int:
+def each_death(desk: Desk, make: Callable[[SyncHandlerRunner], Commands[None]]) -> int:
     """Lets the process die before each act in turn, the connection with it; the number of deaths."""
     for last in range(200):
         runner = desk.runner()
@@ -60,7 +60,7 @@ def test_every_window_of_a_batch(desk: Desk) -> None:
 
     desk.declare(handler, retry=Retry(attempts=2))
     records = [desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "bad"), desk.record("4", "c")]
-    deaths = each_death(desk, lambda runner: Batch(runner.config, desk.read(*records)).commands())
+    deaths = each_death(desk, lambda runner: NewMessageBatch(runner.config, desk.read(*records)).commands())
     assert deaths > 12
     assert desk.deliver(*records) == ["duplicate"] * 4
     assert sorted(desk.effects()) == ["1", "4"]
@@ -84,10 +84,10 @@ def test_every_window_of_a_drain(desk: Desk) -> None:
     assert desk.deliver(*(desk.record(str(n), "k") for n in range(1, 6))) == ["parked"] * 5
     broken = False
 
-    def retry(runner: Runner) -> Commands[None]:
+    def retry(runner: SyncHandlerRunner) -> Commands[None]:
         desk.forward(400)  # the dead worker's lease ends, the next retry is due
         leases = desk.run(desk.store.inbox.lease_due(desk.config.number, "d", lease_s=4.0, most=10))
-        return KeyRetry(runner.config, leases[0]).commands() if leases else iter_nothing()
+        return ParkedKeyRetry(runner.config, leases[0]).commands() if leases else iter_nothing()
 
     deaths = each_death(desk, retry)
     assert deaths > 0
@@ -114,7 +114,7 @@ def test_every_window_of_an_effects_handler(desk: Desk, begins: bool) -> None:
 
     desk.declare(handler, effects=True)
     record = desk.record("1")
-    each_death(desk, lambda runner: Batch(runner.config, desk.read(record)).commands())
+    each_death(desk, lambda runner: NewMessageBatch(runner.config, desk.read(record)).commands())
     assert desk.deliver(record) == ["duplicate"]
     assert desk.effects() == (["1"] if begins else [])
     assert desk.sql(f"select count(*) from {desk.table('outbox')} where source = :s", s=desk.service.name) == [(1,)]

@@ -9,17 +9,19 @@ from typing import Any
 
 import pytest
 
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.commands import Exclusive, Turn
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.commands import ExclusiveRunAnswer, RequestExclusiveRun
 from bothends.handling.transactions.crash_suspects import CROWD_MIN, CrashSuspects
-from bothends.stores.inbox_types import LAPSES_MAX, OpenRun
+from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun
 from tests.worker.conftest import Desk
 
 NUMBERS = itertools.count(1)
 
 
-def marker(*ids: int, alone: bool = False, crashes: int = 0, lapses: int = 0) -> OpenRun:
-    return OpenRun(next(NUMBERS), "dead", json.dumps([["s", str(id)] for id in ids]), alone, crashes, False, lapses)
+def marker(*ids: int, alone: bool = False, crashes: int = 0, lapses: int = 0) -> UnfinishedHandlerRun:
+    return UnfinishedHandlerRun(
+        next(NUMBERS), "dead", json.dumps([["s", str(id)] for id in ids]), alone, crashes, False, lapses
+    )
 
 
 @pytest.mark.parametrize("killer", [0, 999])
@@ -62,8 +64,8 @@ def test_the_last_of_a_crowd_stay_in_it_and_a_large_batch_is_none() -> None:
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("lapses", [0, LAPSES_MAX])
 def test_a_crowd_asks_for_no_exclusive_run_and_counts_a_lapse(desk: Desk, lapses: int) -> None:
-    class Shared(Permit):
-        def exclude(self, wanted: Exclusive) -> Turn:
+    class Shared(HandlerRunPermit):
+        def exclude(self, wanted: RequestExclusiveRun) -> ExclusiveRunAnswer:
             raise AssertionError("it would keep the others waiting")
 
     def handler(event: Any, ctx: Any) -> None:

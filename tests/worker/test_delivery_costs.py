@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 import bothends
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores import Store
 from tests.worker.conftest import Desk, Placed
 
@@ -65,7 +65,7 @@ def test_a_delivery_has_a_budget(pg_store: Store, handler: Callable[..., None], 
         for number in range(WARM_UP):
             desk.deliver(desk.record(str(number)), runner=runner)
         record = desk.record("counted")
-        counted_trips, calls = count(lambda: runner.drive(Batch(runner.config, desk.read(record)).commands()))
+        counted_trips, calls = count(lambda: runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands()))
         assert ("counted", "p") in desk.rows("id, cast(state as text)", "inbox")
         assert counted_trips == round_trips
         assert calls <= calls_max

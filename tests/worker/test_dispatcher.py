@@ -13,14 +13,14 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.handling.running import async_runner
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.message import Record, RecordPosition
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
-from bothends.worker.in_flight import InFlight
-from bothends.worker.work import Stall
+from bothends.worker.in_flight import InFlightTracker
+from bothends.worker.work import WorkStall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, publish, working
@@ -28,7 +28,7 @@ from tests.worker.working import fast_time, publish, working
 
 def flight_with(keys, threads=4, *, alone=False):
     """Each letter is a record's key, and a dot stands for none."""
-    flight = InFlight(threads, 100)
+    flight = InFlightTracker(threads, 100)
     flight.assign([Partition("t", 0)])
     flight.mark_checked(1)
     if alone:
@@ -95,7 +95,7 @@ def test_work_that_gets_on_but_does_not_end_delays_no_other_key(retry, alone):
         flight._concurrency.note_batch(100, 0.0, 0.001, 0.0)
     flight._concurrency.is_single_threaded = alone
     if retry:
-        flight.take_in_key(Lease(OrderingKey("t", True, b"a"), "retrying", 1))
+        flight.take_in_key(BlockedKeyLease(OrderingKey("t", True, b"a"), "retrying", 1))
     work = flight.hand_out(0, 1, 0.0)
     assert flight.hand_out(1, 100, 0.0) is None
     flight.has_news = False
@@ -139,8 +139,9 @@ def test_a_key_goes_to_another_thread_whole_and_only_when_none_of_it_runs():
 
 
 def lines_per_event(places):
-    """Returns the lines of Python that ``InFlight`` runs for an event, while all places wait and each key has more records."""
-    flight, lines = InFlight(places, 100, coroutines=True), 0
+    """Returns the lines of Python that ``InFlightTracker`` runs for an event, while all places wait and each key has more
+    records."""
+    flight, lines = InFlightTracker(places, 100, coroutines=True), 0
     flight.assign([Partition("t", 0)])
     flight.mark_checked(1)
     records = [Record(RecordPosition("t", 0, n), None, b"", (), 0) for n in range(3 * places)]
@@ -187,7 +188,7 @@ def test_threads_that_wait_only_for_each_other_give_way_to_one():
 
 @pytest.mark.parametrize(("batch_max", "share", "threads"), [(1, 0.55, 4), (1, 0.9, 1), (100, 0.55, 1)])
 def test_a_transaction_for_each_message_gets_help_sooner(batch_max, share, threads):
-    flight = InFlight(4, batch_max)
+    flight = InFlightTracker(4, batch_max)
     for step in range(100):
         flight._concurrency.note_batch(3, step / 100, (step + 1) / 100, share / 100)
     assert flight._concurrency.is_single_threaded == (threads == 1)
@@ -257,8 +258,8 @@ async def test_a_coroutine_counts_its_own_processor_time_and_not_that_of_other_t
         await (compute() if own else asyncio.create_task(compute()))
 
     monkeypatch.setattr(async_runner, "time", SimpleNamespace(thread_time=lambda: used_s[0]))
-    runner = async_runner.AsyncRunner(desk.declare(handler).config)
-    await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
+    runner = async_runner.AsyncHandlerRunner(desk.declare(handler).config)
+    await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
     await runner.close()
     assert (used_s[0], runner.cpu_s) == (1, int(own))
 
@@ -267,7 +268,7 @@ async def test_a_coroutine_that_gets_on_keeps_the_others_from_helping(desk):
     flight, now_s, helped = flight_with("abcdefgh", alone=True), [0.0], []
     work = flight.hand_out(0, 4, 0.0)
 
-    class Entering(Permit):
+    class Entering(HandlerRunPermit):
         def enter(self, culprits):
             flight.enter(work, culprits, 100.0 + now_s[0])
             return True
@@ -277,8 +278,8 @@ async def test_a_coroutine_that_gets_on_keeps_the_others_from_helping(desk):
         flight.time_out(now_s[0])
         helped.append(flight.hand_out(1, 4, now_s[0]))
 
-    runner = async_runner.AsyncRunner(desk.declare(handler).config, permit=Entering())
-    await runner.drive(Batch(desk.config, desk.read(*map(desk.record, "123"))).commands())
+    runner = async_runner.AsyncHandlerRunner(desk.declare(handler).config, permit=Entering())
+    await runner.drive(NewMessageBatch(desk.config, desk.read(*map(desk.record, "123"))).commands())
     await runner.close()
     assert helped == [None] * 3
 
@@ -301,5 +302,5 @@ def test_batches_that_outlast_a_decision_give_way_to_one_thread_too():
 
 def test_a_consumer_with_too_many_stuck_threads_is_not_free_to_take_over():
     flight = flight_with("")
-    flight.set_stuck(Stall(0.0, "too many handlers are stuck"))
+    flight.set_stuck(WorkStall(0.0, "too many handlers are stuck"))
     assert (flight.has_free_slot(), flight.latest_begin_s()) == (False, -math.inf)

@@ -8,14 +8,14 @@ from contextlib import closing
 import pytest
 
 from bothends import NotSent, Permanent, Retry, Unavailable
-from bothends.admin.console import Database
-from bothends.admin.dropping import Drop
-from bothends.admin.keys import Receiver
-from bothends.codecs.requests import Failed
+from bothends.admin.console import AdminDatabase
+from bothends.admin.dropping import ParkedMessageDropper
+from bothends.admin.keys import ConsumerWithReplyOutbox
+from bothends.codecs.requests import FailureReply
 from bothends.core.sagas import message_id
 from bothends.handling.transactions.commands import Released
-from bothends.handling.transactions.key_retry import KeyRetry
-from bothends.repairs.audit import Actor
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.repairs.audit import AuditActor
 from bothends.service.sagas.machine import _status_after
 from bothends.stores import received_manifests
 from bothends.stores.common import tasks
@@ -32,13 +32,15 @@ def _small_pages(monkeypatch):
 
 def drop(desk, value=None, between=lambda: None):
     """Returns the number of dropped messages, and why which were left."""
-    database = Database(desk.service.name, desk.store, desk.connection)
-    command = Drop(database, desk.consumer.name, Receiver(desk.consumer, desk.store.outbox), value)
+    database = AdminDatabase(desk.service.name, desk.store, desk.connection)
+    command = ParkedMessageDropper(
+        database, desk.consumer.name, ConsumerWithReplyOutbox(desk.consumer, desk.store.outbox), value
+    )
     before = parked(desk)
     planned = command.dry_run(lambda _: None)
     assert parked(desk) == before
     between()
-    report = command.run(planned, Actor("anna", "a mistake"), lambda _: None)
+    report = command.run(planned, AuditActor("anna", "a mistake"), lambda _: None)
     assert report == planned or report.left["busy"] or report.left["begun"]
     return report.dropped, {one["id"]: one["why"] for one in report.listed}
 
@@ -102,7 +104,7 @@ def test_a_leased_key_stays_and_a_worker_whose_lease_has_run_out_cannot_commit(d
     desk.forward(2 * LEASE_S)
     assert drop(desk, "1") == (1, {})
     with closing(desk.runner()) as runner, pytest.raises(Released):
-        runner.drive(KeyRetry(desk.config, lease).commands())
+        runner.drive(ParkedKeyRetry(desk.config, lease).commands())
     assert after(desk, HOUR_S) == ["b1"]
 
 
@@ -115,7 +117,7 @@ def test_a_saga_hears_that_its_step_was_not_carried_out_and_keeps_its_undo(desk)
     desk.deliver(*(desk.record(id, id, type="order.cancel", version=1, headers=headers) for id in (step, undo)))
     assert drop(desk) == (1, {undo: "undo"})
     [(body, attributes)] = desk.sql(f"select body, attributes from {desk.table('outbox')} where topic = '{address}'")
-    reply = Failed(**json.loads(bytes(body)))
+    reply = FailureReply(**json.loads(bytes(body)))
     assert (_status_after(reply), json.loads(attributes)["causationid"]) == ("refused", step)
     assert "not carried out" in reply.error
 
@@ -123,7 +125,7 @@ def test_a_saga_hears_that_its_step_was_not_carried_out_and_keeps_its_undo(desk)
 def test_the_result_of_a_task_call_ends(desk):
     limited(desk, limit(rate="1/h"))
     id = f"{desk.service.name}-call"
-    call = tasks.Call(id, "orders", desk.consumer.name, TOPIC, "{}")
+    call = tasks.TaskCallRow(id, "orders", desk.consumer.name, TOPIC, "{}")
     desk.run(tasks.add(desk.store.admin, call, unique_key=None, after_s=0.0, keep_s=60.0))
     desk.deliver(desk.record("first", None), desk.record(id, None))
     assert drop(desk) == (1, {})

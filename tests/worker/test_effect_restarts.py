@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Released
 from tests.worker.test_handlers_settings import POSTGRESQL
 
@@ -41,13 +41,13 @@ async def test_a_worker_that_is_stopped_in_the_call(desk, worker):
         await ctx.once("charge", charge, result=str)
 
     calls, record = [], desk.record("1")
-    runner = AsyncRunner(desk.declare(handler, effects=True).config)
+    runner = AsyncHandlerRunner(desk.declare(handler, effects=True).config)
     with pytest.raises(Released):
-        await runner.drive(Batch(runner.config, desk.read(record)).commands())
+        await runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands())
     await runner.close()
     end_lease(desk)
-    runner = AsyncRunner(desk.new_config(desk.config.number, worker))
-    await runner.drive(Batch(runner.config, desk.read(record)).commands())
+    runner = AsyncHandlerRunner(desk.new_config(desk.config.number, worker))
+    await runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands())
     await runner.close()
     assert_held(desk, calls)
 

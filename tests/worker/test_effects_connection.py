@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from tests.worker.conftest import Desk, Placed
 
 REFUSED = r"call ctx\.begin\(\) first"
@@ -103,9 +103,9 @@ async def test_a_coroutine_keeps_no_connection_from_reading_either(desk: Desk) -
         await kept.execute(statement, values)
 
     desk.declare(handler, effects=True)
-    runner = AsyncRunner(desk.config)
+    runner = AsyncHandlerRunner(desk.config)
     deliveries = desk.read(desk.record("1"))
-    await runner.drive(Batch(runner.config, deliveries).commands())
+    await runner.drive(NewMessageBatch(runner.config, deliveries).commands())
     await runner.close()
-    assert [delivery.outcome for delivery in deliveries] == [Outcome.PROCESSED]
+    assert [delivery.outcome for delivery in deliveries] == [DeliveryOutcome.PROCESSED]
     assert desk.effects() == ["early"]

@@ -10,9 +10,9 @@ import pytest
 
 from bothends import Retry
 from bothends.admin import consumers
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
-from bothends.repairs.audit import Actor
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.repairs.audit import AuditActor
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.test_savepoints import emitted
 
@@ -39,8 +39,8 @@ def test_events_are_published_in_the_order_in_which_coroutines_add_them(desk: De
         await desk.service.outbox.add_async(ctx.connection, Booked(f"{event.order} added"))
 
     async def work() -> None:
-        runner = AsyncRunner(desk.config)
-        await runner.drive(Batch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands())
+        runner = AsyncHandlerRunner(desk.config)
+        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands())
         await runner.close()
 
     desk.declare(handler)
@@ -71,7 +71,7 @@ def test_a_message_that_is_handled_again_adds_its_events_once(desk: Desk) -> Non
     records = [desk.record("1", "a"), desk.record("2", "b")]
     assert desk.deliver(*records) == ["processed"] * 2
     desk.connection.begin()
-    desk.run(consumers.forget(desk.store.admin, desk.consumer.name, Actor("anna", "handle all again")))
+    desk.run(consumers.forget(desk.store.admin, desk.consumer.name, AuditActor("anna", "handle all again")))
     desk.connection.commit()
     desk.declare(handler, retry=Retry(attempts=1))
     assert [desk.deliver(record) for record in records] == [["processed"]] * 2

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from bothends import Permanent, command
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Begin, Released
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import BeginTransactionCommand, Released
 from bothends.message import Record
 from tests.worker.conftest import TOPIC, Desk
 
@@ -57,10 +57,10 @@ def test_no_worker_begins_what_another_is_about_to_refuse(desk: Desk) -> None:
     calls = []
     desk.declare(lambda _, ctx: calls.append("charged"), event=Cancel, effects=True)
     set_clock(desk, 11)
-    runner, commands = desk.runner(), Batch(desk.config, desk.read(request(desk))).commands()
+    runner, commands = desk.runner(), NewMessageBatch(desk.config, desk.read(request(desk))).commands()
     runner.connect()
     step = next(commands)
-    while not isinstance(step, Begin):
+    while not isinstance(step, BeginTransactionCommand):
         step = commands.send(runner.perform(step))
     runner.close()
     set_clock(desk, 9)

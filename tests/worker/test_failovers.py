@@ -5,16 +5,16 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.brokers.contract import Partition
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 
 
 def _retrying(*, goes_back=False):
-    in_flight = InFlight(1, 10, positions_in_database=goes_back)
+    in_flight = InFlightTracker(1, 10, positions_in_database=goes_back)
     in_flight.assign([Partition("t", 0)])
     in_flight.mark_checked(in_flight.unchecked_assignment())
-    in_flight.take_in_key(Lease(OrderingKey("t", True, b"key"), "retrying", 1))
+    in_flight.take_in_key(BlockedKeyLease(OrderingKey("t", True, b"key"), "retrying", 1))
     work = in_flight.hand_out(0, 10, 0.0)
     work.transaction = SimpleNamespace(deliveries=[])
     in_flight.note_server(work, "primary")

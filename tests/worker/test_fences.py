@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from bothends import Retry, Transient
 from bothends.brokers.contract import Broker, Partition
 from bothends.brokers.memory import MemoryBroker
-from bothends.handling.running.permit import Permit
+from bothends.handling.running.permit import HandlerRunPermit
 from bothends.handling.transactions.commands import Released
 from bothends.message import Record, RecordPosition
 from bothends.worker import Worker
-from bothends.worker.in_flight import InFlight
-from bothends.worker.work import Work
+from bothends.worker.in_flight import InFlightTracker
+from bothends.worker.work import HandlerWorkItem
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned
@@ -129,7 +129,7 @@ def test_a_coroutine_is_not_cancelled_because_its_partition_has_moved(desk: Desk
     assert desk.rows("id, state", "inbox") == [("1", "p")]
 
 
-def begun_work(flight: InFlight, *names: tuple[str, str]) -> Work:
+def begun_work(flight: InFlightTracker, *names: tuple[str, str]) -> HandlerWorkItem:
     flight.assign([A])
     flight.mark_checked(1)
     flight.take_in([Record(RecordPosition(*A, n), None, b"", (), 0) for n in range(len(names))], [None] * len(names))
@@ -141,7 +141,7 @@ def begun_work(flight: InFlight, *names: tuple[str, str]) -> Work:
 
 
 def test_some_runs_end_with_their_partition() -> None:
-    flights = [InFlight(1, 10, positions_in_database=True) for _ in range(4)]
+    flights = [InFlightTracker(1, 10, positions_in_database=True) for _ in range(4)]
     works = [begun_work(flight, ("s", "1"), ("s", "2") if n else ("", "")) for n, flight in enumerate(flights)]
     for flight in flights:
         flight.revoke()
@@ -156,7 +156,7 @@ def test_some_runs_end_with_their_partition() -> None:
 
 
 def test_a_message_without_a_key_waits_for_its_own_run_when_its_partition_returns() -> None:
-    flight = InFlight(2, 10)
+    flight = InFlightTracker(2, 10)
     first = begun_work(flight, ("s", "1"))
     flight.revoke()
     flight.assign([A])
@@ -170,7 +170,7 @@ def test_a_message_without_a_key_waits_for_its_own_run_when_its_partition_return
 
 
 def test_a_late_run_does_not_commit_once_another_reader_has_found_the_topic_made_anew(desk: Desk) -> None:
-    class Late(Permit):
+    class Late(HandlerRunPermit):
         is_owner = True
 
         def may_begin(self) -> bool:

@@ -9,14 +9,14 @@ import pytest
 
 from bothends import Permanent, Retry
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import HandlerCall, NotBegun
-from bothends.handling.transactions.delivery import Waiting
-from bothends.handling.transactions.gates import Gate
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import CallHandlerCommand, NotBegun
+from bothends.handling.transactions.delivery import WaitQueuePlacement
+from bothends.handling.transactions.gates import AdmissionGate
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import LineWaker
+from bothends.handling.transactions.line_waker import WaitQueueWaker
 from bothends.repairs.redrive import redrive
 from tests.worker.conftest import LEASE_S, Desk, go_on
 from tests.worker.test_limits import HOUR_S, after, limit, limited, of
@@ -25,7 +25,7 @@ from tests.worker.test_suspects import Killed, Life, dead, dying
 from tests.worker.test_unavailable import Shop
 
 
-class Free(Gate):
+class Free(AdmissionGate):
     prefix = "free:"
 
 
@@ -38,7 +38,7 @@ class Overtaken(Free):
     def set_aside(self, config, deliveries):
         yield from ()
         for delivery in deliveries if self.is_full else ():
-            delivery.waiting = Waiting("full")
+            delivery.waiting = WaitQueuePlacement("full")
 
     def confirm(self, config, part, marker):
         yield from ()
@@ -52,12 +52,12 @@ def survives(desk, number, records=(), gates=None):
     config = replace(config, gates=limit_gates(desk.consumer) if gates is None else gates)
     config.suspects.load(desk.run(config.open_runs()))
     if records:
-        works = [Batch(config, desk.read(*records))]
+        works = [NewMessageBatch(config, desk.read(*records))]
     else:
         desk.forward(HOUR_S)
-        desk.run(LineWaker(config).wake_all_lines())
+        desk.run(WaitQueueWaker(config).wake_all_lines())
         leases = desk.run(desk.store.inbox.lease_due(config.number, "worker", lease_s=LEASE_S, most=100))
-        works = [KeyRetry(config, lease) for lease in leases]
+        works = [ParkedKeyRetry(config, lease) for lease in leases]
     with closing(Life(config)) as runner:
         runner.connect()
         try:
@@ -103,7 +103,7 @@ def test_a_suspect_that_loses_its_slot_before_each_run_does_not_kill_for_ever(de
     assert (deaths, desk.rows("reason, crashes", "dead_letters"), desk.rows("id", "runs")) == (3, [("worker_lost", 2)], [])
 
 
-class Stopping(Permit):
+class Stopping(HandlerRunPermit):
     is_stopping = False
 
     def may_begin(self):
@@ -117,12 +117,12 @@ def test_at_most_once_gives_back_no_message_that_has_run_although_an_old_circuit
     shop.restart()
     assert shop.config.outages.is_active()
     permit = Stopping()
-    batch = Batch(shop.config, desk.read(desk.record("b", "b")))
+    batch = NewMessageBatch(shop.config, desk.read(desk.record("b", "b")))
     with closing(desk.runner(shop.config, permit=permit)) as runner:
         runner.connect()
         commands = batch.commands()
         command = next(commands)
-        while not isinstance(command, HandlerCall):
+        while not isinstance(command, CallHandlerCommand):
             command = commands.send(runner.perform(command))
         runner.perform(command)
         with pytest.raises(StoreUnavailable):
@@ -134,7 +134,7 @@ def test_at_most_once_gives_back_no_message_that_has_run_although_an_old_circuit
 
 
 def test_a_failure_is_stored_although_a_stop_ends_the_wait_of_the_next_message(desk):
-    class Stopped(Gate):
+    class Stopped(AdmissionGate):
         def reserve(self, config, part):
             yield from ()
             if part[0].failure is not None or part[0].name[1] != "a":

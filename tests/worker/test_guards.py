@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.stores.guard import Guard, Phase
+from bothends.stores.guard import ConnectionGuardPhase, Guard
 from tests.worker.conftest import Desk, Placed
 
 WAYS: dict[str, Callable[[Any], Any]] = {
@@ -140,23 +140,25 @@ def test_an_error_that_comes_with_the_commit_finds_its_owner(desk: Desk) -> None
 
 
 MOVES = {
-    Phase.FREE: {Phase.FREE, Phase.OUTSIDE, Phase.HANDLER},
-    Phase.OUTSIDE: {Phase.FREE, Phase.HANDLER},
-    Phase.HANDLER: {Phase.FREE, Phase.BETWEEN},
-    Phase.BETWEEN: {Phase.FREE, Phase.HANDLER},
+    ConnectionGuardPhase.FREE: {ConnectionGuardPhase.FREE, ConnectionGuardPhase.OUTSIDE, ConnectionGuardPhase.HANDLER},
+    ConnectionGuardPhase.OUTSIDE: {ConnectionGuardPhase.FREE, ConnectionGuardPhase.HANDLER},
+    ConnectionGuardPhase.HANDLER: {ConnectionGuardPhase.FREE, ConnectionGuardPhase.BETWEEN},
+    ConnectionGuardPhase.BETWEEN: {ConnectionGuardPhase.FREE, ConnectionGuardPhase.HANDLER},
 }
 
 
-@pytest.mark.parametrize("phase", Phase)
-def test_a_guard_moves_only_as_its_table_says_and_keeps_a_handlers_faults_for_the_transaction(phase: Phase) -> None:
-    for to in Phase:
+@pytest.mark.parametrize("phase", ConnectionGuardPhase)
+def test_a_guard_moves_only_as_its_table_says_and_keeps_a_handlers_faults_for_the_transaction(
+    phase: ConnectionGuardPhase,
+) -> None:
+    for to in ConnectionGuardPhase:
         guard = Guard()
         guard.phase, guard.tried_commit_or_close, guard.rolled_back = phase, True, True
-        assert guard.guarded == (phase in (Phase.HANDLER, Phase.BETWEEN))
+        assert guard.guarded == (phase in (ConnectionGuardPhase.HANDLER, ConnectionGuardPhase.BETWEEN))
         if to in MOVES[phase]:
             guard.move(to)
             assert guard.phase is to
-            assert guard.tried_commit_or_close == guard.rolled_back == (phase is not Phase.FREE)
+            assert guard.tried_commit_or_close == guard.rolled_back == (phase is not ConnectionGuardPhase.FREE)
         else:
             with pytest.raises(RuntimeError, match=f"from {phase.name} to {to.name}"):
                 guard.move(to)

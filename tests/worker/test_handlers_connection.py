@@ -14,12 +14,12 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Released
 from bothends.stores import Store, open_store
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
@@ -35,7 +35,7 @@ def desk(pg_store: Store) -> Iterator[Desk]:
     desk.close()
 
 
-def settle(runner: Runner, batch: Batch) -> list[str]:
+def settle(runner: SyncHandlerRunner, batch: NewMessageBatch) -> list[str]:
     """What a thread does: the same batch again while the database cannot be used."""
     for _ in range(4):
         try:
@@ -77,10 +77,10 @@ def test_what_a_handler_leaves_running_is_its_own_failure(desk: Desk, what: str)
     desk.declare(handler)
     runner = desk.runner()
     records = [desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")]
-    assert settle(runner, Batch(runner.config, desk.read(*records))) == ["processed", "parked", "processed"]
+    assert settle(runner, NewMessageBatch(runner.config, desk.read(*records))) == ["processed", "parked", "processed"]
     assert len(left) == 2  # behind another message, and alone
     assert desk.effects() == ["1", "3"]
-    assert settle(runner, Batch(runner.config, desk.read(desk.record("4", "d")))) == ["processed"]
+    assert settle(runner, NewMessageBatch(runner.config, desk.read(desk.record("4", "d")))) == ["processed"]
     runner.close()
 
 
@@ -130,13 +130,13 @@ def test_a_cancelled_coroutine_costs_no_connection_and_leaves_no_start_marker(de
         connection = runner.connection
         try:
             with pytest.raises(Released):
-                await runner.drive(Batch(runner.config, desk.read(desk.record("1", "a"))).commands())
+                await runner.drive(NewMessageBatch(runner.config, desk.read(desk.record("1", "a"))).commands())
             assert runner.connection is connection
             assert connection.usable()
         finally:
             await runner.close()
 
-    runner = AsyncRunner(desk.declare(handler).config)
+    runner = AsyncHandlerRunner(desk.declare(handler).config)
     asyncio.run(work())
     assert desk.rows("messages", "runs") == []
 
@@ -150,8 +150,8 @@ def test_a_setting_that_stays_does_not_stop_the_worker(desk: Desk, setting: str)
 
     desk.declare(handler)
     runner = desk.runner()
-    assert settle(runner, Batch(runner.config, desk.read(desk.record("1", "bad")))) in (["processed"], ["parked"])
-    assert settle(runner, Batch(runner.config, desk.read(desk.record("2", "a")))) == ["processed"]
+    assert settle(runner, NewMessageBatch(runner.config, desk.read(desk.record("1", "bad")))) in (["processed"], ["parked"])
+    assert settle(runner, NewMessageBatch(runner.config, desk.read(desk.record("2", "a")))) == ["processed"]
     runner.close()
 
 
@@ -183,30 +183,30 @@ def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: 
     desk.declare(handler)
 
     async def work() -> None:
-        runner = AsyncRunner(desk.config)
+        runner = AsyncHandlerRunner(desk.config)
         await runner.connect()
         connection: Any = runner.connection
         asked = getattr(connection, when)
         records = [desk.record("1", "a"), desk.record("2", "b")]
 
-        async def cancelled(statement: Sql) -> Result | None:
+        async def cancelled(statement: Sql) -> SqlResult | None:
             if when == "commit_with":
                 runner.cancel()
                 await asyncio.sleep(0)
-            found: Result | None = await asked(statement)
+            found: SqlResult | None = await asked(statement)
             runner.cancel()
             await asyncio.sleep(0)
             return found
 
         setattr(connection, when, cancelled)
-        task = asyncio.ensure_future(runner.drive(Batch(runner.config, desk.read(*records)).commands()))
+        task = asyncio.ensure_future(runner.drive(NewMessageBatch(runner.config, desk.read(*records)).commands()))
         await asyncio.wait([task])
         assert task.cancelled() or task.exception() is not None
         assert not connection.in_transaction()
         setattr(connection, when, asked)
         for record in (desk.record("9", "c"), *records):
             deliveries = desk.read(record)
-            await runner.drive(Batch(runner.config, deliveries).commands())
+            await runner.drive(NewMessageBatch(runner.config, deliveries).commands())
             assert [d.outcome.value for d in deliveries if d.outcome] == ["processed"]
         await runner.close()
 

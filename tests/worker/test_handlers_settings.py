@@ -14,8 +14,8 @@ from psycopg.rows import dict_row
 from psycopg.types.string import TextLoader
 
 from bothends import Retry
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
 
@@ -250,9 +250,9 @@ def test_our_own_rows_do_not_pass_a_handlers_settings_while_it_runs(desk: Desk, 
 
 
 async def drive(desk: Desk, *records: Any) -> None:
-    runner = AsyncRunner(desk.config)
+    runner = AsyncHandlerRunner(desk.config)
     deliveries = desk.read(*records)
-    await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["processed"] * len(records)
 

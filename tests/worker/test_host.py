@@ -1,4 +1,4 @@
-"""The consumers of a process share one pulse, one chores thread, and their connections."""
+"""The consumers of a process share one heartbeat, one maintenance thread, and their connections."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores import Store, open_store, troubles
 from bothends.stores.steps import Sql
 from bothends.worker import host_connections
-from bothends.worker.host import Host
-from bothends.worker.host_connections import Rank
-from bothends.worker.in_flight import InFlight
+from bothends.worker.host import WorkerHost
+from bothends.worker.host_connections import ConnectionPriority
+from bothends.worker.in_flight import InFlightTracker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
 from tests.worker.simulated import staged
@@ -59,7 +59,7 @@ def test_with_one_connection_a_worker_goes_on_and_the_pulse_comes_first(
         def beats() -> int:
             return int(desk.sql("select coalesce(max(beat), 0) from bothends.sessions")[0][0])
 
-        host = Host(desk.store)
+        host = WorkerHost(desk.store)
         stack.enter_context(closing(host.connect())).execute(Sql("select 1"))  # else a handler's thread may get the only one
         with working(desk, broker, lease_s=0.4, host=host) as worker:
             desk.sql("update bothends.consumers set paused = true")
@@ -90,7 +90,7 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
     monkeypatch.setattr("bothends.worker.stall_detector._OUTAGE_S", 0.0)
     monkeypatch.setattr(host_connections, "_LOCK_S", 0.01)
     monkeypatch.setattr("bothends.worker.maintenance._LOCKED_REST_S", 0.1)
-    host = Host(desk.store)
+    host = WorkerHost(desk.store)
     desk.declare(lambda event, ctx: None)
     with closing(Desk(desk.store)) as other, ExitStack() as stack:
         other.declare(fails_twice, retry=Retry(first_s=0.01))
@@ -112,7 +112,7 @@ def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
     pg_database: str, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bothends.worker.registration._LOCK_S", 0.2)
-    host = Host(prepared(pg_database))
+    host = WorkerHost(prepared(pg_database))
     with closing(Desk(host.store)) as locked, closing(Desk(host.store)) as other, ThreadPoolExecutor(1) as pool:
         locked.declare(lambda event, ctx: locked.note(ctx))
         other.declare(lambda event, ctx: other.note(ctx))
@@ -168,19 +168,19 @@ def test_a_worker_whose_subscription_breaks_while_a_handler_runs_leaves_its_host
 
 def test_a_slow_borrower_gets_the_others_a_third_connection_for_a_while(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def pids() -> set[int]:
-        return {chores.execute(Sql("select pg_backend_pid()")).rows[0][0] for _ in range(4)}
+        return {maintenance.execute(Sql("select pg_backend_pid()")).rows[0][0] for _ in range(4)}
 
     monkeypatch.setattr(host_connections, "_SLOW_S", 0.01)
-    host = Host(desk.store)
+    host = WorkerHost(desk.store)
     with (
-        closing(host.connections.borrower(Rank.HEARTBEAT)),
+        closing(host.connections.borrower(ConnectionPriority.HEARTBEAT)),
         closing(host.connect()) as purge,
-        closing(host.connect_briefly()) as chores,
+        closing(host.connect_briefly()) as maintenance,
     ):
         assert len(pids()) == 2
         purge.begin()
         assert len(pids() | {purge.execute(Sql("select pg_backend_pid()")).rows[0][0]}) == 3
-        second = host.connections.borrower(Rank.PATIENT, lambda waited_s: waited_s < 0.05)
+        second = host.connections.borrower(ConnectionPriority.PATIENT, lambda waited_s: waited_s < 0.05)
         with closing(second), pytest.raises(StoreUnavailable, match="waiting"):
             second.execute(Sql("select 1"))
         purge.commit()
@@ -190,7 +190,7 @@ def test_a_slow_borrower_gets_the_others_a_third_connection_for_a_while(desk: De
 
 
 def test_a_transaction_that_is_lost_does_not_go_on_without_it(desk: Desk) -> None:
-    with closing(Host(desk.store).connect()) as connection:
+    with closing(WorkerHost(desk.store).connect()) as connection:
         connection.begin()
         with pytest.raises(psycopg.OperationalError):
             connection.execute(Sql("select pg_terminate_backend(pg_backend_pid())"))
@@ -228,19 +228,21 @@ def test_a_worker_that_stops_gives_up_the_retries_that_it_has_not_begun(
         with working(desk, broker):
             publish(broker, desk, [("1", "a")])
             until(lambda: desk.rows("id", "parked"))
-            monkeypatch.setattr(InFlight, "hand_out", lambda *_: None)
+            monkeypatch.setattr(InFlightTracker, "hand_out", lambda *_: None)
             until(lambda: desk.rows("lease_until", "blocked_keys") != [(None,)])
         assert desk.rows("lease_until", "blocked_keys") == [(None,)]
 
 
 def test_a_statement_wakes_only_the_next_of_many_borrowers(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def ask() -> None:
-        with closing(lender.borrower(Rank.PATIENT, lambda waited_s: not looks.append(threading.get_ident()))) as borrower:
+        with closing(
+            lender.borrower(ConnectionPriority.PATIENT, lambda waited_s: not looks.append(threading.get_ident()))
+        ) as borrower:
             borrower.execute(Sql("select 1"))
 
     monkeypatch.setattr(host_connections, "_SLOW_S", 4 * HANG_S)
-    lender, looks, count = host_connections.HostConnections(desk.store), list[int](), 40
-    with ThreadPoolExecutor(count) as threads, closing(lender.borrower(Rank.PATIENT)) as first:
+    lender, looks, count = host_connections.BackgroundConnectionPool(desk.store), list[int](), 40
+    with ThreadPoolExecutor(count) as threads, closing(lender.borrower(ConnectionPriority.PATIENT)) as first:
         first.begin()
         asking = [threads.submit(ask) for _ in range(count)]
         until(lambda: len(set(looks)) == count)

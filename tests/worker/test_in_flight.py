@@ -14,11 +14,11 @@ from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.memory import MemoryBroker
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.worker import fetch_limits, slot
-from bothends.worker.fetch_limits import FetchedRecords
-from bothends.worker.in_flight import InFlight
+from bothends.worker.fetch_limits import FetchBufferLimits
+from bothends.worker.in_flight import InFlightTracker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import fast_time, publish, working
@@ -28,7 +28,7 @@ A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 
 def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1000)
-    flight = FetchedRecords(records_max=20, partition_max=5)
+    flight = FetchBufferLimits(records_max=20, partition_max=5)
     for _ in range(5):
         flight.add(A, 1)
     assert (flight.fill_ratio(A, 4), flight.fill_ratio(A, 1), flight.fill_ratio(B, 4)) == (1.0, 0.25, 0.0)
@@ -42,7 +42,7 @@ def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPat
 
 def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1_000_000)
-    flight = FetchedRecords(10_000, 10_000)
+    flight = FetchBufferLimits(10_000, 10_000)
     assert flight.max_records_to_poll() == 15
     for _ in range(50):
         flight.add(A, 100)
@@ -78,14 +78,14 @@ def test_large_records_wait_in_the_broker(desk: Desk, monkeypatch: pytest.Monkey
 
 
 def test_retries_that_are_always_due_leave_records_a_turn_each_second() -> None:
-    flight = InFlight(1, 1)
+    flight = InFlightTracker(1, 1)
     flight.assign([A])
     flight.mark_checked(flight.unchecked_assignment())
     records = [Record(RecordPosition("t", 0, offset), None, b"{}", (), 0) for offset in range(2)]
     flight.take_in(records, [None, None])
     turns = ""
     for turn in range(8):
-        flight.take_in_key(Lease(OrderingKey("t", True, b"%d" % turn), "retrying", 1))
+        flight.take_in_key(BlockedKeyLease(OrderingKey("t", True, b"%d" % turn), "retrying", 1))
         work = flight.hand_out(0, 1, turn * 0.4)
         turns += "k" if work.lease else "r"
         flight.settle(work, work.items, (turn + 1) * 0.4)
@@ -94,8 +94,8 @@ def test_retries_that_are_always_due_leave_records_a_turn_each_second() -> None:
 
 def test_a_key_that_is_leased_again_before_its_thread_reports_is_still_renewed() -> None:
     """Otherwise the lease of a job's next run would end while it runs, and a second worker would start it too."""
-    flight = InFlight(1, 1)
-    old, new = (Lease(OrderingKey("t", True, b"k"), "retrying", 1) for _ in range(2))
+    flight = InFlightTracker(1, 1)
+    old, new = (BlockedKeyLease(OrderingKey("t", True, b"k"), "retrying", 1) for _ in range(2))
     flight.mark_checked(0)
     flight.take_in_key(old)
     work = flight.hand_out(0, 1, 0.0)
@@ -126,9 +126,9 @@ def test_records_that_are_read_ahead_run_once_and_in_order(pg_store: Store, monk
     assert max(ahead) == 19, "its own batch, and the next"
 
 
-def flight_with(*partitions: Partition) -> InFlight:
+def flight_with(*partitions: Partition) -> InFlightTracker:
     """One thread, with a record of each of ``partitions``. A record's offset is its place among them."""
-    flight = InFlight(1, 100)
+    flight = InFlightTracker(1, 100)
     flight.assign(set(partitions))
     flight.mark_checked(1)
     flight.take_in(
@@ -137,7 +137,7 @@ def flight_with(*partitions: Partition) -> InFlight:
     return flight
 
 
-def run_next(flight: InFlight, now_s: float) -> int:
+def run_next(flight: InFlightTracker, now_s: float) -> int:
     """Runs one of three records and hands the others back, as a thread with a slow handler does."""
     work = flight.hand_out(0, 3, now_s)
     flight.settle(work, work.items[:1], now_s)
@@ -145,7 +145,7 @@ def run_next(flight: InFlight, now_s: float) -> int:
 
 
 def test_a_key_waits_for_its_thread_if_its_partition_goes_while_its_records_run() -> None:
-    flight = InFlight(2, 100)
+    flight = InFlightTracker(2, 100)
 
     def take_in(partition: Partition, offset: int, key: bytes) -> None:
         flight.take_in([Record(RecordPosition(*partition, offset), key, b"", (), 0)], [("t", key)])

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry
-from bothends.codecs.resent import Resent
-from bothends.handling.transactions.batch import Batch
+from bothends.codecs.resent import ResentEventHeader
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.ids import derived_id
 from bothends.message import Record
 from tests.worker.conftest import Booked, Desk, Placed
@@ -317,9 +317,9 @@ def test_an_effects_handler_is_not_called_for_a_duplicate_a_waiting_key_or_a_dou
     desk.declare(handler, effects=True)
     records = [desk.record("1"), desk.record("1"), desk.record("2", "fails"), desk.record("3", "fails"), desk.record("4")]
     deliveries = desk.read(*records)
-    deliveries[-1].resent = Resent("", first=0.0, sent=0.0)
+    deliveries[-1].resent = ResentEventHeader("", first=0.0, sent=0.0)
     runner = desk.runner()
-    runner.drive(Batch(desk.config, deliveries).commands())
+    runner.drive(NewMessageBatch(desk.config, deliveries).commands())
     runner.close()
     assert [one.outcome.value for one in deliveries if one.outcome] == ["processed", "duplicate", "parked", "parked", "dead"]
     assert called == ["1", "2"]

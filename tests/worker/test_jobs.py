@@ -18,9 +18,9 @@ from bothends.admin.jobs import job_status
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
 from bothends.handling.transactions.job_runs import plan
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
-from bothends.stores.common.sequences import JOB, SequenceSteps
+from bothends.stores.common.sequences import JOB, EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
 from tests.waiting import HANG_S, until
@@ -114,7 +114,7 @@ def test_a_failing_run_delays_the_next_until_it_is_dead_and_can_be_redriven(desk
     assert "1 dead letter" in findings(desk)
     plan_at(desk, 4)
     desk.retry_keys()
-    desk.run(redrive(desk.store.admin, desk.rows("id", "dead_letters")[0][0], Actor("anna", "mended")))
+    desk.run(redrive(desk.store.admin, desk.rows("id", "dead_letters")[0][0], AuditActor("anna", "mended")))
     desk.retry_keys()
     assert hours(desk) == [4, 2]
 
@@ -170,7 +170,7 @@ def test_a_schedule_that_was_not_recorded_is_judged_by_its_last_run(
 ) -> None:
     release(desk, 0.5, cron="0 16 * * *")  # before a rollback
     with monkeypatch.context() as as_in_0_3_0:
-        as_in_0_3_0.setattr(SequenceSteps, "advance_job", lambda self, number, at_s, _: self.advance(number, {JOB: at_s}))
+        as_in_0_3_0.setattr(EntityVersionSteps, "advance_job", lambda self, number, at_s, _: self.advance(number, {JOB: at_s}))
         release(desk, *before, cron="0 13 * * *")
     release(desk, 24 + 14, cron=cron)
     assert hours_since_1970(desk) == expected

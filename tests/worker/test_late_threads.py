@@ -19,7 +19,7 @@ from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.middleware import wrap_in_middleware
-from bothends.handling.transactions.verdict import Silence
+from bothends.handling.transactions.verdict import UnresponsiveSide
 from bothends.system.interrupts import Interrupted, interrupt
 from bothends.worker import Worker
 from tests.waiting import HANG_S, until
@@ -236,8 +236,8 @@ def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
 ) -> None:
     handler, is_silent = Hanging(desk), [True]
 
-    def watch(_: object) -> Callable[[], Silence]:
-        found = Silence.DATABASE if is_silent else Silence.NONE
+    def watch(_: object) -> Callable[[], UnresponsiveSide]:
+        found = UnresponsiveSide.DATABASE if is_silent else UnresponsiveSide.NONE
         return lambda: found
 
     monkeypatch.setattr("bothends.worker.database_clock.DatabaseClock.watch_for_silence", watch)

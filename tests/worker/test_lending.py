@@ -21,13 +21,13 @@ from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.core import connection_loans
 from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.async_runner import AsyncHandlerRunner
 from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Sql
 from bothends.worker import Worker, connection_waits, thread_pool
-from bothends.worker.host import Host
+from bothends.worker.host import WorkerHost
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk
 from tests.worker.working import Run, fast_time, join, publish, real_time, time_out
@@ -39,7 +39,7 @@ class Process:
     """Workers that share a host, with an event loop for their coroutines. Each consumer has a broker of its own."""
 
     def __init__(self, stack: ExitStack, store: Store) -> None:
-        self.stack, self.store, self.host = stack, store, Host(store)
+        self.stack, self.store, self.host = stack, store, WorkerHost(store)
         self.host.register_lease(lease_s=2.0)
         self.loop = stack.enter_context(running_loop())
         self.brokers: dict[Desk, MemoryBroker] = {}
@@ -413,16 +413,16 @@ def test_a_lock_that_a_reading_takes_stays_with_its_run(process: Process) -> Non
 
 
 def test_an_extra_connection_in_steady_use_starves_no_other_kind() -> None:
-    loans = connection_loans.Lending[str](connection_loans.Budget(1, 9, 9))
-    loans.opened(loans.ask("slow", "plain", connection_loans.Need.BEGIN, 0.0), "first", 0.0)
-    quick = loans.ask("quick", "plain", connection_loans.Need.BEGIN, 0.0)
+    loans = connection_loans.ConnectionAllocator[str](connection_loans.ConnectionBudget(1, 9, 9))
+    loans.opened(loans.ask("slow", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, 0.0), "first", 0.0)
+    quick = loans.ask("quick", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, 0.0)
     loans.tick(now_s := connection_loans.STARVED_S)
     loans.opened(quick, "extra", now_s)
-    other = loans.ask("other", "coroutines", connection_loans.Need.BEGIN, now_s)
+    other = loans.ask("other", "coroutines", connection_loans.ConnectionLoanPurpose.BEGIN, now_s)
     for _ in range(3):
         loans.give_back(quick, now_s := now_s + connection_loans.STARVED_S / 2)
-        quick = loans.ask("quick", "plain", connection_loans.Need.BEGIN, now_s)
-    assert (other.state, len(loans)) == (connection_loans.State.LENT, 2)
+        quick = loans.ask("quick", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, now_s)
+    assert (other.state, len(loans)) == (connection_loans.ConnectionLoanState.LENT, 2)
 
 
 def paying(process: Process, call: Any, *, is_async: bool = False) -> Desk:
@@ -626,7 +626,7 @@ def test_calls_that_wait_for_leases_read_a_hundred_times_a_second_together(
             all_wait.set()
         await (all_wait if len(pauses) <= calls else go).wait()
 
-    def read_leased(effect: EffectKey, **options: Any) -> Any:
+    def read_leased(effect: ExternalCallKey, **options: Any) -> Any:
         row = yield from read(effect, **options)
         assert go.is_set() or 0 < row.left_s <= LEASE_S
         return row._replace(leased=not go.is_set(), left_s=min(left_s, row.left_s))
@@ -634,12 +634,12 @@ def test_calls_that_wait_for_leases_read_a_hundred_times_a_second_together(
     async def handler(event: Any, ctx: Any) -> None:
         await ctx.once("pay", lambda key: None, result=type(None), key="k", if_unknown="repeat")
 
-    monkeypatch.setattr(AsyncRunner, "pause", pause)
+    monkeypatch.setattr(AsyncHandlerRunner, "pause", pause)
     monkeypatch.setattr(process.store.effects, "read", read_leased)
     desk = process.consumer(handler, effects=True, concurrency=calls)
     process.stack.callback(process.loop.call_soon_threadsafe, go.set)  # before the worker stops
     for id in range(calls):
-        effect = EffectKey(desk.config.number, "orders", str(id), "pay")
+        effect = ExternalCallKey(desk.config.number, "orders", str(id), "pay")
         desk.run(desk.store.effects.start(effect, key="k", worker="dead", lease_s=LEASE_S))
     process.send(desk, calls)
     until(lambda: len(pauses) == 2 * calls)

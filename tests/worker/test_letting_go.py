@@ -10,12 +10,12 @@ import pytest
 from bothends import Permanent, Retry, Transient
 from bothends.admin import keys
 from bothends.repairs import dead_letters
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk
 
-ANNA = Actor("anna")
+ANNA = AuditActor("anna")
 GOOD = b'{"order":"good"}'
 
 

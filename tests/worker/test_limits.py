@@ -12,12 +12,12 @@ import pytest
 from bothends import ConfigError, Limit, Retry, Service, event
 from bothends.admin import status
 from bothends.brokers.memory import MemoryBroker
-from bothends.core.capacity import Room
-from bothends.core.limits import Bounds, Use
+from bothends.core.capacity import ParkingCapacity
+from bothends.core.limits import AppliedLimit, RateAndConcurrencyBounds
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.limit_counters import LimitCounters
 from bothends.handling.transactions.limit_gate import LimitGate, limit_gates
-from bothends.handling.transactions.line_waker import LineWaker
+from bothends.handling.transactions.line_waker import WaitQueueWaker
 from bothends.service import check_receivers
 from bothends.stores.common.limits import store_override
 from bothends.system.processes import this_process
@@ -48,7 +48,7 @@ def of(desk, tenant, id, key=None):
 
 def after(desk, seconds):
     desk.forward(seconds)
-    desk.run(LineWaker(desk.config).wake_all_lines())
+    desk.run(WaitQueueWaker(desk.config).wake_all_lines())
     return [id for id, outcome in desk.retry_keys(forward_s=0.01) if outcome == "processed"]
 
 
@@ -121,9 +121,9 @@ def test_a_slot_outlasts_its_workers_connections_by_half_a_lease(desk):
     desk.declare(lambda event, ctx: None, limit=(one := limit(running=1)))
     counters, inbox, now_s = LimitCounters(desk.consumer, may_pause=True), desk.store.inbox, 100.0
     config = replace(desk.config, lease_s=10.0, batch_sizer=BatchSizer(clock=lambda: now_s))
-    line = Use(one.name).line
+    line = AppliedLimit(one.name).line
     marker = desk.run(inbox.mark_start(config.number, "on another host", '[["shop","a"]]'))
-    desk.run(inbox.note_running(marker, [Use.of_line(line).counter]))
+    desk.run(inbox.note_running(marker, [AppliedLimit.of_line(line).counter]))
     free = []
     for now_s in (100.0, 104.9, 105.0):  # noqa: B007
         free.append(desk.run(counters.find_room(config, [line]))[line].keys)
@@ -133,7 +133,7 @@ def test_a_slot_outlasts_its_workers_connections_by_half_a_lease(desk):
 def test_an_operators_numbers_count_at_once_and_old_counters_go(desk):
     limited(desk, hourly := limit(rate="1/h"))
     desk.deliver(desk.record("a", "a"), desk.record("b", "b"))
-    desk.run(store_override(desk.store.admin, hourly.name, Bounds("1/s")))
+    desk.run(store_override(desk.store.admin, hourly.name, RateAndConcurrencyBounds("1/s")))
     assert after(desk, 2) == ["b"]
     counters = f"select name from {desk.table('limit_counters')} where name = '{hourly.name}:'"
     desk.run(desk.store.inbox.sweep_counters())
@@ -228,7 +228,7 @@ def test_a_worker_uses_a_rate_and_does_not_exceed_it(desk, broker, by):
 def test_waiting_messages_have_a_limit_of_their_own(desk, broker):
     desk.declare(lambda event, ctx: desk.note(ctx), limit=limit(rate="1/h", by="amount"))
     publish(broker, desk, [(str(n), f"k{n}") for n in range(21)])
-    with working(desk, broker, room=Room(messages=5)):
+    with working(desk, broker, room=ParkingCapacity(messages=5)):
         until(lambda: lag(desk, broker) == 0)
         assert [numbers(desk)[name] for name in ("waiting", "parked", "parked_keys", "parked_full")] == [20, 0, 0, False]
         publish(broker, desk, [(str(n), f"k{n}") for n in range(21, 51)])
@@ -256,7 +256,7 @@ def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the
         until(lambda: assigned(worker) == paused(worker) != set())
         assert desk.rows("id", "runs") == []
         publish(broker, desk, [("later", "later")])
-        desk.run(store_override(desk.store.admin, hourly.name, Bounds("1000/s")))
+        desk.run(store_override(desk.store.admin, hourly.name, RateAndConcurrencyBounds("1000/s")))
         until(lambda: len(desk.effects()) == 5)
 
 

@@ -8,14 +8,14 @@ from dataclasses import replace
 import pytest
 
 from bothends.handling.transactions import line_waker
-from bothends.handling.transactions.delivery import Waiting
-from bothends.handling.transactions.gates import Gate, LineRoom
-from bothends.handling.transactions.line_waker import LineWaker
+from bothends.handling.transactions.delivery import WaitQueuePlacement
+from bothends.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
+from bothends.handling.transactions.line_waker import WaitQueueWaker
 from bothends.stores.schema import apply
 from tests.worker.conftest import Desk, prepared
 
 
-class Door(Gate):
+class Door(AdmissionGate):
     """Sends the messages with the ids ``shut`` to a line, which is named by their first letter."""
 
     prefix = "door:"
@@ -28,11 +28,11 @@ class Door(Gate):
         yield from ()
         for delivery in deliveries:
             if delivery.name[1] in self.shut:
-                delivery.waiting = Waiting(f"door:{delivery.name[1][0]}")
+                delivery.waiting = WaitQueuePlacement(f"door:{delivery.name[1][0]}")
 
     def find_room(self, config, lines):
         yield from ()
-        return dict.fromkeys(lines, LineRoom(self.room, 1.0))
+        return dict.fromkeys(lines, WaitQueueCapacity(self.room, 1.0))
 
 
 def behind(door, desk, *, effects=False):
@@ -47,7 +47,7 @@ def behind(door, desk, *, effects=False):
 
 
 def wake(desk):
-    return desk.run(LineWaker(desk.config).wake_all_lines()).keys
+    return desk.run(WaitQueueWaker(desk.config).wake_all_lines()).keys
 
 
 @pytest.mark.parametrize("effects", [False, True])
@@ -81,11 +81,11 @@ def test_only_the_first_keys_are_woken_however_often_and_a_refused_one_keeps_its
 
 
 def test_lines_are_looked_at_in_turns(desk, monkeypatch):
-    monkeypatch.setattr(line_waker, "LINES_MAX", 2)
+    monkeypatch.setattr(line_waker, "WAIT_QUEUES_MAX", 2)
     door = behind(Door(*"abcde"), desk)
     desk.deliver(*(desk.record(id, id) for id in "abcde"))
     door.room = 1
-    waker = LineWaker(desk.config)
+    waker = WaitQueueWaker(desk.config)
     assert [desk.run(waker.wake_next_lines()).keys for _ in range(4)] == [2, 2, 1, 0]
 
 

@@ -20,7 +20,7 @@ from bothends.stores import Store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
 from bothends.worker.application_identity import application_of
-from bothends.worker.in_flight import Phase
+from bothends.worker.in_flight import WorkerPhase
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.working import fast_time, lag, working
@@ -72,7 +72,7 @@ def test_a_worker_that_is_refused_is_not_alive(desk: Desk, broker: Broker) -> No
     grow_old(desk)
     broker.claim(desk.consumer.name, DatabaseId("another", "postgresql://elsewhere/shop"))
     with pytest.raises(ConfigError, match="belongs to the database"), working(desk, broker) as worker:
-        until(lambda: worker.in_flight_lock.in_flight.phase is not Phase.RUNNING)
+        until(lambda: worker.in_flight_lock.in_flight.phase is not WorkerPhase.RUNNING)
     assert not status_of(desk)["worker_alive"]
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.telemetry import logs
 from tests.worker.conftest import Desk, Placed
 
@@ -78,11 +78,11 @@ async def test_lines_of_a_coroutine_have_its_message(desk: Desk, stream: io.Stri
         await asyncio.gather(asyncio.to_thread(SHOP.info, "in a thread"), asyncio.sleep(0))
 
     desk.declare(handler)
-    runners = [AsyncRunner(desk.config, group=f"eu-{desk.consumer.name}") for _ in range(2)]
+    runners = [AsyncHandlerRunner(desk.config, group=f"eu-{desk.consumer.name}") for _ in range(2)]
 
-    async def deliver(runner: AsyncRunner, id: str) -> None:
+    async def deliver(runner: AsyncHandlerRunner, id: str) -> None:
         record = desk.record(id, f"k{id}", headers=[("ce_correlationid", f"c-{id}".encode())])
-        await runner.drive(Batch(runner.config, desk.read(record)).commands())
+        await runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands())
         await runner.close()
 
     for runner, id in zip(runners, "12", strict=True):

@@ -12,12 +12,12 @@ from bothends import Permanent, Retry
 from bothends.admin import keys
 from bothends.core.display import parse
 from bothends.message import Record
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores.rows import KEY_MAX, queue_key
 from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk
 
-ANNA = Actor("anna")
+ANNA = AuditActor("anna")
 DRAW = random.Random(1)
 LONG = DRAW.randbytes(5_000)
 

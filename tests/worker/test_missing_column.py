@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from bothends import ConfigError
-from bothends.brokers.log.groups import GroupsConnection
+from bothends.brokers.log.groups import GroupDatabaseConnection
 from bothends.brokers.memory import MemoryBroker
 from bothends.relay import Relay
 from bothends.telemetry import outages
@@ -75,6 +75,6 @@ def test_a_relay_does_not_start_if_a_column_is_missing(desk, broker, without):
 
 @pytest.mark.parametrize("store", [pytest.param("postgresql", marks=pytest.mark.needs("postgresql"))], indirect=True)
 def test_a_missing_column_in_the_tables_of_groups_is_no_outage(desk, without):
-    groups = GroupsConnection(desk.store)
+    groups = GroupDatabaseConnection(desk.store)
     with without("group_positions", "epoch") as refused, refused:
         groups.run(desk.store.groups.positions("g"))

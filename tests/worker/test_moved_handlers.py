@@ -13,7 +13,7 @@ from bothends.admin import resets
 from bothends.brokers.contract import Outgoing, StartAt
 from bothends.brokers.memory import MemoryBroker
 from bothends.message import RecordPosition
-from bothends.repairs.audit import Actor, audit, consumer_row
+from bothends.repairs.audit import AuditActor, audit, consumer_row
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Placed
 from tests.worker.working import Run, fast_time
@@ -114,7 +114,7 @@ def test_a_move_is_taken_back_with_the_reset_that_the_refusal_names(desk, broker
     row = desk.run(consumer_row(desk.store.admin, desk.consumer.name))
     database = SimpleNamespace(store=desk.store, ask=desk.run, transact=lambda steps: desk.run(steps()))
     latest = StartAt("latest")
-    resets.reset(database, broker, row, resets.moves(broker, row, [topic], latest, None), Actor("anna", ""), latest)
+    resets.reset(database, broker, row, resets.moves(broker, row, [topic], latest, None), AuditActor("anna", ""), latest)
     send(desk, broker, cls, "3")
     assert work(desk, broker, "all", before) == ["1", "2", "3"]
 
@@ -126,7 +126,7 @@ def test_a_reset_of_so_many_partitions_that_its_audit_row_is_cut_counts_too(desk
     for lag, to in moves:
         broker.set_position(row.group, RecordPosition(TOPIC, lag.partition, to))
     detail = {"moves": [one.as_json() for one in moves] * 1_000}
-    desk.run(audit(desk.store.admin, Actor("anna"), "consumers reset", row.name, detail))
+    desk.run(audit(desk.store.admin, AuditActor("anna"), "consumers reset", row.name, detail))
     assert work(desk, broker, "all", {"all": [Placed, Booked]}) == ["1", "2"]
 
 

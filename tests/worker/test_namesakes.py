@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
 
@@ -69,7 +69,7 @@ def test_the_original_still_runs_when_its_namesake_is_a_dead_letter(desk, releas
     ran = release(inbox=True)
     if is_redriven:
         [(letter,)] = desk.rows("id", "dead_letters")
-        in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, Actor("ann")))
+        in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, AuditActor("ann")))
         assert desk.retry_keys() == [("1", "processed")]
     assert retry_the_original(desk) == [("1", "processed")]
     assert ran == ["other"] * is_redriven + ["original"]
@@ -81,7 +81,7 @@ def test_of_two_dead_copies_of_the_other_only_one_runs(desk, release, first_has_
 
     def redriving(position):
         [letter] = desk.rows("id", "dead_letters")[position]
-        return in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, Actor("ann")))
+        return in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, AuditActor("ann")))
 
     original(desk, release)
     release(inbox=False, other=Permanent("no"))
@@ -94,7 +94,7 @@ def test_of_two_dead_copies_of_the_other_only_one_runs(desk, release, first_has_
         release(inbox=False, third=Permanent("no"))
         assert desk.deliver(desk.record("1", "third")) == ["dead"]
     ran = release(inbox=True)
-    with pytest.raises(Refused, match="is a copy of dead letter"):
+    with pytest.raises(OperatorCommandRefused, match="is a copy of dead letter"):
         redriving(1)
     if first_has_run:
         redriving(2)
@@ -125,18 +125,18 @@ def test_a_copy_of_a_dead_letter_stays_a_duplicate(desk, release):
 def test_of_two_dead_contents_neither_is_closed_as_done_without_a_run(desk, release, inbox):
     def redriving(position):
         [letter] = desk.rows("id", "dead_letters")[position]
-        return in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, Actor("ann")))
+        return in_transaction(desk.connection, partial(redrive, desk.store.admin, letter, AuditActor("ann")))
 
     release(inbox=True, original=Permanent("no"))
     assert desk.deliver(desk.record("1", "original")) == ["dead"]
     release(inbox=False, other=Permanent("no"))
     assert desk.deliver(desk.record("1", "other")) == ["dead"]
     ran = release(inbox=inbox)
-    with pytest.raises(Refused, match="redrive or discard that one first"):
+    with pytest.raises(OperatorCommandRefused, match="redrive or discard that one first"):
         redriving(1)
     redriving(0)
     desk.retry_keys()
-    with pytest.raises(Refused, match="was processed with other content"):
+    with pytest.raises(OperatorCommandRefused, match="was processed with other content"):
         redriving(1)
     assert ran == ["original"]
 

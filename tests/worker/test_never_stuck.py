@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from bothends import ForeignJson, event
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_sessions import deliver_async
@@ -154,8 +154,8 @@ def test_a_newer_event_runs_when_the_old_release_has_left(desk: Desk, broker: Br
 
 
 def test_the_end_of_an_old_lease_leaves_the_keys_new_lease_to_be_renewed() -> None:
-    in_flight, key = InFlight(1, 10), OrderingKey(TOPIC, True, b"a")
-    old, new = Lease(key, "retrying", 1), Lease(key, "retrying", 2)
+    in_flight, key = InFlightTracker(1, 10), OrderingKey(TOPIC, True, b"a")
+    old, new = BlockedKeyLease(key, "retrying", 1), BlockedKeyLease(key, "retrying", 2)
     in_flight.mark_checked(0)
     in_flight.take_in_key(old)
     work = in_flight.hand_out(0, 10, 0.0)

@@ -16,23 +16,23 @@ from bothends import NOT_DONE, ConfigError, HandlerFailure, NotSent, Permanent, 
 from bothends.brokers import open_broker
 from bothends.codecs.resent import NAMES
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.running.permit import Permit
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Commit, Control, HandlerCall, Released
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import CallHandlerCommand, CommitCommand, ControlCommand, Released
 from bothends.handling.transactions.on_dead import CRASHES_MAX
 from bothends.ids import derived_id
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.dead_letters import discard, edit
-from bothends.repairs.redrive import Decision, redrive
+from bothends.repairs.redrive import UnknownEffectDecision, redrive
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed, PlacedV1
 from tests.worker.test_crashes import each_death
 from tests.worker.test_suspects import Killed, dead, live
 from tests.worker.working import fast_time, lag, move_loop_clock, publish, return_when_abandoned, time_out, working
 
-OPERATOR = Actor("ann", "a test")
+OPERATOR = AuditActor("ann", "a test")
 ONCE = Retry(attempts=1)
 
 
@@ -248,8 +248,8 @@ def test_a_coroutine_is_guarded_as_a_handler_is(desk: Desk, ending: str) -> None
             await asyncio.Event().wait()
 
     async def deliver() -> None:
-        runner = AsyncRunner(desk.config)
-        await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
+        runner = AsyncHandlerRunner(desk.config)
+        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
         await runner.close()
 
     desk.declare(handler).consumer.on_dead(Placed)(rejected)
@@ -318,9 +318,9 @@ def test_a_message_that_kills_its_workers_gets_its_call(desk: Desk, kills: int, 
 
 @pytest.mark.parametrize("inbox", [True, False])
 def test_every_window_commits_both_or_neither(desk: Desk, inbox: bool) -> None:
-    def start(runner: Runner) -> Any:
+    def start(runner: SyncHandlerRunner) -> Any:
         assert bool(desk.effects()) == bool(emitted(desk)) == bool(reports(desk))
-        return Batch(runner.config, desk.read(record)).commands()
+        return NewMessageBatch(runner.config, desk.read(record)).commands()
 
     declare(desk, inbox=inbox)
     record = desk.record("1")
@@ -328,7 +328,7 @@ def test_every_window_commits_both_or_neither(desk: Desk, inbox: bool) -> None:
     assert (desk.effects(), len(emitted(desk))) == (["1"], 1)
 
 
-class Unanswered(Runner):
+class Unanswered(SyncHandlerRunner):
     """Loses its connection at the first COMMIT after a call of ``function``, which ``lands`` or not."""
 
     function = ""
@@ -336,9 +336,9 @@ class Unanswered(Runner):
     _is_armed = False
 
     def perform(self, command: Any) -> Any:
-        if isinstance(command, HandlerCall):
+        if isinstance(command, CallHandlerCommand):
             self._is_armed = command.deliveries[0].handler.function.__name__ == self.function
-        if not (self._is_armed and (command is Control.COMMIT or isinstance(command, Commit))):
+        if not (self._is_armed and (command is ControlCommand.COMMIT or isinstance(command, CommitCommand))):
             return super().perform(command)
         self._is_armed = False
         self.function = ""
@@ -377,7 +377,7 @@ def test_a_commit_without_an_answer_neither_repeats_nor_loses_the_call(desk: Des
 
 
 def test_it_finishes_a_run_whose_partition_has_moved(desk: Desk) -> None:
-    class Moved(Permit):
+    class Moved(HandlerRunPermit):
         def may_begin(self) -> bool:
             return not runs
 
@@ -478,7 +478,7 @@ def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk
     declare(desk, calling(TimeoutError(), Permanent("declined")), effects=True, retry=ONCE)
     desk.deliver(desk.record("1"))
     assert reports(desk)[0][:2] == ("outcome_unknown", "skipped")
-    repair(desk, redrive, OPERATOR, {"charge": Decision("charge", "not-done")})
+    repair(desk, redrive, OPERATOR, {"charge": UnknownEffectDecision("charge", "not-done")})
     desk.retry_keys()
     assert reports(desk) == [("permanent", "done", "")]
 
@@ -487,10 +487,10 @@ def test_it_is_called_once_an_operator_has_ruled_the_outside_call_out(desk: Desk
 def test_an_operators_repeat_does_not_rule_the_outside_call_out(desk: Desk, repeated: Exception) -> None:
     failures = declare(desk, calling(TimeoutError(), repeated, Permanent("declined")), effects=True, retry=ONCE)
     desk.deliver(desk.record("1"))
-    repair(desk, redrive, OPERATOR, {"charge": Decision("charge", "repeat")})
+    repair(desk, redrive, OPERATOR, {"charge": UnknownEffectDecision("charge", "repeat")})
     desk.retry_keys()
     assert (reports(desk)[0][1:], failures) == (("skipped", "the outside call 'charge' may have happened"), [])
-    repair(desk, redrive, OPERATOR, {"charge": Decision("charge", "not-done")})
+    repair(desk, redrive, OPERATOR, {"charge": UnknownEffectDecision("charge", "not-done")})
     desk.retry_keys()
     assert reports(desk) == [("permanent", "done", "")]
 

@@ -20,17 +20,17 @@ from bothends import Retry
 from bothends.brokers.contract import Broker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.memory import MemoryBroker
-from bothends.demo.proxies import Address, Proxies
+from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, PublishError, StoreUnavailable
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Commit
-from bothends.handling.transactions.verdict import Silence
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import CommitCommand
+from bothends.handling.transactions.verdict import UnresponsiveSide
 from bothends.stores import open_store
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on
@@ -86,7 +86,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
     """Requests do not get through in the middle of a handler: it runs out of time, and the server ends its transaction for
     silence. If the broker is cut off too, one poll lasts all that time, while the process still notes that it runs."""
     parts = urlsplit(desk.store.url)
-    proxies = Proxies({"database": Address(str(parts.hostname), parts.port or 5432)})
+    proxies = ProxyProcessController({"database": Address(str(parts.hostname), parts.port or 5432)})
     there = proxies.addresses["database"]
     url = parts._replace(netloc=f"{parts.username}@{there.host}:{there.port}").geturl()
     begun, go, pids = threading.Event(), threading.Event(), [0]
@@ -128,7 +128,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
             proxies.silence("database", "requests")
             go.set()
             watched = clocks[-1].watch_for_silence()
-            until(lambda: watched() is Silence.DATABASE)
+            until(lambda: watched() is UnresponsiveSide.DATABASE)
             for _ in range(2):  # the second note of the process was begun in the silence
                 noted_s = clocks[-1]._process._last_s
                 until(lambda noted_s=noted_s: clocks[-1]._process._last_s > noted_s)
@@ -306,9 +306,9 @@ def test_a_broker_that_is_away_at_the_start_is_waited_for(
 def test_a_handler_that_has_come_to_its_end_is_not_abandoned_any_more(desk: Desk) -> None:
     """It may return after its deadline, but before the poll thread looks: the work would be finished twice."""
     desk.declare(lambda event, ctx: desk.note(ctx))
-    in_flight = InFlight(1, 10)
+    in_flight = InFlightTracker(1, 10)
     in_flight.mark_checked(0)
-    in_flight.take_in_key(Lease(OrderingKey(TOPIC, True, b"a"), "retrying", 1))
+    in_flight.take_in_key(BlockedKeyLease(OrderingKey(TOPIC, True, b"a"), "retrying", 1))
     work = in_flight.hand_out(0, 10, 0.0)
     assert in_flight.enter(work, desk.read(desk.record("1", "a")), 1.0)
     assert in_flight.leave(work)
@@ -326,7 +326,7 @@ def test_a_locked_file_pauses_consumption(desk: Desk, broker: Broker) -> None:
         until(lambda: lag(desk, broker) == 0)
         desk.connection.begin()
         publish(broker, desk, [(str(n), f"k{n}") for n in range(2, 10)])
-        until(lambda: look(worker, InFlight.unsettled_work))
+        until(lambda: look(worker, InFlightTracker.unsettled_work))
         assert lag(desk, broker) == 8
         desk.connection.rollback()
         until(lambda: lag(desk, broker) == 0)
@@ -341,9 +341,9 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
     runner = desk.runner()
     runner.connect()
     assert runner.connection is not None
-    commands = Batch(runner.config, desk.read(desk.record("1"))).commands()
+    commands = NewMessageBatch(runner.config, desk.read(desk.record("1"))).commands()
     command = next(commands)
-    while not isinstance(command, Commit):  # frozen just before it
+    while not isinstance(command, CommitCommand):  # frozen just before it
         command = commands.send(runner.perform(command))
     found = runner.connection.execute(
         Sql("select current_setting('idle_in_transaction_session_timeout'), current_setting('tcp_user_timeout')")

@@ -8,13 +8,13 @@ from dataclasses import dataclass, replace
 import pytest
 
 from bothends import Retry, event
-from bothends.codecs.resent import Resent, encode
+from bothends.codecs.resent import ResentEventHeader, encode
 from bothends.errors import Undecodable
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.delivery import DecodeResult
-from bothends.handling.transactions.gates import Gate
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.gates import AdmissionGate
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
 from tests.worker.conftest import TOPIC
 from tests.worker.test_limits import limit
@@ -29,8 +29,8 @@ class Cancelled:
 
 IGNORED_COPIES = {
     "no handler": {"type": "order.viewed"},
-    "for another consumer": {"headers": [encode(Resent("r1", first=0.0, sent=0.0, to=["mails"]))]},
-    "probe": {"headers": [encode(Resent("r1", first=0.0, sent=0.0, probe=1))]},
+    "for another consumer": {"headers": [encode(ResentEventHeader("r1", first=0.0, sent=0.0, to=["mails"]))]},
+    "probe": {"headers": [encode(ResentEventHeader("r1", first=0.0, sent=0.0, probe=1))]},
 }
 
 
@@ -80,7 +80,7 @@ def park_behind_a_failure(desk, ids):
     assert set(desk.deliver(*(desk.record(id) for id in ids))) == {"parked"}
 
 
-class Breaking(Gate):
+class Breaking(AdmissionGate):
     """Finds a message broken at the last moment, when its transaction is chosen and its start marker written."""
 
     def __init__(self, id):
@@ -124,7 +124,7 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-@pytest.mark.parametrize("work", [Batch, KeyRetry])
+@pytest.mark.parametrize("work", [NewMessageBatch, ParkedKeyRetry])
 def test_a_transaction_is_rolled_back_unless_each_message_has_one_outcome(desk, monkeypatch, work, mistake):
     record_success = work._record_success
 
@@ -133,8 +133,8 @@ def test_a_transaction_is_rolled_back_unless_each_message_has_one_outcome(desk, 
         if deliveries[0].name[1] == "c":
             MISTAKES[mistake](writes.outcomes)
 
-    park_behind_a_failure(desk, "abc" if work is KeyRetry else "a")
-    records = [] if work is KeyRetry else [desk.record(id, "other") for id in "bc"]
+    park_behind_a_failure(desk, "abc" if work is ParkedKeyRetry else "a")
+    records = [] if work is ParkedKeyRetry else [desk.record(id, "other") for id in "bc"]
     with closing(desk.runner()) as runner:
 
         def handle_all():

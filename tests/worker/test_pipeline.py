@@ -13,12 +13,12 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.commands import Control, Released
+from bothends.handling.transactions.commands import ControlCommand, Released
 from bothends.stores import Store
-from bothends.stores.postgresql.pipeline import UnsentCursor
+from bothends.stores.postgresql.pipeline import PipelinedWriteCursor
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.working import move_loop_clock, publish, working
@@ -219,8 +219,10 @@ async def test_a_failed_or_slow_write_of_a_coroutine_is_charged_to_its_own_messa
         )
 
     declare(pg, handler, timeout_s=HANG_S)
-    runner, timed_out = AsyncRunner(pg.config), set[Any]()
-    driving = asyncio.create_task(runner.drive(Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands()))
+    runner, timed_out = AsyncHandlerRunner(pg.config), set[Any]()
+    driving = asyncio.create_task(
+        runner.drive(NewMessageBatch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands())
+    )
     while (found := await asyncio.to_thread(until, lambda: sleeping() - timed_out or driving.done())) is not True:
         timed_out.update(found)
         move_loop_clock(HANG_S)
@@ -278,12 +280,12 @@ def test_released_anywhere_it_leaves_no_write_for_the_next_transaction(pg: Desk)
         runner.connect()
         for steps in range(10):
             ids = [f"{steps}{letter}" for letter in "abcd"]
-            commands = Batch(pg.config, pg.read(*[pg.record(id, id) for id in ids])).commands()
+            commands = NewMessageBatch(pg.config, pg.read(*[pg.record(id, id) for id in ids])).commands()
             command = next(commands)
             for _ in range(steps):
                 command = commands.send(runner.perform(command))
-            assert commands.throw(Released("test")) is Control.ROLLBACK
-            runner.perform(Control.ROLLBACK)
+            assert commands.throw(Released("test")) is ControlCommand.ROLLBACK
+            runner.perform(ControlCommand.ROLLBACK)
             deliver(pg, ids, runner=runner)
             expected += ids
     assert pg.effects() == expected
@@ -341,7 +343,7 @@ def test_after_some_words_a_call_collects_no_more_writes(pg: Desk, word: str) ->
 
     declare(pg, handler)
     deliver(pg)
-    assert [type(cursor) is UnsentCursor for cursor in cursors[2:]] == [True, False] * 11
+    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors[2:]] == [True, False] * 11
 
 
 def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
@@ -353,7 +355,7 @@ def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
 
     declare(pg, handler)
     deliver(pg)
-    assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [True] * 11
+    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors] == [False] + [True] * 11
 
 
 @pytest.mark.parametrize(
@@ -375,7 +377,7 @@ def test_which_writes_are_collected(pg: Desk, sql: str | bytes, options: dict[st
     cursors: list[Any] = []
     declare(pg, lambda event, ctx: cursors.append(ctx.connection.execute(sql, (pg.service.name, ctx.message.id, 1), **options)))
     deliver(pg)
-    assert [type(cursor) is UnsentCursor for cursor in cursors] == [False] + [collected] * 11
+    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors] == [False] + [collected] * 11
     assert pg.effects() == IDS
 
 
@@ -391,7 +393,7 @@ def test_at_most_a_megabyte_of_parameters_waits(pg: Desk) -> None:
         ),
     )
     deliver(pg)
-    assert [type(cursor) is UnsentCursor for cursor in cursors] == [False, True, True] * 4
+    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors] == [False, True, True] * 4
     assert pg.effects() == IDS
 
 

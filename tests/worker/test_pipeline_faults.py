@@ -11,9 +11,9 @@ import pytest
 from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.errors import StoreUnavailable
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores import Store
-from bothends.stores.postgresql.pipeline import Pipeline
+from bothends.stores.postgresql.pipeline import HandlerWritePipeline
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_pipeline import BAD, DIVIDE, IDS, SLEEP, declare, deliver, fails
@@ -42,7 +42,7 @@ def test_a_process_that_freezes_while_it_sends_loses_its_transaction(pg: Desk) -
                     raise psycopg.OperationalError("thawed")
                 db.pgconn.send_query_prepared(name, values, formats)
 
-        pipeline = Pipeline(db, db.adapters)
+        pipeline = HandlerWritePipeline(db, db.adapters)
         assert all(pipeline.add(text, ["50ms", value]) for value in ["x" * 50] * 100 + ["freeze"])
         pipeline._connection = SimpleNamespace(pgconn=Freezing())
         with pytest.raises(psycopg.OperationalError):
@@ -69,7 +69,7 @@ def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) ->
             text, (pg.service.name, event.order, event.order in deadly, ctx.connection.info.backend_pid)
         ),
     )
-    batch = Batch(pg.config, pg.read(*[pg.record(id, id) for id in IDS]))
+    batch = NewMessageBatch(pg.config, pg.read(*[pg.record(id, id) for id in IDS]))
     with contextlib.closing(pg.runner()) as runner:
         with pytest.raises(StoreUnavailable):
             runner.drive(batch.commands())

@@ -13,11 +13,11 @@ from sqlalchemy.orm import sessionmaker
 from bothends import Retry, Service
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
-from bothends.stores.postgresql.pipeline import Pipeline
+from bothends.stores.postgresql.pipeline import HandlerWritePipeline
 from bothends.stores.steps import Sql, run
 from tests.suite.pgbouncer import SESSION_STATE, on_each_session
 from tests.waiting import HANG_S, until
@@ -85,8 +85,8 @@ def test_statements_that_repeat_are_not_prepared(behind, pg_store, mode):
 
 
 def test_pipelined_writes_are_sent_together(desk, monkeypatch):
-    sent, sending = [], Pipeline.sending
-    monkeypatch.setattr(Pipeline, "sending", lambda self: sent.append(len(self.writes)) or sending(self))
+    sent, sending = [], HandlerWritePipeline.sending
+    monkeypatch.setattr(HandlerWritePipeline, "sending", lambda self: sent.append(len(self.writes)) or sending(self))
     desk.consumer.handle(Placed, pipeline=True)(lambda event, ctx: [desk.note(ctx) for _ in range(100)])
     assert desk.deliver(desk.record("a"), desk.record("b")) == ["processed"] * 2
     assert desk.effects() == ["a"] * 100 + ["b"] * 100
@@ -115,10 +115,10 @@ def test_what_a_coroutine_leaves_reaches_no_other_client(desk):
         assert "!" not in event.order
 
     async def deliver(deliveries):
-        runner = AsyncRunner(desk.config)
+        runner = AsyncHandlerRunner(desk.config)
         try:
             for delivery in deliveries:
-                await runner.drive(Batch(runner.config, [delivery]).commands())
+                await runner.drive(NewMessageBatch(runner.config, [delivery]).commands())
         finally:
             await runner.close()
 

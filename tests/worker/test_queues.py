@@ -25,7 +25,7 @@ from bothends.stores import Store
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.telemetry import outages
 from bothends.worker import Worker
-from bothends.worker.events import Delivered
+from bothends.worker.events import BatchHandled
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk
 from tests.worker.looking import assigned
@@ -128,7 +128,7 @@ def read_out(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
         left, told = left_in(channel, queue), list[object]()
         if left:
             with working(desk, broker, observe=told.append):
-                until(lambda: sum(sum(one.outcomes.values()) for one in told if isinstance(one, Delivered)) >= left)
+                until(lambda: sum(sum(one.outcomes.values()) for one in told if isinstance(one, BatchHandled)) >= left)
         return not left
 
     until(nothing_was_left)

@@ -10,9 +10,9 @@ from bothends.brokers import open_broker
 from bothends.brokers.log.shared_poller import SharedPoller
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.core import connection_loans
-from bothends.runtime.threads import Component, ComponentThreads
+from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
 from bothends.worker import Worker
-from bothends.worker.host import Host
+from bothends.worker.host import WorkerHost
 from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, prepared
@@ -29,7 +29,7 @@ class Process:
         self.gate = threading.Event()
 
     def start(self, handlers, connections=None, **options):
-        host = Host(self.store)
+        host = WorkerHost(self.store)
         self.desks = [self.stack.enter_context(closing(Desk(self.store))) for _ in handlers]
         for desk, handler in zip(self.desks, handlers, strict=True):
             desk.declare(handler, timeout_s=HANG_S, **options)
@@ -37,8 +37,8 @@ class Process:
             Worker(desk.consumer, self.store, self.broker, host=host, lease_s=LEASE_S, connections=connections)
             for desk in self.desks
         ]
-        self.threads = ComponentThreads(
-            [Component("poll", partial(one.consume, stop_timeout_s=HANG_S)) for one in self.workers]
+        self.threads = ComponentThreadGroup(
+            [BackgroundComponent("poll", partial(one.consume, stop_timeout_s=HANG_S)) for one in self.workers]
         )
         self.threads.start()
         self.stack.callback(lambda: self.threads.stop(HANG_S) or pytest.fail("a worker does not stop"))

@@ -11,7 +11,7 @@ import pytest
 
 from bothends import Context, ForeignJson, Service, event
 from bothends.brokers.contract import Outgoing
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
@@ -60,7 +60,7 @@ def redrive_all(url: str) -> list[str]:
     connection.begin()
     try:
         letters = connection.execute(Sql(f"select id from {table(store, 'dead_letters')} order by id")).rows
-        outcomes = [run(redrive(store.admin, letter, Actor("operator")), connection) for (letter,) in letters]
+        outcomes = [run(redrive(store.admin, letter, AuditActor("operator")), connection) for (letter,) in letters]
         connection.commit()
         return [str(outcome) for outcome in outcomes]
     finally:

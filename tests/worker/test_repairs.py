@@ -10,14 +10,14 @@ import pytest
 from bothends import ForeignJson, Permanent, Retry
 from bothends.admin import keys
 from bothends.handling.transactions.commands import Released
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.dead_letters import discard, edit
-from bothends.repairs.purge import Purged, purge_history
+from bothends.repairs.purge import PurgeStatistics, purge_history
 from bothends.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk, Placed
 
-ANNA = Actor("anna")
+ANNA = AuditActor("anna")
 
 
 def do(desk: Desk, verb: Any, *arguments: Any) -> Any:
@@ -80,7 +80,7 @@ def test_a_discarded_message_stays_discarded_when_its_dead_letter_is_purged(desk
     refusing(desk, bad, inbox_keep="forever")
     assert desk.deliver(desk.record("1")) == ["dead"]
     do(desk, discard, letters(desk)[0], ANNA)
-    purge_history(desk.connection, desk.store.admin, -1.0, purged=Purged())
+    purge_history(desk.connection, desk.store.admin, -1.0, purged=PurgeStatistics())
     bad.clear()
     assert letters(desk) == []
     assert desk.deliver(desk.record("1")) == ["duplicate"]

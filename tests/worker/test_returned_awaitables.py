@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from tests.worker.conftest import Desk, Placed
 
 
@@ -22,8 +22,8 @@ def deliver(desk: Desk, *records: Any) -> list[str]:
     deliveries = desk.read(*records)
 
     async def drive() -> None:
-        runner = AsyncRunner(desk.config)
-        await runner.drive(Batch(desk.config, deliveries).commands())
+        runner = AsyncHandlerRunner(desk.config)
+        await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
         await runner.close()
 
     asyncio.run(drive())
@@ -129,9 +129,9 @@ async def test_middleware_that_does_not_await_the_handler_is_an_error_that_says_
     desk.service.middleware = (middleware,)
     desk.declare(handler)
     tasks: list[asyncio.Future[Any]] = []
-    runner = AsyncRunner(desk.config, resources=tasks)
+    runner = AsyncHandlerRunner(desk.config, resources=tasks)
     deliveries = desk.read(desk.record("1", "a"))
-    await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["parked"]
     ((error,),) = desk.rows("error", "parked")

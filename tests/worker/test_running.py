@@ -17,17 +17,17 @@ from typing import Any
 import pytest
 
 from bothends import Retry, event
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.running import runs
 from bothends.app import observed
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
-from bothends.core.start_markers import Call
-from bothends.stores.common.running import Note
+from bothends.core.start_markers import StartMarkerCallInfo
+from bothends.stores.common.running import RunningCallNote
 from bothends.system import processes
 from bothends.system.processes import this_process
 from bothends.worker import long_calls
-from bothends.worker.long_calls import LongCalls
+from bothends.worker.long_calls import LongCallRecorder
 from tests.waiting import HANG_S, until, until_none_left
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import publish, time_out, working
@@ -57,7 +57,7 @@ def broker() -> Iterator[Broker]:
 
 
 def seen(desk: Desk) -> list[dict[str, Any]]:
-    with closing(Console(observed(desk.service), HANG_S)) as console:
+    with closing(AdminSession(observed(desk.service), HANG_S)) as console:
         return runs(console, console.database(desk.service))
 
 
@@ -112,7 +112,7 @@ def held(desk: Desk, broker: Broker, gate: Gate, count: int = 1, **options: Any)
 
 @pytest.fixture
 def notes(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> list[Any]:
-    """What the pulse has sent to the database."""
+    """What the heartbeat has sent to the database."""
     sent, note = list[Any](), desk.store.running.note
     monkeypatch.setattr(desk.store.running, "note", lambda given: (sent.append(given), note(given))[1])
     return sent
@@ -150,9 +150,9 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
     gate = Gate()
     desk.declare(getattr(gate, kind), timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
-    turns, store = list[None](), LongCalls.store_changes
+    turns, store = list[None](), LongCallRecorder.store_changes
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(LongCalls, "store_changes", lambda *given: (store(*given), turns.append(None)))
+        patch.setattr(LongCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
         with held(desk, broker, gate, **BATCHES):
             assert [len(json.loads(names)) for (names,) in desk.rows("messages", "runs")] == [3]
             turns.clear()
@@ -162,8 +162,8 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
 
 
 def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    gate, turns, store = Gate(), list[None](), LongCalls.store_changes
-    monkeypatch.setattr(LongCalls, "store_changes", lambda *given: (store(*given), turns.append(None)))
+    gate, turns, store = Gate(), list[None](), LongCallRecorder.store_changes
+    monkeypatch.setattr(LongCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):
@@ -205,7 +205,7 @@ def test_a_task_is_called_by_its_name(desk: Desk) -> None:
     found = []
     desk.declare(lambda task, ctx: found.extend(desk.run(desk.store.running.begun([desk.config.number]))), event=Task)
     desk.deliver(desk.record("t1", None, type="django.task", version=1, headers=[("ce_subject", b"shop.tasks.mail")]))
-    assert [one.call for one in found] == [Call("orders", "t1", "shop.tasks.mail", None, 1)]
+    assert [one.call for one in found] == [StartMarkerCallInfo("orders", "t1", "shop.tasks.mail", None, 1)]
 
 
 def test_a_retry_has_its_attempt(desk: Desk, broker: Broker) -> None:
@@ -232,7 +232,7 @@ def test_a_thread_that_was_given_up_is_no_run(desk: Desk, broker: Broker, messag
         time_out(worker)
         if len(messages) > 1:  # it has run behind another one, so it runs again alone
             until(lambda: len(gate.waiting) == 2)
-            until(lambda: brief(desk) == [("slow", "o", "order.placed", 1, 1)])  # the pulse names it
+            until(lambda: brief(desk) == [("slow", "o", "order.placed", 1, 1)])  # the heartbeat names it
             time_out(worker)
         until(lambda: desk.rows("message_id", "dead_letters"))
         assert seen(desk) == []
@@ -291,7 +291,9 @@ def test_a_note_that_fails_is_tried_again_and_harms_no_handler(
 def mark(desk: Desk) -> Callable[..., int]:
     desk.declare(lambda event, ctx: None)
 
-    def marked(*ids: str, worker: str = this_process(desk.store.dialect.has_server), call: Call | None = None) -> int:
+    def marked(
+        *ids: str, worker: str = this_process(desk.store.dialect.has_server), call: StartMarkerCallInfo | None = None
+    ) -> int:
         desk.run(desk.store.sessions.of(worker).open(desk.connection.driver, 60.0))
         names, said = json.dumps([["orders", id] for id in ids]), call.encoded() if call else ""
         return int(desk.run(desk.store.inbox.mark_start(desk.config.number, worker, names, call=said)))
@@ -304,7 +306,7 @@ def make_older(desk: Desk, seconds: float) -> None:
 
 
 def test_the_age_is_the_databases_and_has_no_limit(desk: Desk, mark: Callable[..., int]) -> None:
-    mark("a", "b", call=Call("orders", "b", "order.placed", b"\xff\x00\n", 1, after_s=100_000.0))
+    mark("a", "b", call=StartMarkerCallInfo("orders", "b", "order.placed", b"\xff\x00\n", 1, after_s=100_000.0))
     make_older(desk, 300_000.0)
     [run] = seen(desk)
     assert (round(run["age_s"], -4), run["key"]) == (200_000, "base64:/wAK")
@@ -313,7 +315,12 @@ def test_the_age_is_the_databases_and_has_no_limit(desk: Desk, mark: Callable[..
 @on_postgresql
 def test_a_note_waits_for_no_row(desk: Desk, mark: Callable[..., int]) -> None:
     number, session = mark("a", "b"), desk.run(desk.store.sessions.open(desk.connection.driver, 60.0))
-    note = Note(this_process(desk.store.dialect.has_server), number, session, Call("orders", "b", "order.placed", None, 1))
+    note = RunningCallNote(
+        this_process(desk.store.dialect.has_server),
+        number,
+        session,
+        StartMarkerCallInfo("orders", "b", "order.placed", None, 1),
+    )
     with closing(Desk(desk.store)) as other:
         other.connection.begin()
         other.sql("select name from bothends.sessions for update")

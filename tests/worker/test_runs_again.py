@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from bothends import NOT_DONE, event
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
-from bothends.stores.rows import EffectKey
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.stores.rows import ExternalCallKey
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_sessions import deliver_async
 
@@ -112,8 +112,8 @@ async def test_a_task_that_a_failed_gather_leaves_behind_has_no_effect(desk: Des
         await asyncio.gather(*tasks, fail())
 
     waits = asyncio.Event()
-    runner = AsyncRunner(desk.declare(handler, effects=how == "once").config)
-    await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
+    runner = AsyncHandlerRunner(desk.declare(handler, effects=how == "once").config)
+    await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
     go.set()
     [ended] = await asyncio.gather(*tasks, return_exceptions=True)
     await runner.close()
@@ -135,10 +135,12 @@ async def test_a_call_that_has_not_begun_when_its_handler_ends_is_not_made(desk:
         await asks.wait()
         raise ValueError
 
-    runner = AsyncRunner(desk.declare(handler, effects=True).config)
+    runner = AsyncHandlerRunner(desk.declare(handler, effects=True).config)
     [delivery] = desk.read(desk.record("1"))
-    desk.run(desk.store.effects.start(EffectKey(desk.config.number, *delivery.name, "pay"), key="k", worker="dead", lease_s=0))
-    await runner.drive(Batch(desk.config, [delivery]).commands())
+    desk.run(
+        desk.store.effects.start(ExternalCallKey(desk.config.number, *delivery.name, "pay"), key="k", worker="dead", lease_s=0)
+    )
+    await runner.drive(NewMessageBatch(desk.config, [delivery]).commands())
     go.set()
     [ended] = await asyncio.gather(*tasks, return_exceptions=True)
     await runner.close()

@@ -15,8 +15,8 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.ids import derived_id
 from tests.worker.conftest import Booked, Desk, Placed
 
@@ -224,9 +224,9 @@ ASYNC_WAYS: dict[str, Callable[[Any], Any]] = {"text": async_text, "a session": 
 
 
 async def run(desk: Desk, *records: Any) -> list[str]:
-    runner = AsyncRunner(desk.config)
+    runner = AsyncHandlerRunner(desk.config)
     deliveries = desk.read(*records)
-    await runner.drive(Batch(desk.config, deliveries).commands())
+    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
     await runner.close()
     return [d.outcome.value for d in deliveries if d.outcome]
 

@@ -18,12 +18,12 @@ from bothends import ConfigError, InvalidEvent, Permanent, Retry, Service, event
 from bothends.admin import consumers, keys
 from bothends.brokers import open_broker
 from bothends.explorer import explore
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.message import Record
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.testing import Harness
@@ -32,7 +32,7 @@ from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import working
 
-ANNA = Actor("anna", "a test")
+ANNA = AuditActor("anna", "a test")
 kinds = pytest.mark.parametrize("kind", ["plain", "batch", "effects"])
 with_and_without_keys = pytest.mark.parametrize("keyed", [True, False], ids=["topic", "queue"])
 
@@ -144,7 +144,7 @@ def test_an_operator_gives_up_a_lost_version(desk: Desk) -> None:
     desk.deliver(*records(desk, "a1 a3"))
     assert desk.run(keys.advance(desk.store.admin, desk.consumer.name, b"a", 2, ANNA, topic=None)) == 1
     assert drain(desk) == ["a1", "a3"]
-    with pytest.raises(Refused, match="version 3 already"):
+    with pytest.raises(OperatorCommandRefused, match="version 3 already"):
         desk.run(keys.advance(desk.store.admin, desk.consumer.name, b"a", 2, ANNA, topic=None))
 
 
@@ -252,7 +252,7 @@ def test_patience_does_not_end_while_the_next_version_waits_for_its_run(desk: De
     desk.deliver(*records(desk, "a1"))
     with closing(desk.runner()) as runner:  # one key at a time, the longest waiting first, as behind a slow handler
         while leases := desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1)):
-            runner.drive(KeyRetry(desk.config, leases[0]).commands())
+            runner.drive(ParkedKeyRetry(desk.config, leases[0]).commands())
     assert drain(desk, 901.0) == ["a1", "a2", "a3", "a4", "a5"]
     assert desk.rows("message_id", "dead_letters") == [("a7",)]
 
@@ -297,7 +297,7 @@ def test_a_careful_redrive_job_reaches_the_version_that_the_others_wait_for(desk
                 "update {s}.dead_letters set keyed = true, key = record_key where consumer = :id", id=desk.config.number
             )
         )
-    number = desk.run(redrive_jobs.start(admin, Filter(consumer=desk.consumer.name), ANNA, stop_after_failures=3))
+    number = desk.run(redrive_jobs.start(admin, DeadLetterFilter(consumer=desk.consumer.name), ANNA, stop_after_failures=3))
     for _ in range(3):
         job = redrive_jobs.advance(desk.connection, admin, number)
         drain(desk)

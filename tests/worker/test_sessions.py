@@ -12,10 +12,10 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_asyn
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 from bothends import AsyncContext, ConfigError, Context, EffectNotAllowed, Retry
-from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.async_runner import AsyncHandlerRunner
 from bothends.handling.running.middleware import check_middleware
 from bothends.handling.running.sqlalchemy_orm import check_factory
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from tests.waiting import HANG_S
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.working import move_loop_clock
@@ -218,10 +218,10 @@ def test_middleware_wraps_each_run_the_first_one_outermost(desk: Desk) -> None:
     assert order == ["outer", "inner 1 gateway", "handler"]
 
 
-async def deliver_async(desk: Desk, *records: Any, runner: AsyncRunner | None = None) -> list[str]:
-    at = runner or AsyncRunner(desk.config)
+async def deliver_async(desk: Desk, *records: Any, runner: AsyncHandlerRunner | None = None) -> list[str]:
+    at = runner or AsyncHandlerRunner(desk.config)
     deliveries = desk.read(*records)
-    await at.drive(Batch(desk.config, deliveries).commands())
+    await at.drive(NewMessageBatch(desk.config, deliveries).commands())
     if runner is None:
         await at.close()
     return [d.outcome.value if d.outcome else "open" for d in deliveries]

@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from bothends.handling.transactions.delivery import Waiting
-from bothends.handling.transactions.gates import Gate
+from bothends.handling.transactions.delivery import WaitQueuePlacement
+from bothends.handling.transactions.gates import AdmissionGate
 from tests.worker.test_expired_requests import Cancel
 
 
-class Closed(Gate):
+class Closed(AdmissionGate):
     def set_aside(self, config, deliveries):
         for delivery in deliveries:
-            delivery.waiting = Waiting("closed")
+            delivery.waiting = WaitQueuePlacement("closed")
         yield from ()
 
 

@@ -8,10 +8,10 @@ import psycopg
 import pytest
 
 from bothends.core.consuming import HandlerTimeout
-from bothends.handling.transactions.verdict import Silence, Unattributed, may_be_excused, verdict_at_end
-from bothends.runtime.stand_in import Leased, StandIn
+from bothends.handling.transactions.verdict import UnattributedFailure, UnresponsiveSide, may_be_excused, verdict_at_end
+from bothends.runtime.stand_in import SupervisorLeaseRenewer, WorkerLeaseLocation
 from bothends.stores.leased import renew_all
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Sql, run
 from bothends.testing.clock import earlier
 from tests.waiting import HANG_S, until
@@ -21,12 +21,12 @@ from tests.worker.test_parking import failing_once, lease
 LEASE_S = 4 * HANG_S
 
 
-def leased_by_a(desk: Desk) -> EffectKey:
+def leased_by_a(desk: Desk) -> ExternalCallKey:
     """Gives the worker ``a`` a key and a call."""
     failing_once(desk, "1", first_s=0.0)
     desk.deliver(desk.record("1", "k"))
     assert lease(desk, "a", LEASE_S)
-    effect = EffectKey(consumer=desk.config.number, source="shop", message_id="1", name="charge")
+    effect = ExternalCallKey(consumer=desk.config.number, source="shop", message_id="1", name="charge")
     desk.run(desk.store.effects.start(effect, key="k", worker="a", lease_s=LEASE_S))
     return effect
 
@@ -53,7 +53,7 @@ def test_the_leases_of_one_worker_are_renewed(desk: Desk, worker: str, after: fl
 def test_a_stand_in_renews_on_a_connection_of_its_own(desk: Desk) -> None:
     leased_by_a(desk)
     ends = f"select lease_until from {desk.table('effects')}"
-    stand_in = StandIn("work-0", [Leased(desk.store.url, desk.store.schema, "a", 2 * LEASE_S)])
+    stand_in = SupervisorLeaseRenewer("work-0", [WorkerLeaseLocation(desk.store.url, desk.store.schema, "a", 2 * LEASE_S)])
     try:
         before = desk.sql(ends)
         stand_in.renew(True)
@@ -63,7 +63,9 @@ def test_a_stand_in_renews_on_a_connection_of_its_own(desk: Desk) -> None:
 
 
 def test_a_stand_in_that_cannot_ask_for_the_password_says_so_in_advance(caplog: pytest.LogCaptureFixture) -> None:
-    stand_in = StandIn("work-0", [Leased("postgresql://127.0.0.1:1/shop?password_from=nowhere:token", "bothends", "a", 4.0)])
+    stand_in = SupervisorLeaseRenewer(
+        "work-0", [WorkerLeaseLocation("postgresql://127.0.0.1:1/shop?password_from=nowhere:token", "bothends", "a", 4.0)]
+    )
     try:
         until(lambda: "leases_not_renewed" in caplog.text)
     finally:
@@ -84,13 +86,13 @@ def test_a_workers_sessions_are_renewed_although_its_transaction_has_locked_its_
         assert [one.session for one in set(desk.run(desk.store.sessions.heartbeats())) - before] == [mine]
 
 
-@pytest.mark.parametrize(("silence", "excused"), [(Silence.COMPUTING, True), (Silence.PROCESS, False)])
+@pytest.mark.parametrize(("silence", "excused"), [(UnresponsiveSide.COMPUTING, True), (UnresponsiveSide.PROCESS, False)])
 def test_a_transaction_that_was_ended_while_a_handler_computed_is_a_timeout_that_may_be_excused(
-    silence: Silence, excused: bool
+    silence: UnresponsiveSide, excused: bool
 ) -> None:
     """As an outage it would cost nothing, and so be repeated for ever."""
     found = verdict_at_end(psycopg.OperationalError("server closed the connection unexpectedly"), silence)
-    assert isinstance(found, Unattributed)
+    assert isinstance(found, UnattributedFailure)
     assert isinstance(found.error, HandlerTimeout)
     assert may_be_excused(found.error, silence) is excused
     assert not may_be_excused(HandlerTimeout("the handler ran longer than timeout_s=30"), silence)

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from typing import Any
 
 from bothends import Retry
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.crash_suspects import CrashSuspects
-from bothends.stores.inbox_types import OpenRun
+from bothends.stores.inbox_types import UnfinishedHandlerRun
 from bothends.system import processes
 from tests.worker.conftest import Desk
 
@@ -26,7 +26,7 @@ def _die(ctx: Any) -> None:
     raise Killed
 
 
-class Life(Runner):
+class Life(SyncHandlerRunner):
     """A process: it dies with its first ``Killed``, and nothing that it had begun is cleaned up."""
 
     def _call_handler(self, command: Any, attached: Any) -> Any:
@@ -42,7 +42,7 @@ def live(desk: Desk, records: list[Any], worker: str) -> list[str] | None:
     config.suspects.load(desk.run(config.open_runs()))
     runner = Life(config)
     deliveries = desk.read(*records)
-    commands = Batch(config, deliveries).commands()
+    commands = NewMessageBatch(config, deliveries).commands()
     try:
         runner.connect()
         command = next(commands)
@@ -117,7 +117,12 @@ def test_neighbours_of_a_death_run_alone_once_and_are_charged_nothing(desk: Desk
 
 def test_a_marker_whose_connection_lives_charges_nothing() -> None:
     suspects = CrashSuspects()
-    suspects.load([OpenRun(1, "w", '[["s","1"]]', True, 1, True), OpenRun(2, "w", '[["s","2"]]', True, 1, False)])
+    suspects.load(
+        [
+            UnfinishedHandlerRun(1, "w", '[["s","1"]]', True, 1, True),
+            UnfinishedHandlerRun(2, "w", '[["s","2"]]', True, 1, False),
+        ]
+    )
     first, second = suspects.get(("s", "1")), suspects.get(("s", "2"))
     assert first is not None
     assert second is not None
@@ -126,10 +131,10 @@ def test_a_marker_whose_connection_lives_charges_nothing() -> None:
 
 def test_a_suspect_stays_known_while_the_markers_are_loaded_again() -> None:
     """The maintenance thread loads them at each assignment, while the other threads go on with their batches."""
-    suspects, marker = CrashSuspects(), OpenRun(1, "w", '[["s","1"]]', True, 1, False)
+    suspects, marker = CrashSuspects(), UnfinishedHandlerRun(1, "w", '[["s","1"]]', True, 1, False)
     suspects.load([marker])
 
-    def markers() -> Iterator[OpenRun]:
+    def markers() -> Iterator[UnfinishedHandlerRun]:
         assert suspects.get(("s", "1")) is not None, "a worker thread that asks now would run it beside other messages"
         yield marker
 
@@ -139,7 +144,7 @@ def test_a_suspect_stays_known_while_the_markers_are_loaded_again() -> None:
 
 def test_a_shared_marker_goes_with_its_last_message() -> None:
     suspects = CrashSuspects()
-    suspects.load([OpenRun(7, "w", '[["s","1"],["s","2"]]', False, 0, False)])
+    suspects.load([UnfinishedHandlerRun(7, "w", '[["s","1"],["s","2"]]', False, 0, False)])
     assert len(suspects) == 2
     assert list(suspects.settled(("s", "1"))) == []
     assert list(suspects.settled(("s", "2"))) == [7]

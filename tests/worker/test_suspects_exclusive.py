@@ -13,10 +13,10 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.commands import Turn
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.commands import ExclusiveRunAnswer
 from bothends.stores import Store
-from bothends.worker.suspect_isolation import EXCLUSIVE_S, SuspectIsolation
+from bothends.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, working
@@ -60,8 +60,8 @@ class Shop:
 
 @pytest.fixture
 def shop(desk: Desk, store: Store, _fast_time: None, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
-    isolation = SuspectIsolation()
-    monkeypatch.setattr("tests.worker.working.SuspectIsolation", lambda: isolation)
+    isolation = CrashSuspectIsolation()
+    monkeypatch.setattr("tests.worker.working.CrashSuspectIsolation", lambda: isolation)
     with closing(Desk(store)) as other, closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 1)
         yield Shop(desk, other, broker)
@@ -123,14 +123,16 @@ def test_a_built_in_consumer_is_never_kept_out(shop: Shop) -> None:
     run.stop()
 
 
-@pytest.mark.parametrize(("turn", "marker"), [(Turn.EXCLUSIVE, (1, 1, 1)), (Turn.SHARED, (0, 1, 2))])
+@pytest.mark.parametrize(
+    ("turn", "marker"), [(ExclusiveRunAnswer.EXCLUSIVE, (1, 1, 1)), (ExclusiveRunAnswer.SHARED, (0, 1, 2))]
+)
 def test_a_suspect_keeps_its_counts_if_another_writer_follows_its_marker(
     desk: Desk,
     monkeypatch: pytest.MonkeyPatch,
-    turn: Turn,
+    turn: ExclusiveRunAnswer,
     marker: tuple[int, int, int],
 ) -> None:
-    inbox, permit, seen = desk.store.inbox, Permit(), []
+    inbox, permit, seen = desk.store.inbox, HandlerRunPermit(), []
     mark_start = type(inbox).mark_start
 
     def followed(*arguments: Any, **options: Any) -> Any:

@@ -5,20 +5,20 @@ from collections.abc import Callable
 import pytest
 
 from bothends import Retry
-from bothends.core.consuming import HandlerTimeout, fingerprint_of_reason, judge, judge_crash
+from bothends.core.consuming import HandlerTimeout, decide_crash, decide_failure, fingerprint_of_reason
 from bothends.errors import Undecodable
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
 from bothends.message import Message, Record, RecordPosition
 
 
 def timed_out(delivery: Delivery) -> str:
-    delivery.charge(judge(Retry(), HandlerTimeout(), attempts=0))
+    delivery.charge(decide_failure(Retry(), HandlerTimeout(), attempts=0))
     assert delivery.failure is not None
     return delivery.failure.fingerprint
 
 
 def crashed(delivery: Delivery) -> str:
-    failure = judge_crash(Retry(), attempts=0, crashes=100)
+    failure = decide_crash(Retry(), attempts=0, crashes=100)
     assert failure is not None
     delivery.charge(failure)
     assert delivery.failure is not None

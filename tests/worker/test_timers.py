@@ -6,8 +6,8 @@ from datetime import timedelta
 import pytest
 
 from bothends import Retry, Service
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.ids import derived_id
 from tests.worker.conftest import Booked, Placed
 
@@ -30,8 +30,8 @@ def error_of(desk):
 
 def deliver_async(desk, *records):
     async def work():
-        runner = AsyncRunner(desk.config)
-        await runner.drive(Batch(desk.config, deliveries).commands())
+        runner = AsyncHandlerRunner(desk.config)
+        await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
         await runner.close()
 
     deliveries = desk.read(*records)

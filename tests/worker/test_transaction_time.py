@@ -18,8 +18,8 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.commands import Command
 from bothends.handling.transactions.delivery import Delivery
@@ -27,7 +27,7 @@ from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
 from bothends.worker import slot
-from bothends.worker.events import Delivered
+from bothends.worker.events import BatchHandled
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death
@@ -124,14 +124,14 @@ def test_what_comes_after_the_end_waits_with_it(desk: Desk) -> None:
 def test_no_death_of_a_transaction_that_takes_too_long_loses_or_doubles_an_effect(desk: Desk) -> None:
     timed(desk, 0.06)
     records = [desk.record(str(n), f"k{n}") for n in range(6)]
-    assert each_death(desk, lambda runner: Batch(runner.config, desk.read(*records)).commands()) > 5
+    assert each_death(desk, lambda runner: NewMessageBatch(runner.config, desk.read(*records)).commands()) > 5
     while "open" in desk.deliver(*records):
         pass
     assert desk.deliver(*records) == ["duplicate"] * 6
     assert desk.effects() == [str(n) for n in range(6)]
 
 
-class _Killed(Runner):
+class _Killed(SyncHandlerRunner):
     """The process is killed when the rows of what has not run are taken out, and the COMMIT is still to come."""
 
     def perform(self, command: Command) -> Any:
@@ -150,7 +150,7 @@ def _live_until_killed(url: str, service: str) -> None:
     desk.service.name = service
     timed(desk, 0.06)
     runner = _Killed(desk.config)
-    runner.drive(Batch(runner.config, desk.read(*_four_records(desk))).commands())
+    runner.drive(NewMessageBatch(runner.config, desk.read(*_four_records(desk))).commands())
 
 
 def test_a_process_that_is_killed_between_the_end_and_its_commit(desk: Desk) -> None:
@@ -262,7 +262,7 @@ def replay(desk: Desk) -> list[dict[str, int]]:
         with working(desk, broker, observe=seen.append, transaction_s=1e-9):
             until(lambda: len(desk.effects()) >= len(ids))
     assert desk.effects() == ids
-    return [dict(one.outcomes) for one in seen if isinstance(one, Delivered)]
+    return [dict(one.outcomes) for one in seen if isinstance(one, BatchHandled)]
 
 
 @fast_time
@@ -296,7 +296,7 @@ def test_a_message_that_was_wrongly_expected_to_be_a_duplicate_runs(desk: Desk, 
         yield from ()
         return {one.name for one in envelopes}
 
-    monkeypatch.setattr(slot.Slot, "_find_duplicates_in_inbox", all_are_known)
+    monkeypatch.setattr(slot.HandlerSlot, "_find_duplicates_in_inbox", all_are_known)
     assert sum(batch.get("processed", 0) for batch in replay(desk)) == 3
 
 

@@ -13,7 +13,7 @@ import pytest
 from bothends import ConfigError, Service
 from bothends.admin.consumers import detach
 from bothends.brokers.contract import Broker, DatabaseId
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
@@ -118,7 +118,7 @@ def test_a_database_is_the_same_under_another_name_and_its_copy_is_not(pg_databa
             server.execute(f'alter database "{name}_renamed" rename to "{name}"')
             assert identity(f"{name}_copy") != before
             connection = store.connect()
-            run(detach(store.admin, "shop", Actor("anna")), connection)
+            run(detach(store.admin, "shop", AuditActor("anna")), connection)
             connection.close()
             assert identity(name) == identity(name) != before
         finally:
@@ -157,7 +157,7 @@ def test_a_snapshot_is_told_apart_by_detach(broker: Broker, deploy: Callable[[st
     until(lambda: len(snapshot.effects()) == 10)
     first.stop()
     assert "`bothends consumers detach`" in refusal(snapshot, broker, prefix="staging_")
-    snapshot.run(detach(snapshot.store.admin, "shop", Actor("anna")))
+    snapshot.run(detach(snapshot.store.admin, "shop", AuditActor("anna")))
     assert "belongs to the database" in refusal(snapshot, broker)
     add(broker, snapshot, 10, 20)
     own = Run(snapshot, broker, prefix="staging_")

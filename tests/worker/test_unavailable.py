@@ -12,11 +12,11 @@ from bothends import NOT_DONE, ConfigError, Limit, NotSent, Retry, Unavailable
 from bothends.admin import consumers, health, keys, status
 from bothends.core.circuit import HOLD_S, TRIP_KEYS
 from bothends.core.times import rfc3339
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import LineWaker
+from bothends.handling.transactions.line_waker import WaitQueueWaker
 from bothends.handling.transactions.outage_gate import OutageGate
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from tests.worker.conftest import LEASE_S, Booked, Desk, go_on
 from tests.worker.test_expired_requests import Cancel
 
@@ -61,7 +61,7 @@ class Shop:
     def lease(self):
         desk = self.desk
         desk.run(self.config.outages.refresh(self.config))
-        desk.run(LineWaker(self.config).wake_next_lines())
+        desk.run(WaitQueueWaker(self.config).wake_next_lines())
         return desk.run(desk.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100))
 
     def wait(self, seconds, times=1):
@@ -70,7 +70,7 @@ class Shop:
                 self.now_s += seconds
                 self.desk.forward(seconds)
                 for lease in self.lease():
-                    runner.drive(KeyRetry(self.config, lease).commands())
+                    runner.drive(ParkedKeyRetry(self.config, lease).commands())
 
     def dead(self):
         return self.desk.rows("message_id, reason, attempts", "dead_letters")
@@ -159,7 +159,7 @@ def test_retry_after_is_honoured_by_a_message_and_by_probes_until_an_operator_sa
     shop.deliver(*"abcdefg")
     shop.wait(500)
     assert shop.calls == list("abcde")
-    anna = Actor("anna", "")
+    anna = AuditActor("anna", "")
     assert shop.operate(consumers.set_paused(desk.store.admin, desk.consumer.name, False, anna))
     shop.wait(1, times=2)
     shop.operate(keys.retry(desk.store.admin, desk.consumer.name, b"c", anna))
@@ -286,7 +286,7 @@ def test_a_key_that_loses_the_race_to_be_the_probe_keeps_its_slot(desk):
     for id in "abcdexy":
         shop.deliver(id)
     desk.forward(2)
-    loser = KeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
+    loser = ParkedKeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
     commands = loser.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects
@@ -330,7 +330,7 @@ def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefg")
     desk.forward(2)
-    retry = KeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
+    retry = ParkedKeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
     commands = retry.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects
@@ -437,6 +437,6 @@ def test_an_outage_ends_when_nothing_waits_for_it_any_more(desk, removed):
     else:
         shop.wait(30)
         for key in "abcdef":
-            shop.operate(keys.skip(desk.store.admin, desk.consumer.name, key.encode(), Actor("anna", "")))
+            shop.operate(keys.skip(desk.store.admin, desk.consumer.name, key.encode(), AuditActor("anna", "")))
     shop.wait(61, times=3)
     assert (len(shop.dead()), shop.status()["outages"]) == (6, [])

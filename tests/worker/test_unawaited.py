@@ -12,8 +12,8 @@ from sqlalchemy import text
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
 from bothends.errors import EffectNotAllowed
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Released
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.test_handlers_settings import POSTGRESQL
@@ -75,8 +75,8 @@ FORGETFUL = {
 
 async def deliver(desk: Desk, *records: Any) -> list[str]:
     deliveries = desk.read(*records)
-    runner = AsyncRunner(desk.config)
-    await runner.drive(Batch(desk.config, deliveries).commands())
+    runner = AsyncHandlerRunner(desk.config)
+    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
     await runner.close()
     return [d.outcome.value for d in deliveries if d.outcome]
 
@@ -171,10 +171,10 @@ async def test_a_cancelled_run_leaves_no_blame_for_the_next(desk: Desk) -> None:
             await asyncio.Event().wait()
 
     desk.declare(handler)
-    runner, following = AsyncRunner(desk.config), desk.read(desk.record("2", "b"))
+    runner, following = AsyncHandlerRunner(desk.config), desk.read(desk.record("2", "b"))
     with pytest.raises(Released):
-        await runner.drive(Batch(desk.config, desk.read(desk.record("1", "cancelled"))).commands())
-    await runner.drive(Batch(desk.config, following).commands())
+        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1", "cancelled"))).commands())
+    await runner.drive(NewMessageBatch(desk.config, following).commands())
     await runner.close()
     assert following[0].outcome.value == "processed"
 
@@ -247,8 +247,8 @@ async def test_a_task_that_comes_too_late_is_logged(desk: Desk, caplog: pytest.L
     tasks: list[asyncio.Task[None]] = []
     ended = asyncio.Event()
     desk.declare(handler)
-    runner = AsyncRunner(desk.config)
-    await runner.drive(Batch(desk.config, desk.read(desk.record("1"))).commands())
+    runner = AsyncHandlerRunner(desk.config)
+    await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
     ended.set()
     with pytest.raises(EffectNotAllowed):
         await tasks[0]

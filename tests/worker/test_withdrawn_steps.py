@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 
 from bothends import Limit, NotSent, Retry, Unavailable
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Begin, HandlerCall, Released
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import BeginTransactionCommand, CallHandlerCommand, Released
 from bothends.handling.transactions.limit_gate import limit_gates
 from tests.worker.conftest import go_on
 from tests.worker.test_expired_requests import Cancel, set_clock
@@ -118,8 +118,8 @@ def test_no_worker_starts_a_copy_of_a_step_that_another_is_withdrawing(desk):
     calls = declare(desk, effects=True)
     set_clock(desk, 11)
     with closing(desk.runner()) as runner:
-        commands = Batch(desk.config, desk.read(step(desk))).commands()
-        begin = advance_to(Begin, runner, commands)
+        commands = NewMessageBatch(desk.config, desk.read(step(desk))).commands()
+        begin = advance_to(BeginTransactionCommand, runner, commands)
         set_clock(desk, 9)
         assert desk.deliver(step(desk)) == ["processed"]
         go_on(commands, begin, runner)
@@ -129,8 +129,8 @@ def test_no_worker_starts_a_copy_of_a_step_that_another_is_withdrawing(desk):
 def test_no_worker_withdraws_a_copy_of_a_step_that_another_is_running(desk):
     declare(desk, effects=True)
     with closing(desk.runner()) as runner:
-        commands = Batch(desk.config, desk.read(step(desk))).commands()
-        call = advance_to(HandlerCall, runner, commands)
+        commands = NewMessageBatch(desk.config, desk.read(step(desk))).commands()
+        call = advance_to(CallHandlerCommand, runner, commands)
         set_clock(desk, 11)
         desk.deliver(step(desk))
         go_on(commands, call, runner)

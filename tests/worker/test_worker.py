@@ -16,8 +16,8 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import PositionLost
 from bothends.worker import Worker
-from bothends.worker.events import Failed
-from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.events import MessageFailed
+from bothends.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.worker.late_threads import ABANDONED_MAX
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -80,9 +80,9 @@ def test_each_failed_run_is_told_with_its_error(desk: Desk, broker: Broker) -> N
     desk.declare(handler, retry=Retry(attempts=2, first_s=0.05, then="hold"))
     publish(broker, desk, [("1", "k"), ("2", "k"), ("3", "other")])
     with working(desk, broker, observe=told.append):
-        until(lambda: any(isinstance(record, Failed) and record.outcome == "dead" for record in told))
+        until(lambda: any(isinstance(record, MessageFailed) and record.outcome == "dead" for record in told))
         until(lambda: desk.effects() == ["3"])
-    failed = [record for record in told if isinstance(record, Failed)]
+    failed = [record for record in told if isinstance(record, MessageFailed)]
     assert [(f.id, f.outcome, f.attempts) for f in failed] == [("1", "parked", 1), ("1", "dead", 2)]
     assert all("no such shelf" in f.error and f.fingerprint for f in failed)
 
@@ -141,7 +141,9 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     told: list[object] = []
 
     def handler(event: Placed, ctx: Any) -> None:
-        until(lambda: sum(isinstance(one, Failed) for one in told) > int(ctx.message.id))  # until its own timeout is reported
+        until(
+            lambda: sum(isinstance(one, MessageFailed) for one in told) > int(ctx.message.id)
+        )  # until its own timeout is reported
 
     desk.declare(handler, timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
     publish(broker, desk, [(str(n), "k") for n in range(ABANDONED_MAX + 1)])
@@ -221,7 +223,7 @@ def test_stopping_finishes_what_runs_and_leaves_the_rest(desk: Desk, broker: Bro
     run_ = Run(desk, broker)
     assert entered.wait(HANG_S)
     run_.ask_to_stop()
-    until(lambda: look(run_.worker, lambda in_flight: in_flight.phase is Phase.STOPPING))
+    until(lambda: look(run_.worker, lambda in_flight: in_flight.phase is WorkerPhase.STOPPING))
     release.set()
     run_.stop()
     assert desk.effects() == ["1"]
@@ -342,11 +344,11 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
     """Meanwhile the crew looks for work, and must not find the message that ended the last process."""
     ran: list[str] = []
     early: list[bool] = []
-    looks: list[tuple[InFlight, int, object]] = []
+    looks: list[tuple[InFlightTracker, int, object]] = []
     inbox = type(desk.store.inbox)
-    read, next_slot = inbox.open_runs, InFlight.next_slot
+    read, next_slot = inbox.open_runs, InFlightTracker.next_slot
 
-    def look(in_flight: InFlight) -> int | None:
+    def look(in_flight: InFlightTracker) -> int | None:
         place = next_slot(in_flight)
         looks.append((in_flight, len(in_flight), place is not None))
         return place
@@ -358,7 +360,7 @@ def test_nothing_runs_before_the_start_markers_of_dead_workers_are_read(
             early.append(any(work for _, _, work in looks))
         return (yield from read(self, *arguments))
 
-    monkeypatch.setattr(InFlight, "next_slot", look)
+    monkeypatch.setattr(InFlightTracker, "next_slot", look)
     monkeypatch.setattr(inbox, "open_runs", open_runs)
     desk.declare(lambda event, ctx: ran.append(ctx.message.id), concurrency=1)
     publish(broker, desk, [("1", "a")])
@@ -393,7 +395,7 @@ def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
     desk.sql(f"update {desk.table('consumers')} set paused = true where id = :id returning id", id=desk.config.number)
     publish(broker, desk, [("1", "a")])
     if not reports:
-        monkeypatch.setattr("bothends.worker.maintenance.Maintenance.apply_poll_result", lambda *_, **__: None)
+        monkeypatch.setattr("bothends.worker.maintenance.ConsumerMaintenance.apply_poll_result", lambda *_, **__: None)
     with working(desk, broker) as worker:
         until(lambda: bool(assigned(worker)))
         turn = worker.loop_count
@@ -452,7 +454,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]
     said = "HandlerTimeout: the handler ran longer than timeout_s=0.3" if stuck else "ValueError: together"
-    (failed,) = [one for one in told if isinstance(one, Failed)]
+    (failed,) = [one for one in told if isinstance(one, MessageFailed)]
     assert (failed.outcome, failed.error) == ("apart", f"with 3 messages: {said}")
 
 

@@ -13,8 +13,8 @@ import pytest
 
 from bothends import Retry
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S
@@ -112,8 +112,8 @@ def test_a_lock_that_a_coroutine_meets_is_no_answer_whatever_it_makes_of_it(desk
             seen.set()
 
     async def work() -> None:
-        runner = AsyncRunner(desk.config)
-        await runner.drive(Batch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands())
+        runner = AsyncHandlerRunner(desk.config)
+        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands())
         await runner.close()
 
     desk.declare(handler)
@@ -137,7 +137,7 @@ def test_an_outage_costs_no_attempt_though_the_handler_raises_an_error_of_its_ow
 
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
-    work = Batch(runner.config, desk.read(desk.record("1", "a")))
+    work = NewMessageBatch(runner.config, desk.read(desk.record("1", "a")))
     with pytest.raises(StoreUnavailable):
         runner.drive(work.commands())
     runner.drive(work.commands())

@@ -12,13 +12,13 @@ import pytest
 
 from bothends import wiring
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import RecordPosition
 from bothends.worker import Worker
-from bothends.worker.maintenance import Maintenance
-from bothends.worker.slot import Slot
-from bothends.worker.slots import Slots
-from bothends.worker.suspect_isolation import SuspectIsolation
+from bothends.worker.maintenance import ConsumerMaintenance
+from bothends.worker.slot import HandlerSlot
+from bothends.worker.slots import HandlerSlotScheduler
+from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk
@@ -50,16 +50,21 @@ def time_out(worker: Worker) -> None:
 def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
     """Returns an event that is set when a handler's work was taken from it. Its thread ends before the next one begins,
     and before its session is ended."""
-    may_return, has_returned, abandon, fail = threading.Event(), threading.Event(), Slot.abandon, Slots._fail
+    may_return, has_returned, abandon, fail = (
+        threading.Event(),
+        threading.Event(),
+        HandlerSlot.abandon,
+        HandlerSlotScheduler._fail,
+    )
 
-    def abandon_late(slot: Slot) -> None:
+    def abandon_late(slot: HandlerSlot) -> None:
         may_return.set()
         assert has_returned.wait(HANG_S)
         abandon(slot)
 
-    monkeypatch.setattr(Slot, "abandon", abandon_late)
-    monkeypatch.setattr(Slots, "_fail", lambda *arguments: (fail(*arguments), has_returned.set()))
-    monkeypatch.setattr(Maintenance, "_end_abandoned_sessions", lambda maintenance: None)
+    monkeypatch.setattr(HandlerSlot, "abandon", abandon_late)
+    monkeypatch.setattr(HandlerSlotScheduler, "_fail", lambda *arguments: (fail(*arguments), has_returned.set()))
+    monkeypatch.setattr(ConsumerMaintenance, "_end_abandoned_sessions", lambda maintenance: None)
     return may_return
 
 
@@ -104,9 +109,9 @@ class Run:
             self._thread = threading.Thread(target=self._target, daemon=True)
             self._thread.start()
         else:
-            lend_to_sqlite(desk.connection.driver, stage.clock)
+            install_sqlite_clock(desk.connection.driver, stage.clock)
             self.worker = Worker(
-                desk.consumer, SimulatedStore(desk.store, stage), broker, isolation=SuspectIsolation(), **options
+                desk.consumer, SimulatedStore(desk.store, stage), broker, isolation=CrashSuspectIsolation(), **options
             )
             [self._thread] = stage.start("worker", lambda _: self._target()).threads
         assert self._ready.wait(HANG_S)

@@ -14,16 +14,16 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from bothends.admin.health import HealthFinding, findings
-from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
-from bothends.admin.webhook import Webhook
-from bothends.app import App
+from bothends.admin.webhook import AlertWebhookSender
+from bothends.app import LoadedApplication
 from bothends.config.settings import Settings
 from bothends.core.display import amount
-from bothends.core.terminal import inert
+from bothends.core.terminal import escape_for_terminal
 from bothends.telemetry import logs
 
-__all__ = ["LOOK_S", "Alerts"]
+__all__ = ["LOOK_S", "AlertMonitor"]
 
 LOOK_S = 10.0
 _BACKLOG_S = 10.0
@@ -46,20 +46,24 @@ class _Alert(NamedTuple):
         return "/".join(filter(None, (self.finding.where, self.finding.kind, self.fingerprint)))
 
 
-class Alerts:
+class AlertMonitor:
     """Fires and resolves the alerts of an application. One thread calls ``look`` and ``send``; any thread may call ``gauges``.
 
     Raises ConfigError for an invalid ``alert_webhook_url``.
     """
 
     def __init__(
-        self, app: App, hooks: StatusHooks, service: str | None = None, clock: Callable[[], float] = time.monotonic
+        self,
+        app: LoadedApplication,
+        hooks: StatusHooks,
+        service: str | None = None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._app = app
         self._hooks = hooks
         self._clock = clock
         self._services = [app.settings[chosen.name] for chosen in app.chosen(service)]
-        self._webhooks = {url: Webhook(url) for settings in self._services if (url := settings.alert_webhook_url)}
+        self._webhooks = {url: AlertWebhookSender(url) for settings in self._services if (url := settings.alert_webhook_url)}
         self._began: dict[str, float] = {}
         self._firing: dict[str, tuple[_Alert, float]] = {}
         """Each alert that is firing, and when its problem was last seen."""
@@ -138,7 +142,7 @@ class Alerts:
             "owner": finding.owner,
             "runbook": finding.runbook,
         }
-        text = f"{finding.where}: {inert(fields['what']).translate(_PLAIN)}"
+        text = f"{finding.where}: {escape_for_terminal(fields['what']).translate(_PLAIN)}"
         if state == "firing":
             _log.error("alert_firing", **fields)
             text += "".join(f"\n{name}: {fields[name]}" for name in ("since", "owner", "do", "runbook") if fields[name])
@@ -182,14 +186,14 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
         yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *contacts), after_s)
 
 
-def _source_alerts(consumer: ConsumerStatus, problems: list[Problem], settings: Settings) -> Iterator[_Alert]:
+def _source_alerts(consumer: ConsumerStatus, problems: list[ConsumerHealthProblem], settings: Settings) -> Iterator[_Alert]:
     """Yields an alert for each problem that a feature has found at a consumer. Missing events fire at once, since the worker
     has already waited for them. Other problems fire after a delay: a manifest that seems lost may only be out of order."""
     name = consumer["consumer"]
     for what, fix, kind, since_s, subject in problems:
         # The fix contains ids. If escaping would change them, the command would no longer work, so a general one is shown
         # instead.
-        plain = fix == inert(fix).translate(_PLAIN)
+        plain = fix == escape_for_terminal(fix).translate(_PLAIN)
         do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
         yield _Alert(
             HealthFinding(name, what, do, kind, since_s, consumer["owner"], consumer["runbook"] or ""),

@@ -12,7 +12,7 @@ from bothends.service import Consumer
 from bothends.stores.consumers import band_readers_are_gone
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 
 __all__ = ["left_in", "unread"]
 
@@ -26,14 +26,14 @@ def unread(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> S
     return [high, low] if high not in row.topics or (yield from band_readers_are_gone(admin, row.id)) else []
 
 
-def left_in(broker: Broker, group: str, topics: list[str]) -> list[Trouble]:
+def left_in(broker: Broker, group: str, topics: list[str]) -> list[HealthProblem]:
     """Returns a problem report if task calls are stranded in these priority topics, which no worker reads. Raises PublishError
     if the broker does not answer."""
     descriptions = [what for topic in topics if _exists(broker, topic) and (what := _left(broker, group, topic))]
     if not descriptions:
         return []
     return [
-        Trouble(
+        HealthProblem(
             "band_unread",
             f"its workers read no bands of priority, but {', and '.join(descriptions)}",
             "set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers, with a "

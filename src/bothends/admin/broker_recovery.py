@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 
 from bothends.admin import resets
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.brokers.contract import Broker, StartAt
 from bothends.events import queue_of
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Service
 from bothends.stores.answered import note_recovery
 from bothends.stores.common.leases import broker_stamp
@@ -21,20 +21,22 @@ from bothends.system.processes import lives
 __all__ = ["adopt", "check_stopped", "restart_consumers"]
 
 
-def check_stopped(console: Console, service: str | None) -> None:
+def check_stopped(console: AdminSession, service: str | None) -> None:
     """Raises OperatorCommandRefused while a relay runs, since it would publish new events before the lost ones."""
     for database in console.databases(service):
         admin = database.store.admin
         if any(lives(process, admin.dialect.has_server) is not False for process in database.ask(relay_processes(admin))):
-            raise Refused(f"a relay of {database.name} is running; stop the relays and workers, and run this command again")
+            raise OperatorCommandRefused(
+                f"a relay of {database.name} is running; stop the relays and workers, and run this command again"
+            )
 
 
-def adopt(database: Database, broker: Broker, actor: Actor) -> bool:
+def adopt(database: AdminDatabase, broker: Broker, actor: AuditActor) -> bool:
     """Records that the outbox belongs to this broker. Returns whether it belonged to another one."""
     return database.transact(partial(_adopt, database, broker_stamp(broker.url, broker.cluster_id()), actor))
 
 
-def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
+def _adopt(database: AdminDatabase, stamp: str, actor: AuditActor) -> Steps[bool]:
     leases = database.store.relay.leases
     if (before := (yield from leases.recorded(BROKER))) in (None, stamp):
         return False
@@ -43,7 +45,7 @@ def _adopt(database: Database, stamp: str, actor: Actor) -> Steps[bool]:
     return True
 
 
-def restart_consumers(console: Console, service: Service, actor: Actor) -> list[str]:
+def restart_consumers(console: AdminSession, service: Service, actor: AuditActor) -> list[str]:
     """Resets consumers to the first record wherever the broker has lost their position. Returns the names of those that were
     reset.
 

@@ -15,26 +15,26 @@ from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
 from bothends.core.message_names import TASK_TYPE, is_cause_of
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.dead_letters import Filter, selection_of
-from bothends.repairs.errors import NotThere
+from bothends.repairs.audit import AuditActor, audit, consumer_row
+from bothends.repairs.dead_letters import DeadLetterFilter, selection_of
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import cause_rows
-from bothends.stores.operations.cause_rows import Cause
+from bothends.stores.operations.cause_rows import DeadLetterCauseKey
 from bothends.stores.operations.dead_letter_rows import is_old_copy
-from bothends.stores.operations.letter_selection import Selection
+from bothends.stores.operations.letter_selection import DeadLetterSelection
 from bothends.stores.steps import Steps
 
 __all__ = ["causes", "hold", "of_consumer", "release", "until_of"]
 
 TREND_HOURS = 24
-_OPEN = Filter()
+_OPEN = DeadLetterFilter()
 _LISTED_MAX = 100
 _HOLD_DAYS_MAX = 366
 _COMPARED_MAX = 100
 
 
-def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps[list[dict[str, Any]]]:
+def causes(admin: AdminSteps, wanted: DeadLetterFilter = _OPEN, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     """Returns the causes of open dead letters, the largest first, each with its oldest dead letter as the example.
 
     ``trend`` has the number of new dead letters in each of the last 24 hours. ``name`` is the name of a task only if all dead
@@ -66,7 +66,7 @@ def causes(admin: AdminSteps, wanted: Filter = _OPEN, limit: int = 100) -> Steps
     return rows
 
 
-def _example(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[dict[str, Any]]:
+def _example(admin: AdminSteps, cause: DeadLetterCauseKey, wanted: DeadLetterSelection) -> Steps[dict[str, Any]]:
     if (letter := (yield from cause_rows.example_of(admin, cause, wanted))) is None:
         return {}
     runs = failed_runs(letter.history)
@@ -134,7 +134,7 @@ def until_of(text: str) -> datetime:
     return until if until.tzinfo else until.replace(tzinfo=UTC)
 
 
-def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, actor: Actor) -> Steps[None]:
+def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, actor: AuditActor) -> Steps[None]:
     """Puts a cause of dead letters on hold, so that health checks and alerts ignore it until ``until``. The actor's reason
     becomes the hold's note. The hold also covers later dead letters of this cause.
 
@@ -145,9 +145,9 @@ def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, ac
     now_s = yield from cause_rows.unix_now(admin)
     if not 0 < until.timestamp() - now_s <= _HOLD_DAYS_MAX * 86_400:
         raise ConfigError(f"a hold cannot end at {until:%Y-%m-%d %H:%M}; give a time within the next {_HOLD_DAYS_MAX} days")
-    cause = Cause((yield from consumer_row(admin, consumer)).id, fingerprint)
-    if not (yield from _example(admin, cause, Selection())):
-        raise NotThere(
+    cause = DeadLetterCauseKey((yield from consumer_row(admin, consumer)).id, fingerprint)
+    if not (yield from _example(admin, cause, DeadLetterSelection())):
+        raise OperatorTargetNotFound(
             f"{consumer} has no dead letters with the fingerprint {fingerprint!r}; "
             f"`bothends dead list --group fingerprint` shows the causes"
         )
@@ -157,10 +157,10 @@ def hold(admin: AdminSteps, consumer: str, fingerprint: str, until: datetime, ac
         )
 
 
-def release(admin: AdminSteps, consumer: str, fingerprint: str, actor: Actor) -> Steps[bool]:
+def release(admin: AdminSteps, consumer: str, fingerprint: str, actor: AuditActor) -> Steps[bool]:
     """Ends the hold on a cause of dead letters. Returns False if the cause was not on hold."""
     number = (yield from consumer_row(admin, consumer)).id
-    ended = yield from cause_rows.end_hold(admin, Cause(number, fingerprint))
+    ended = yield from cause_rows.end_hold(admin, DeadLetterCauseKey(number, fingerprint))
     if ended:
         yield from audit(admin, actor, "dead release", f"cause {fingerprint}", {"consumer": consumer})
     return ended

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Sequence
 
-from bothends.admin.console import Database
-from bothends.core.connection_loans import OTHER_CONNECTIONS, THREADS, WITH_DJANGO, Budget, budget
-from bothends.core.risks import Risk
+from bothends.admin.console import AdminDatabase
+from bothends.core.connection_loans import OTHER_CONNECTIONS, THREADS, WITH_DJANGO, ConnectionBudget, budget
+from bothends.core.risks import ConfigurationRisk
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
 from bothends.stores.consumers import WORKER_GONE_S, recorded, seen
@@ -23,7 +23,7 @@ _FIXES = {
 }
 
 
-def risks(database: Database, consumers: Sequence[Consumer], setting: int | None) -> Iterator[Risk]:
+def risks(database: AdminDatabase, consumers: Sequence[Consumer], setting: int | None) -> Iterator[ConfigurationRisk]:
     """Yields a warning if the workers may need more connections than the database allows. Assumes that each process runs all
     ``consumers``. ``setting`` is the ``connections`` setting. Yields nothing behind a connection pooler."""
     if not consumers or is_pooled(database.connection):
@@ -45,7 +45,7 @@ def risks(database: Database, consumers: Sequence[Consumer], setting: int | None
     max_setting = (math.ceil(limit.least / processes) - 1 - others) // each
     callbacks, lost = ("", "") if each == 1 else (", as many for on_commit callbacks,", ", and a refused callback is lost")
     callbacks += f" {of_tasks} for tasks without a transaction," if of_tasks else ""
-    yield Risk(
+    yield ConfigurationRisk(
         "warning",
         "connections",
         f"{processes} worker {'process' if processes == 1 else 'processes'} may need {need} connections ({wanted} for handlers"
@@ -74,7 +74,7 @@ def _task_connections(consumers: Sequence[Consumer]) -> int:
     )
 
 
-def _at_once(consumers: Sequence[Consumer], limits: Budget) -> int:
+def _at_once(consumers: Sequence[Consumer], limits: ConnectionBudget) -> int:
     """Returns the maximum number of connections that handlers use at once, not counting the extra ones for consumers that would
     starve."""
     dedicated = shared = 0

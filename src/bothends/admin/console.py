@@ -12,24 +12,24 @@ from typing import Any, TypeVar, cast
 from bothends.admin.dead_letters import owners
 from bothends.admin.names import as_declared
 from bothends.admin.time_limit import limited
-from bothends.app import App, load
+from bothends.app import LoadedApplication, load
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.config.resolving import app_name, need_broker, need_database
 from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
-from bothends.repairs.audit import Actor, os_user
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.audit import AuditActor, os_user
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store, schema
 from bothends.stores.connection import Connection
-from bothends.stores.consumers import Recorded, by_name, recorded
+from bothends.stores.consumers import StoredConsumer, by_name, recorded
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
-__all__ = ["Console", "Database", "WrongTables", "actor", "console"]
+__all__ = ["AdminSession", "AdminDatabase", "WrongTables", "actor", "console"]
 
 T = TypeVar("T")
 _PING_S = 2.0
@@ -42,7 +42,7 @@ class WrongTables(ConfigError):
 
 
 @dataclass(eq=False)
-class Database:
+class AdminDatabase:
     """An open connection to a database with the tables of bothends, on which operator commands run their SQL."""
 
     name: str
@@ -65,7 +65,7 @@ class Database:
         started."""
         try:
             return self.ask(steps)
-        except NotThere:
+        except OperatorTargetNotFound:
             return []
 
     def transact(self, make: Callable[[], Steps[T]]) -> T:
@@ -80,26 +80,26 @@ class Database:
         try:
             yield
         except Exception as error:
-            if misfit := schema.misfit(self.store, error):
+            if misfit := schema.schema_mismatch_error(self.store, error):
                 raise WrongTables(str(misfit)) from error
             raise
 
 
-class Console:
+class AdminSession:
     """Gives operator commands access to an application's databases, brokers and consumers. Opens each connection at its first
     use, and keeps it until ``close``."""
 
-    def __init__(self, app: App, limit_s: float = _LIMIT_S) -> None:
+    def __init__(self, app: LoadedApplication, limit_s: float = _LIMIT_S) -> None:
         self.app = app
         self._limit_s = limit_s
         self._store = cache(open_store)
-        self._databases: dict[tuple[str, str], Database] = {}
-        self._stored_names: dict[Database, dict[Consumer, str]] = {}
+        self._databases: dict[tuple[str, str], AdminDatabase] = {}
+        self._stored_names: dict[AdminDatabase, dict[Consumer, str]] = {}
         self._brokers: dict[str, Broker] = {}
         self._ping_errors: dict[str, PublishError | None] = {}
         """The result of pinging each broker, by URL: the error, or None if it answered."""
 
-    def database(self, service: Service, *, any_shape: bool = False) -> Database:
+    def database(self, service: Service, *, any_shape: bool = False) -> AdminDatabase:
         """Returns the service's database. Raises WrongTables if the tables of bothends are missing, or, without ``any_shape``,
         if this package cannot use them."""
         url = need_database(self.app.settings[service.name])
@@ -118,13 +118,13 @@ class Console:
                     )
                 if not any_shape and (problem := shape.problem()):
                     raise WrongTables(f"{mask(url)} {problem}")
-                self._databases[key] = Database(service.name, store, connection, self.app.redactor, self._limit_s)
+                self._databases[key] = AdminDatabase(service.name, store, connection, self.app.redactor, self._limit_s)
                 unless_kept.pop_all()
         if not any_shape and self._databases[key] not in self._stored_names:
             self._read_names(self._databases[key])
         return self._databases[key]
 
-    def _read_names(self, database: Database) -> None:
+    def _read_names(self, database: AdminDatabase) -> None:
         database.renamed = {}
         known = [row for row in database.ask(recorded(database.store.admin.table)) if not row.loop]
         rows = {
@@ -140,7 +140,7 @@ class Console:
             if (name := self.app.full_name(consumer)) in row.former and row.name not in declared
         }
 
-    def _services_of(self, database: Database, service: str | None = None) -> list[Service]:
+    def _services_of(self, database: AdminDatabase, service: str | None = None) -> list[Service]:
         """Returns the services that use ``database``. Does not open any other database, since that may be unavailable."""
         return [
             candidate
@@ -148,10 +148,10 @@ class Console:
             if self._databases.get((self.app.settings[candidate.name].database_url or "", candidate.schema)) is database
         ]
 
-    def _declared_in(self, database: Database, service: str | None = None) -> list[Consumer]:
+    def _declared_in(self, database: AdminDatabase, service: str | None = None) -> list[Consumer]:
         return [consumer for owner in self._services_of(database, service) for consumer in owner.consumers.values()]
 
-    def owned(self, database: Database) -> list[tuple[Recorded, Service | None, Consumer | None]]:
+    def owned(self, database: AdminDatabase) -> list[tuple[StoredConsumer, Service | None, Consumer | None]]:
         """Returns each consumer and job that a worker has run on the database, as (stored record, service, declaration). The
         declaration is None if the consumer was removed from the code. The service is None too if it belongs to another
         application."""
@@ -169,16 +169,16 @@ class Console:
             for row in known
         ]
 
-    def started(self, database: Database, service: str | None = None) -> dict[Consumer, Recorded | None]:
+    def started(self, database: AdminDatabase, service: str | None = None) -> dict[Consumer, StoredConsumer | None]:
         """Returns each consumer and job that is declared for the database, with its record if a worker has run it."""
         rows = {declared: row for row, _, declared in self.owned(database)}
         return {consumer: rows.get(consumer) for consumer in self._declared_in(database, service)}
 
-    def databases(self, service: str | None = None) -> list[Database]:
+    def databases(self, service: str | None = None) -> list[AdminDatabase]:
         """Returns each distinct database of the application, or of one service."""
         return list(dict.fromkeys(self.database(chosen) for chosen in self.app.chosen(service)))
 
-    def sources(self, database: Database, service: str | None = None) -> list[str]:
+    def sources(self, database: AdminDatabase, service: str | None = None) -> list[str]:
         """Returns the sources of the application's services that use ``database``."""
         return sorted({owner.source for owner in self._services_of(database, service)})
 
@@ -186,7 +186,7 @@ class Console:
         """Returns the text with which the full names of the service's consumers begin."""
         return f"{self.app.settings[service.name].group_prefix}{service.name}."
 
-    def prefixes(self, database: Database, service: str | None = None) -> tuple[str, ...]:
+    def prefixes(self, database: AdminDatabase, service: str | None = None) -> tuple[str, ...]:
         """Returns the consumer name prefixes of this application's services that use ``database``, which other applications may
         share. Also returns the full stored name of each of their consumers that is stored under another service's name."""
         prefixes = tuple(map(self.prefix, self._services_of(database, service)))
@@ -194,14 +194,14 @@ class Console:
         names = [stored[consumer] for consumer in self._declared_in(database, service) if consumer in stored]
         return (*prefixes, *(name for name in names if not name.startswith(prefixes)))
 
-    def places(self, consumer: str | None, service: str | None) -> list[tuple[Database, str | None]]:
+    def places(self, consumer: str | None, service: str | None) -> list[tuple[AdminDatabase, str | None]]:
         """Returns a consumer's database and full name; without a consumer, each database of the application or service."""
         if consumer is not None:
             owner, name = self.consumer(consumer)
             return [(self.database(owner), name)]
         return [(database, None) for database in self.databases(service)]
 
-    def places_of_letters(self, consumer: str | None, service: str | None) -> list[tuple[Database, str | None]]:
+    def places_of_letters(self, consumer: str | None, service: str | None) -> list[tuple[AdminDatabase, str | None]]:
         """Like ``places``, for commands on dead letters: ``consumer`` may also be the full name of another application's
         consumer."""
         try:
@@ -216,7 +216,7 @@ class Console:
                 raise
             return [(database, consumer) for database in databases]
 
-    def letters(self, ids: Sequence[int], consumer: str | None, service: str | None) -> tuple[Database, list[str]]:
+    def letters(self, ids: Sequence[int], consumer: str | None, service: str | None) -> tuple[AdminDatabase, list[str]]:
         """Returns the database of the dead letters with these numbers, and the full names of their consumers.
 
         Call it before any command that changes dead letters by number. Applications may share a database, so it raises
@@ -230,21 +230,21 @@ class Console:
         foreign = {owner for owner in set(owner_by_id.values()) if not self.declares(database, owner)}
         for number, owner in sorted(owner_by_id.items()):
             if consumer is None and owner in foreign:
-                raise Refused(
+                raise OperatorCommandRefused(
                     f"dead letter {number} is of {owner}, which {self.app.name} does not declare: it belongs to another "
                     f"application, or was removed from the code; if you mean it, add --consumer {owner}"
                 )
             if consumer is not None and owner not in (consumer, name):
-                raise NotThere(f"dead letter {number} is not of {name}; it is of {owner}: name that one")
+                raise OperatorTargetNotFound(f"dead letter {number} is not of {name}; it is of {owner}: name that one")
         return database, sorted(set(owner_by_id.values()))
 
-    def declares(self, database: Database, name: str) -> bool:
+    def declares(self, database: AdminDatabase, name: str) -> bool:
         """Returns whether the application declares the consumer with this full name, under its present or a former name."""
         known = by_name(database.ask(recorded(database.store.admin.table)), name)
         names = {name} if known is None else known.names
         return any(names.intersection(self.names(consumer)) for consumer in self.app.declared())
 
-    def place(self, consumer: str | None, service: str | None, what: str) -> tuple[Database, str | None]:
+    def place(self, consumer: str | None, service: str | None, what: str) -> tuple[AdminDatabase, str | None]:
         """Returns the single database that a change applies to, and the consumer's full name if one is given. Raises
         ConfigError if ``what`` could be in several databases."""
         return _single_place(self.places(consumer, service), what)
@@ -330,12 +330,12 @@ class Console:
             f"{self.app.name} has no consumer {name!r}, and none of that name has run; write one of: {declared_names}"
         )
 
-    def recorded(self, service: Service, *names: str) -> Recorded | None:
+    def recorded(self, service: Service, *names: str) -> StoredConsumer | None:
         """Returns the database's record of the consumer with one of these full names, present or former."""
         database = self.database(service)
         return by_name(database.ask(recorded(database.store.admin.table)), *names)
 
-    def loop(self, service: Service, name: str) -> Recorded | None:
+    def loop(self, service: Service, name: str) -> StoredConsumer | None:
         """Returns the record of a consumer that no worker has run, and that only calls to ``inbox.add`` have used. Its name
         never has a group prefix."""
         known = self.recorded(service, name) if name.startswith(f"{service.name}.") else None
@@ -374,7 +374,7 @@ class Console:
             broker.close()
 
 
-def _single_place(places: list[tuple[Database, str | None]], what: str) -> tuple[Database, str | None]:
+def _single_place(places: list[tuple[AdminDatabase, str | None]], what: str) -> tuple[AdminDatabase, str | None]:
     if len(places) > 1:
         names = ", ".join(database.name for database, _ in places)
         raise ConfigError(f"{what} is ambiguous: the services have databases of their own; add --service ({names})")
@@ -382,14 +382,14 @@ def _single_place(places: list[tuple[Database, str | None]], what: str) -> tuple
 
 
 @contextmanager
-def console(app: str | None, flags: dict[str, Any] | None = None) -> Iterator[Console]:
+def console(app: str | None, flags: dict[str, Any] | None = None) -> Iterator[AdminSession]:
     """Loads the application, and closes its databases and brokers at the end of the block."""
-    session = Console(load(app_name(app), flags), _COMMAND_LIMIT_S)
+    session = AdminSession(load(app_name(app), flags), _COMMAND_LIMIT_S)
     try:
         yield session
     finally:
         session.close()
 
 
-def actor(by: str | None, reason: str) -> Actor:
-    return Actor(by or os_user(), reason)
+def actor(by: str | None, reason: str) -> AuditActor:
+    return AuditActor(by or os_user(), reason)

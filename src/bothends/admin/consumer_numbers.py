@@ -26,7 +26,7 @@ from bothends.stores.operations import consumer_counts, line_rows, losses, start
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Noted, noted
+from bothends.stores.troubles import StoredHealthProblem, noted
 
 __all__ = ["consumer_status", "loops", "never_started"]
 
@@ -50,7 +50,10 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 
 
 def _numbers_of(
-    admin: AdminSteps, row: consumer_counts.ConsumerState, lost: Sequence[losses.Loss], reported: Sequence[Noted]
+    admin: AdminSteps,
+    row: consumer_counts.ConsumerState,
+    lost: Sequence[losses.LostSlotOrTopic],
+    reported: Sequence[StoredHealthProblem],
 ) -> Steps[ConsumerNumbers]:
     names = [row.name, *row.former]
     keys = yield from consumer_counts.blocked_keys(admin, row.id, SCAN_MAX)
@@ -126,7 +129,7 @@ def _processed_per_s(admin: AdminSteps, consumer: int) -> Steps[float]:
     return float(within / (max(oldest_s or 0.0, 0.001) if within == rows > 1 else _WINDOW_S))
 
 
-def never_started(name: str, consumer: Consumer, reported: Sequence[Noted]) -> ConsumerNumbers:
+def never_started(name: str, consumer: Consumer, reported: Sequence[StoredHealthProblem]) -> ConsumerNumbers:
     """Returns the numbers of a consumer that has never run on this database, in the form of ``consumer_status``."""
     return {
         "consumer": name,

@@ -6,28 +6,28 @@ import uuid
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.left_behind import is_replaced
 from bothends.admin.owed import REMEDY, describe_owed
 from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError
-from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor, audit, consumer_row
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores import answered, outage_rows
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
-from bothends.stores.consumers import WORKER_GONE_S, Recorded, functions_of, seen
+from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_rows
 from bothends.stores.operations.audit_log import last_pause
-from bothends.stores.operations.consumer_rows import belongings
-from bothends.stores.operations.owed import Owed
+from bothends.stores.operations.consumer_rows import count_rows_by_kind
+from bothends.stores.operations.owed import FutureWorkKind
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "belongings",
+    "count_rows_by_kind",
     "consumers",
     "detach",
     "forget",
@@ -56,7 +56,7 @@ def workers(admin: AdminSteps, name: str) -> Steps[list[dict[str, Any]]]:
     return [{"worker": worker, "age_s": round(age_s, 1)} for worker, age_s in sorted(ages.items()) if age_s <= WORKER_GONE_S]
 
 
-def of_worker(console: Console, name: str) -> tuple[Service, str]:
+def of_worker(console: AdminSession, name: str) -> tuple[Service, str]:
     """Returns the service and the full name of a consumer that workers run. Raises ConfigError for a consumer that only
     ``inbox.add`` has used."""
     service, full = console.consumer(name)
@@ -67,7 +67,7 @@ def of_worker(console: Console, name: str) -> tuple[Service, str]:
     return service, full
 
 
-def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Steps[bool]:
+def set_paused(admin: AdminSteps, name: str, paused: bool, actor: AuditActor) -> Steps[bool]:
     """Pauses or resumes a consumer. Resuming also makes its open circuits probe at once. Returns False, and writes no audit
     row, if nothing has changed."""
     row = yield from consumer_row(admin, name)
@@ -82,13 +82,13 @@ def set_paused(admin: AdminSteps, name: str, paused: bool, actor: Actor) -> Step
     return True
 
 
-def detach(admin: AdminSteps, name: str, actor: Actor) -> Steps[None]:
+def detach(admin: AdminSteps, name: str, actor: AuditActor) -> Steps[None]:
     """Gives a copied database a new identity, since the consumer groups belong to the original."""
     yield from consumer_rows.change_identity(admin, uuid.uuid4().hex[:16])
     yield from audit(admin, actor, "consumers detach", name, {})
 
 
-def unread_retries(console: Console, service: Service, row: Recorded) -> dict[str, int | None]:
+def unread_retries(console: AdminSession, service: Service, row: StoredConsumer) -> dict[str, int | None]:
     """Returns ``{"retries": count}``: the records in the consumer's legacy retry topics (release ``deacb9c``) that no worker
     has read or taken over. The count is None if the broker cannot be asked. Returns an empty dict if there are no such
     topics."""
@@ -109,7 +109,7 @@ def unread_retries(console: Console, service: Service, row: Recorded) -> dict[st
     }
 
 
-def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Owed, int]) -> str | None:
+def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[FutureWorkKind, int]) -> str | None:
     """Returns the reason to refuse ``forget`` if the consumer has messages that would then never be handled, and otherwise
     None."""
     if (retries := counts.get("retries", 0)) != 0:
@@ -142,16 +142,16 @@ def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[Ow
     return None
 
 
-def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = False) -> Steps[None]:
+def forget(admin: AdminSteps, name: str, actor: AuditActor, *, unhandled: bool = False) -> Steps[None]:
     """Marks a consumer as forgotten. It can then no longer be found by name, and ``purge_forgotten`` removes its rows.
 
     Events that it emitted and audit rows stay. Raises OperatorCommandRefused if it has parked messages or open dead letters,
     unless ``unhandled`` is true.
     """
     row = yield from consumer_row(admin, name)
-    counts = yield from belongings(admin, row.id)
+    counts = yield from count_rows_by_kind(admin, row.id)
     if not unhandled and (refusal := unhandled_work(row.name, counts, {})):
-        raise Refused(refusal)
+        raise OperatorCommandRefused(refusal)
     if row.handled and row.topics:
         types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
         yield from answered.note_retired(admin, types)
@@ -159,7 +159,7 @@ def forget(admin: AdminSteps, name: str, actor: Actor, *, unhandled: bool = Fals
     yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
 
 
-def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:
+def forgettable(console: AdminSession, name: str) -> tuple[Service, StoredConsumer | None]:
     """Looks up a consumer that an operator wants to forget. Returns its service and its record; the record is None for a
     consumer group that only the broker knows.
 
@@ -181,7 +181,7 @@ def forgettable(console: Console, name: str) -> tuple[Service, Recorded | None]:
     raise ConfigError(f"no consumer {name!r}")
 
 
-def _of_renamed_service(console: Console, name: str) -> tuple[Service, Recorded] | None:
+def _of_renamed_service(console: AdminSession, name: str) -> tuple[Service, StoredConsumer] | None:
     """Finds a stored consumer whose service is not part of the application, as after renaming a service. Raises ConfigError
     unless one of the application's consumers has replaced it."""
     service_names = {service.name for service in console.app.services}
@@ -202,7 +202,7 @@ def _of_renamed_service(console: Console, name: str) -> tuple[Service, Recorded]
     return None
 
 
-def _still_declared(console: Console, name: str) -> ConfigError:
+def _still_declared(console: AdminSession, name: str) -> ConfigError:
     return ConfigError(
         f"{name} is declared in {console.app.name}, and would handle every event again at its next start: remove it from the "
         "code first"

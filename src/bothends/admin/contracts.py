@@ -11,27 +11,27 @@ from types import ModuleType
 from typing import Literal
 from urllib.parse import quote
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.owed import describe_owed, read_all
-from bothends.admin.topics import events_beside, modules_of
-from bothends.app import App
+from bothends.admin.topics import find_events_in_source_files, modules_of
+from bothends.app import LoadedApplication
 from bothends.codecs.confluent import format_of, subject_of
 from bothends.codecs.schemas import json_schema
-from bothends.core.compatibility import Compat, Schema, breaks
+from bothends.core.compatibility import Schema, SchemaCompatibilityMode, breaks
 from bothends.errors import ConfigError
 from bothends.events import EventType, find_event_type
 from bothends.jobs import JobRun
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.service import Service
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["Contract", "compare", "find_owed_versions"]
+__all__ = ["EventContractCheck", "compare", "find_owed_versions"]
 
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 
 @dataclass(slots=True)
-class Contract:
+class EventContractCheck:
     """The result of comparing one version of an event type with its contract file. ``text`` is what the file should contain."""
 
     path: Path
@@ -40,7 +40,7 @@ class Contract:
     breaks: list[str] = field(default_factory=list)
 
 
-def compare(app: App, folder: Path, compat: Compat) -> list[Contract]:
+def compare(app: LoadedApplication, folder: Path, compat: SchemaCompatibilityMode) -> list[EventContractCheck]:
     """Returns a contract for each declared version and for each file in ``folder``, sorted by file name."""
     classes: dict[Path, dict[EventType, Service]] = {}
     for service in app.services:
@@ -50,11 +50,13 @@ def compare(app: App, folder: Path, compat: Compat) -> list[Contract]:
         raise ConfigError(f"{app.name} imports no class with @event; name their modules in Service(..., include=[...])")
     contracts = [_compared(app, path, events, compat) for path, events in classes.items()]
     gone = "no class declares this version any more: keep its class, or delete the file if no such message is left"
-    contracts += [Contract(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes]
+    contracts += [
+        EventContractCheck(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes
+    ]
     return sorted(contracts, key=lambda contract: contract.path)
 
 
-def find_owed_versions(console: Console, folder: Path) -> Iterator[Contract]:
+def find_owed_versions(console: AdminSession, folder: Path) -> Iterator[EventContractCheck]:
     """Yields a broken contract for each event version that a handler no longer reads, although such events may still be
     delivered. The databases are opened only if a handler has dropped a version. Raises as ``AdminSession.database`` does."""
     read = [chain(handler.event, "up")[-1] for consumer in console.app.declared() for handler in consumer.handlers.values()]
@@ -65,14 +67,16 @@ def find_owed_versions(console: Console, folder: Path) -> Iterator[Contract]:
         for event, count in owed.items():
             if event.version < oldest.get(event.type, 0) and (event.type, event.version) not in sent_with_newer:
                 why = f"a handler no longer reads this version, but is still owed {describe_owed({event: count})}"
-                yield Contract(_path(folder, event.type, event.version), "undeclared", breaks=[why])
+                yield EventContractCheck(_path(folder, event.type, event.version), "undeclared", breaks=[why])
 
 
 def _path(folder: Path, type: str, version: int) -> Path:
     return folder / f"{quote(type, safe='')}.v{version}.json"
 
 
-def _compared(app: App, path: Path, events: dict[EventType, Service], compat: Compat) -> Contract:
+def _compared(
+    app: LoadedApplication, path: Path, events: dict[EventType, Service], compat: SchemaCompatibilityMode
+) -> EventContractCheck:
     """Compares the classes that declare one event version with its contract file. The class with the most fields defines the
     contract; a class with a key takes precedence, since only producers need a key. The other classes belong to consumers, and
     must be able to read it."""
@@ -82,16 +86,18 @@ def _compared(app: App, path: Path, events: dict[EventType, Service], compat: Co
     )
     schema = schemas[event]
     text = json.dumps({"$schema": _DIALECT, "title": event.type} | schema, indent=2, ensure_ascii=False) + "\n"
-    contract = Contract(path, "new", text)
+    contract = EventContractCheck(path, "new", text)
     if path.exists():
         old = _read(path)
         contract.state = "unchanged" if old == schema else "changed"
         contract.breaks += breaks(old, schema, compat, event.version)
     if event.codec is not None:
         service = events[event].name
-        _ask(Registry(app.settings[service].registry_url), contract, event, event.topic or f"{service}.events")
+        _ask(ConfluentRegistryClient(app.settings[service].registry_url), contract, event, event.topic or f"{service}.events")
     for reader in readers:
-        incompatibilities = breaks(json_schema(event.cls), json_schema(reader.cls), Compat.BACKWARD, event.version)
+        incompatibilities = breaks(
+            json_schema(event.cls), json_schema(reader.cls), SchemaCompatibilityMode.BACKWARD, event.version
+        )
         contract.breaks += [
             f"{_name(reader)} cannot read {_name(event)}: it {incompatibility}" for incompatibility in incompatibilities
         ]
@@ -102,7 +108,7 @@ def _schema(event: EventType) -> Schema:
     return json_schema(event.cls) if event.codec is None else {"codec": format_of(event).kind} | format_of(event).contract
 
 
-def _ask(registry: Registry, contract: Contract, event: EventType, topic: str) -> None:
+def _ask(registry: ConfluentRegistryClient, contract: EventContractCheck, event: EventType, topic: str) -> None:
     """Asks the schema registry whether it would accept the event's schema, and adds the answer to ``contract.breaks``.
     Registries differ in their rules, so this cannot be decided locally."""
     format = format_of(event)
@@ -145,7 +151,7 @@ def _declared(service: Service) -> list[EventType]:
         check_upcasters(event)
     events += [event for module in modules + imported for event in _events_in(module)]
     files = {module.__name__: file for module in modules if (file := getattr(module, "__file__", None))}
-    if missing := events_beside(files).keys() - {event.type for event in events}:
+    if missing := find_events_in_source_files(files).keys() - {event.type for event in events}:
         events += [event for module in list(sys.modules.values()) for event in _events_in(module) if event.type in missing]
     if missing := missing - {event.type for event in events}:
         raise ConfigError(

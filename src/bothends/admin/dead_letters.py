@@ -9,11 +9,11 @@ import msgspec
 
 from bothends.asking.reply_rows import is_over
 from bothends.codecs import erased
-from bothends.codecs.requests import FAILED, REPLY_TO, Failed, Reply
+from bothends.codecs.requests import FAILED, REPLY_TO, EncodedReply, FailureReply
 from bothends.core.begun import failed_runs
 from bothends.core.display import as_text, shown
 from bothends.message import Record
-from bothends.repairs.dead_letters import Filter, hex_of, letter_of, no_such_letter, selection_of, split_mark
+from bothends.repairs.dead_letters import DeadLetterFilter, hex_of, letter_of, no_such_letter, selection_of, split_mark
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log, dead_letter_rows, effect_rows, inbox_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
@@ -27,12 +27,15 @@ TEXT_MAX = 100_000
 
 
 def seen_now(admin: AdminSteps) -> Steps[str]:
-    """Returns a token for ``Filter.seen``, with which a later command selects only the dead letters that exist now."""
+    """Returns a token for ``DeadLetterFilter.seen``, with which a later command selects only the dead letters that exist
+    now."""
     moment = yield from dead_letter_rows.this_moment(admin)
     return f"{moment.last_id}_{moment.at}"
 
 
-def letters(admin: AdminSteps, wanted: Filter, *, limit: int = 100, after: str | None = None) -> Steps[list[DeadLetter]]:
+def letters(
+    admin: AdminSteps, wanted: DeadLetterFilter, *, limit: int = 100, after: str | None = None
+) -> Steps[list[DeadLetter]]:
     """Returns at most ``limit`` (10,000) dead letters, in the order in which their messages first failed. ``after`` is the
     ``cursor`` of the last one on the page before."""
     selection = yield from selection_of(admin, wanted)
@@ -88,8 +91,8 @@ def _describe_late_request(admin: AdminSteps, letter: DeadLetter) -> Steps[str |
     if (result := (yield from inbox_rows.result_of(admin, letter.inbox))) is None:
         return "it was past its deadline, and may not have been carried out; the inbox no longer tells"
     try:
-        reply = msgspec.msgpack.decode(result, type=Reply)
-        has_expired = reply.type == FAILED and msgspec.json.decode(reply.body, type=Failed).reason == "expired"
+        reply = msgspec.msgpack.decode(result, type=EncodedReply)
+        has_expired = reply.type == FAILED and msgspec.json.decode(reply.body, type=FailureReply).reason == "expired"
     except msgspec.DecodeError:  # no reply is stored
         return None
     return "the request was past its deadline, and was not carried out" if has_expired else None

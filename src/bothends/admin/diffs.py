@@ -16,7 +16,7 @@ def diff(old: bytes, new: bytes) -> list[str]:
     not be the shortest."""
     before, after = (text.decode(errors="backslashreplace").splitlines() for text in (old, new))
     lines: list[str] = []
-    for hunk in _Matcher(before, after).get_grouped_opcodes():
+    for hunk in _LinearDiffMatcher(before, after).get_grouped_opcodes():
         lines.append(f"@@ -{_span(hunk[0][1], hunk[-1][2])} +{_span(hunk[0][3], hunk[-1][4])} @@")
         for tag, start, end, new_start, new_end in hunk:
             lines += [(" " if tag == "equal" else "-") + line for line in before[start:end]]
@@ -28,7 +28,7 @@ def _span(start: int, end: int) -> str:
     return str(end) if end - start == 1 else f"{start + (end > start)},{end - start}"
 
 
-class _Matcher(SequenceMatcher[str]):
+class _LinearDiffMatcher(SequenceMatcher[str]):
     """A SequenceMatcher that finds the matching lines of large edits in linear time. difflib still groups them into hunks."""
 
     def __init__(self, old: list[str], new: list[str]) -> None:

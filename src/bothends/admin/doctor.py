@@ -8,18 +8,18 @@ from functools import partial
 from inspect import signature
 
 from bothends.admin import connections, queues
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.topics import in_use, needs_broker
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
 from bothends.config.resolving import unknown_variables
 from bothends.config.urls import mask
 from bothends.core.error_texts import text_of
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.events import queue_of
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.repairs.purge import keep_of
 from bothends.service import Consumer, Service
 from bothends.service.handlers import TASK_TIMEOUT_S
@@ -30,16 +30,16 @@ from bothends.versions import chain, check_upcasters
 
 __all__ = ["Examined", "examine", "risks_at"]
 
-Examined = dict[str, list[Risk]]
+Examined = dict[str, list[ConfigurationRisk]]
 
 
-def examine(console: Console, service: str | None, outage_s: float) -> Examined:
+def examine(console: AdminSession, service: str | None, outage_s: float) -> Examined:
     """Returns the configuration risks of each database, broker, topic and consumer; the list may be empty. Topics must keep
     their events for ``outage_s`` seconds. An unreachable server is reported as an error, and the others are still examined."""
     app = console.app
     examined: Examined = {
         "settings": [
-            Risk(
+            ConfigurationRisk(
                 "warning", "unknown-variable", f"{name} sets nothing", "correct its name; `bothends config` lists the settings"
             )
             for name in unknown_variables(app.services)
@@ -63,7 +63,7 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
                 risks += broker.risks()
                 brokers[chosen.name] = broker
         if settings.registry_url or any(map(_reads_avro, app.declared(chosen.name))):
-            registry = Registry(settings.registry_url)
+            registry = ConfluentRegistryClient(settings.registry_url)
             examined[f"registry {registry.url or f'of {chosen.name}'}"] = list(_registry_risks(registry))
     needed: dict[Broker, list[str]] = {}
     # An outbox that cannot be read was reported above.
@@ -88,7 +88,7 @@ def examine(console: Console, service: str | None, outage_s: float) -> Examined:
 
 
 @contextmanager
-def risks_at(examined: Examined, where: str) -> Iterator[list[Risk]]:
+def risks_at(examined: Examined, where: str) -> Iterator[list[ConfigurationRisk]]:
     """Yields the list that collects the risks for ``where``. A bothends or database error in the block is added to it as a
     risk."""
     risks = examined.setdefault(where, [])
@@ -101,7 +101,7 @@ def risks_at(examined: Examined, where: str) -> Iterator[list[Risk]]:
             raise
         denied, first_line = sqlstate_of(error) == "42501", text_of(error).partition("\n")[0]
         risks.append(
-            Risk(
+            ConfigurationRisk(
                 "error",
                 "unusable",
                 f"{'denied' if denied else 'a question failed'}: {first_line}",
@@ -112,23 +112,23 @@ def risks_at(examined: Examined, where: str) -> Iterator[list[Risk]]:
         )
 
 
-def _error(rule: str, error: BothendsError) -> Risk:
+def _error(rule: str, error: BothendsError) -> ConfigurationRisk:
     what, _, fix = str(error).partition("; ")
-    return Risk("error", rule, what, fix or "check the server, and the URL that `bothends config` shows")
+    return ConfigurationRisk("error", rule, what, fix or "check the server, and the URL that `bothends config` shows")
 
 
-def _database_of(app: App, service: Service) -> tuple[str | None, str]:
+def _database_of(app: LoadedApplication, service: Service) -> tuple[str | None, str]:
     return app.settings[service.name].database_url, service.schema
 
 
-def _database_risks(database: Database) -> Iterator[Risk]:
+def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
     yield from database.store.risks(database.connection)
     shape = schema.shape(database.store, connection=database.connection)
     if (problem := shape.problem()) and (shape.start != shape.latest or not shape.faults):
         yield _error("schema-version", ConfigError(f"the database {problem}"))
         return
     if shape.version > shape.latest:  # a later release may have replaced indexes and triggers
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "schema-version",
             f"the tables have version {shape.version}, and bothends knows {shape.latest}",
@@ -137,10 +137,12 @@ def _database_risks(database: Database) -> Iterator[Risk]:
         return
     changes = database.ask(drift.missing(database.store.admin))
     for line in changes:
-        yield Risk("error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements")
+        yield ConfigurationRisk(
+            "error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements"
+        )
     # The counts no longer match the dead letters after a data-only restore, or after the triggers were missing for a while.
     if not changes and database.ask(dead_letter_counts.are_wrong(database.store.admin)):
-        yield Risk(
+        yield ConfigurationRisk(
             "error",
             "dead-counts",
             "the counts of dead letters are wrong, so pages and alerts can miss some",
@@ -152,26 +154,28 @@ def _reads_avro(consumer: Consumer) -> bool:
     return any(event.codec == "avro" for handler in consumer.handlers.values() for event in chain(handler.event, "up"))
 
 
-def _registry_risks(registry: Registry) -> Iterator[Risk]:
+def _registry_risks(registry: ConfluentRegistryClient) -> Iterator[ConfigurationRisk]:
     try:
         registry.ping()
     except RegistryError as error:
         yield _error("registry", error)
 
 
-def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
+def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[ConfigurationRisk]:
     state = broker.topic(topic)
     if state.state == "missing":
         consequence = (
             ", so outbox_keep= cannot send its manifests, and nothing is verified" if topic.endswith(manifests.SUFFIX) else ""
         )
-        yield Risk("error", "topic", f"it does not exist{consequence}", "run `bothends topics create`")
+        yield ConfigurationRisk("error", "topic", f"it does not exist{consequence}", "run `bothends topics create`")
     elif state.state != "ok":
-        yield Risk("error", "topic", f"it cannot be used: {state.detail}", "check its brokers and your access rights")
+        yield ConfigurationRisk(
+            "error", "topic", f"it cannot be used: {state.detail}", "check its brokers and your access rights"
+        )
     elif queue_of(topic) is None:
         keep_s = broker.window(topic).keep_s
         if keep_s is not None and keep_s < outage_s:
-            yield Risk(
+            yield ConfigurationRisk(
                 "warning",
                 "retention",
                 f"it keeps events for {keep_s / 3600:.3g} h, so a consumer that is down for longer loses them",
@@ -180,12 +184,12 @@ def _of_topic(broker: Broker, topic: str, outage_s: float) -> Iterator[Risk]:
         yield from broker.risks(topic)
 
 
-def _manifest_queue_risks(console: Console, consumer: Consumer) -> Iterator[Risk]:
+def _manifest_queue_risks(console: AdminSession, consumer: Consumer) -> Iterator[ConfigurationRisk]:
     for queue in queues.manifest_queues(console, consumer.service.name):
         if queue.consumer is consumer and ((state := queue.queues.state(queue.group, queue.topic)) is None or state.broken):
             what = f"it has no queue for {queue.topic}" if state is None else f"{state.name} is broken ({state.broken})"
             # Only a warning: the consumer's events still arrive, and another application may have turned the manifests on.
-            yield Risk(
+            yield ConfigurationRisk(
                 "warning",
                 "manifest-queue",
                 f"{what}, so it would not notice a lost event",
@@ -193,7 +197,7 @@ def _manifest_queue_risks(console: Console, consumer: Consumer) -> Iterator[Risk
             )
 
 
-def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[Risk]:
+def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[ConfigurationRisk]:
     """Yields a warning if a handler or task with external effects may run longer than ``stop_timeout_s``. Default timeouts are
     ignored, since they say nothing about how long a handler takes."""
     default_s = signature(Service.consumer if consumer.schedule is None else Service.job).parameters["timeout_s"].default
@@ -201,7 +205,7 @@ def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[R
     tasks = [variant for handler in consumer.handlers.values() for variant in handler.variants]
     longest_s = max((task.timeout_s or 0.0 for task in tasks if task.effects and task.timeout_s != TASK_TIMEOUT_S), default=0.0)
     if longest_s > stop_timeout_s:
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "stop-timeout",
             f"a task without a transaction may take {longest_s:g} s, but gets {stop_timeout_s:g} s at a stop, so each "
@@ -209,7 +213,7 @@ def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[R
             f"set stop_timeout_s to {longest_s:g} and let your process manager wait 10 s longer, or lower timeout_s",
         )
     if has_effects and consumer.timeout_s != default_s and consumer.timeout_s > stop_timeout_s:
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "stop-timeout",
             f"a handler with effects=True may take {consumer.timeout_s:g} s, but gets {stop_timeout_s:g} s at a stop, so each "
@@ -218,18 +222,22 @@ def _stop_timeout_risks(consumer: Consumer, stop_timeout_s: float) -> Iterator[R
         )
 
 
-def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[Risk]:
+def _consumer_risks(consumer: Consumer, broker: Broker | None) -> Iterator[ConfigurationRisk]:
     if not consumer.handlers:
-        yield Risk("error", "no-handler", "it has no handler", "name the handlers' module in Service(..., include=[...])")
+        yield ConfigurationRisk(
+            "error", "no-handler", "it has no handler", "name the handlers' module in Service(..., include=[...])"
+        )
     for handler in consumer.handlers.values():
         try:
             check_upcasters(handler.event)
         except ConfigError as error:
             yield _error("upcaster", error)
     if not consumer.owner and not consumer.built_in:
-        yield Risk("warning", "owner", "it has no owner, so its alerts name no team", 'add owner="your-team" to the consumer')
+        yield ConfigurationRisk(
+            "warning", "owner", "it has no owner, so its alerts name no team", 'add owner="your-team" to the consumer'
+        )
     if consumer.at_most_once:
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "at-most-once",
             "it acknowledges before it handles, so a crash loses messages",

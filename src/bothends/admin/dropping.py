@@ -7,27 +7,27 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 
-from bothends.admin.console import Database
-from bothends.admin.keys import Receiver
+from bothends.admin.console import AdminDatabase
+from bothends.admin.keys import ConsumerWithReplyOutbox
 from bothends.asking.reply_rows import reply_row
 from bothends.codecs.erased import NOT_BEGUN_REPLY
 from bothends.codecs.requests import REPLY_TO
 from bothends.core.display import shown
-from bothends.core.limits import Use
+from bothends.core.limits import AppliedLimit
 from bothends.core.times import rfc3339
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read_stored
-from bothends.handling.transactions.limit_uses import find_circuit_use, find_uses
+from bothends.handling.transactions.limit_uses import find_applicable_limits, find_circuit_use
 from bothends.legacy.formats import as_carried
-from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor, audit, consumer_row
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores.carried_over import carried
-from bothends.stores.common.sequences import Entity
+from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.kept_events import now_s
 from bothends.stores.operations import dropped_rows
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["WHY_LEFT", "Drop", "Report"]
+__all__ = ["WHY_LEFT", "ParkedMessageDropper", "DroppedMessagesReport"]
 
 LISTED_MAX = 100
 WHY_LEFT = {
@@ -41,7 +41,7 @@ _Page = dict[StoredMessage, Delivery]
 
 
 @dataclass
-class Report:
+class DroppedMessagesReport:
     """Counts the parked messages that were dropped and left, or would be in a dry run. ``listed`` has the first ``LISTED_MAX``
     messages that were left for each reason."""
 
@@ -51,34 +51,38 @@ class Report:
     listed: list[dict[str, str]] = field(default_factory=list)
 
 
-class Drop:
+class ParkedMessageDropper:
     """Drops the messages that are parked at a consumer when this object is created, optionally only those with one limit or
     circuit ``value``. Raises OperatorCommandRefused for a consumer that receives replies, which must not be lost."""
 
-    def __init__(self, database: Database, name: str, receiver: Receiver | None, value: str | None) -> None:
+    def __init__(self, database: AdminDatabase, name: str, receiver: ConsumerWithReplyOutbox | None, value: str | None) -> None:
         if receiver is None:
-            raise Refused(f"this application does not declare {name}; name its own with --app, or `bothends consumers forget`")
+            raise OperatorCommandRefused(
+                f"this application does not declare {name}; name its own with --app, or `bothends consumers forget`"
+            )
         if receiver.declared.is_bare:
-            raise Refused(f"{name} receives answers, which must not be lost; to end a saga, run `bothends sagas abort`")
+            raise OperatorCommandRefused(
+                f"{name} receives answers, which must not be lost; to end a saga, run `bothends sagas abort`"
+            )
         self._database = database
         self._store = database.store
         self._row = database.ask(consumer_row(self._store.admin, name))
         self._consumer = as_carried(receiver.declared, database.ask(carried(self._store.admin, self._row)))
         self._outbox = receiver.outbox
-        self._digest = None if value is None else Use.of_value("", value, is_secret=True).digest
-        self.matches = Counter[Use]()
+        self._digest = None if value is None else AppliedLimit.of_value("", value, is_secret=True).digest
+        self.matches = Counter[AppliedLimit]()
         """The number of messages with the given value, by the first limit or circuit that uses it. Filled in by the dry run."""
-        self._simulated: dict[Entity, int] = {}
+        self._simulated: dict[VersionedEntityKey, int] = {}
         """The versions that entities would have reached in the dry run."""
         self.parked, self._last_position = database.ask(dropped_rows.extent(self._store.admin, self._row.id))
 
-    def dry_run(self, advance: Callable[[int], object]) -> Report:
-        report = Report()
+    def dry_run(self, advance: Callable[[int], object]) -> DroppedMessagesReport:
+        report = DroppedMessagesReport()
         for page in self._pages(advance, self.matches):
             self._count(report, page, self._database.ask(self._decide(page, is_dry=True)))
         return report
 
-    def run(self, planned: Report, actor: Actor, advance: Callable[[int], object]) -> Report:
+    def run(self, planned: DroppedMessagesReport, actor: AuditActor, advance: Callable[[int], object]) -> DroppedMessagesReport:
         """Drops the messages, and returns the counts. Writes the audit row first, so that an interrupted command is audited
         too."""
         labels = {use.label for use in self.matches}
@@ -86,12 +90,12 @@ class Drop:
         target = self._row.name if self._digest is None else f"value {value} of {self._row.name}"
         detail = {"messages": planned.dropped, "left": dict(planned.left)}
         self._database.transact(partial(audit, self._store.admin, actor, "consumers drop", target, detail))
-        report = Report()
+        report = DroppedMessagesReport()
         for page in self._pages(advance, Counter()):
             self._count(report, page, self._database.transact(partial(self._drop, page)))
         return report
 
-    def _pages(self, advance: Callable[[int], object], matches: Counter[Use]) -> Iterator[_Page]:
+    def _pages(self, advance: Callable[[int], object], matches: Counter[AppliedLimit]) -> Iterator[_Page]:
         """Yields the selected parked messages in pages. Decodes them outside of any transaction, since that runs the
         application's code."""
         after = None
@@ -110,12 +114,12 @@ class Drop:
         rows = yield from dropped_rows.page(self._store.admin, self._row.id, after, self._last_position)
         return [read_stored(self._consumer, stored) for stored in rows]
 
-    def _is_selected(self, delivery: Delivery, matches: Counter[Use]) -> bool:
+    def _is_selected(self, delivery: Delivery, matches: Counter[AppliedLimit]) -> bool:
         """Returns whether a message has the value to drop. An undecodable message may have it, so it is selected and later
         listed as left."""
         if self._digest is None or delivery.decoded is not DecodeResult.RUN:
             return True
-        uses = [*find_uses(self._consumer, delivery), find_circuit_use(self._consumer, delivery)]
+        uses = [*find_applicable_limits(self._consumer, delivery), find_circuit_use(self._consumer, delivery)]
         matching = [use for use in uses if use is not None and use.digest == self._digest]
         matches.update(matching[:1])
         return bool(matching) or delivery.decoded is not DecodeResult.RUN
@@ -176,7 +180,7 @@ class Drop:
         is_command = delivery.handler is None or delivery.handler.event.command
         return is_command and REPLY_TO in dict(delivery.record.headers)
 
-    def _count(self, report: Report, page: _Page, left: dict[StoredMessage, str]) -> None:
+    def _count(self, report: DroppedMessagesReport, page: _Page, left: dict[StoredMessage, str]) -> None:
         for stored, delivery in page.items():
             if (why := left.get(stored)) is None:
                 report.dropped += 1

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.errors import ConfigError, PublishError
 from bothends.service import Service
 from bothends.stores import receipts
-from bothends.stores.receipts import KEPT_S, GivesReceipts
-from bothends.stores.troubles import Trouble
+from bothends.stores.receipts import KEPT_S, BrokerWithPublishReceipts
+from bothends.stores.troubles import HealthProblem
 
 __all__ = ["losses"]
 
 
-def losses(console: Console, service: Service, database: Database, unknown: list[HealthFinding]) -> list[Trouble]:
+def losses(
+    console: AdminSession, service: Service, database: AdminDatabase, unknown: list[HealthFinding]
+) -> list[HealthProblem]:
     """Returns a problem report if a broker failover has lost events in the last seven days, or may have. Adds a finding to
     ``unknown`` if the broker cannot be asked."""
     stored = [row for row in database.ask(receipts.stored(database.store.admin)) if row.age_s < KEPT_S]
     try:
-        if not stored or not isinstance(broker := console.broker(service), GivesReceipts):
+        if not stored or not isinstance(broker := console.broker(service), BrokerWithPublishReceipts):
             return []
         console.answering_broker(service)
         fates = [(row, broker.fate(row.receipt)) for row in stored]
@@ -37,7 +39,7 @@ def losses(console: Console, service: Service, database: Database, unknown: list
         else f"may have lost the events that a relay published around {at}, when it was killed or cut off"
     )
     return [
-        Trouble(
+        HealthProblem(
             "broker_lost_events",
             f"a failover or a restore of the broker {what}",
             ("" if lost else "a synchronous standby has lost nothing; else ")

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
 from bothends.admin import outages
-from bothends.admin.hooks import Problem, StatusHooks
-from bothends.admin.limit_findings import find_stuck_lines
+from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.limit_findings import find_stuck_wait_queues
 from bothends.admin.status_types import (
     AppStatus,
     ConsumerNumbers,
@@ -20,8 +20,8 @@ from bothends.core.display import amount, size
 from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
 from bothends.errors import hint
-from bothends.stores.operations.consumer_counts import HourCounts
-from bothends.stores.operations.outbox_counts import RelayStatus, SlotStatus
+from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
+from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 
 __all__ = ["HealthFinding", "findings", "of_consumer", "of_outbox", "unreachable"]
 
@@ -68,7 +68,7 @@ _DUPLICATES: tuple[tuple[_Duplicate, str, str], ...] = (
 )
 
 
-class _Finding(NamedTuple):
+class _HealthFindingFields(NamedTuple):
     where: str
     what: str
     fix: str
@@ -80,7 +80,7 @@ class _Finding(NamedTuple):
     runbook: str = ""
 
 
-class HealthFinding(_Finding):
+class HealthFinding(_HealthFindingFields):
     """A problem that needs an operator, with its fix. Commands in ``fix`` are rewritten to the form in which the user's project
     runs them, also in JSON and in alerts."""
 
@@ -235,7 +235,7 @@ def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
     ]
 
 
-def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[HealthFinding]:
+def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[RelayStatus]) -> list[HealthFinding]:
     """Finds a replication slot that the server is about to drop, or that retains write-ahead log which none of the live
     ``relays`` reads."""
     slot_name = slot["slot"]
@@ -293,7 +293,7 @@ def _slot(name: str, slot: SlotStatus, relays: Sequence[RelayStatus]) -> list[He
     return []
 
 
-def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> list[HealthFinding]:
+def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerHealthProblem] = ()) -> list[HealthFinding]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
     results = [
@@ -308,7 +308,7 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[Problem] = ()) -> lis
         *_stalled(name, status),
         *(
             HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s)
-            for problem in find_stuck_lines(status)
+            for problem in find_stuck_wait_queues(status)
         ),
         *_misspelt(name, status),
         *_duplicates(name, status["hours"]),
@@ -589,7 +589,7 @@ def _alike(first: str, second: str) -> bool:
     return is_typo and not any(map(str.isdigit, first + second))
 
 
-def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
+def _duplicates(name: str, hours: Sequence[ConsumerHourlyCounts]) -> list[HealthFinding]:
     """Finds a high share of duplicates in the last two hours, if it is at least twice as high as before. ``hours`` is sorted
     latest first."""
     results = []
@@ -603,6 +603,6 @@ def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
     return results
 
 
-def _share(hours: Sequence[HourCounts], kind: _Duplicate) -> float:
+def _share(hours: Sequence[ConsumerHourlyCounts], kind: _Duplicate) -> float:
     received = sum(hour["handled"] + hour["copies"] + hour["redelivered"] for hour in hours)
     return sum(hour[kind] for hour in hours) / max(1, received)

@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import ConsumerStatus
 from bothends.service import Consumer
 
-__all__ = ["JoinedHooks", "Problem", "StatusHooks"]
+__all__ = ["CompositeStatusHooks", "ConsumerHealthProblem", "StatusHooks"]
 
 
-class Problem(NamedTuple):
+class ConsumerHealthProblem(NamedTuple):
     """A problem that a feature has found at a consumer, such as missing events from one source, with its fix."""
 
     what: str
@@ -33,19 +33,22 @@ class StatusHooks:
     have no state, and any thread may call them."""
 
     def add_numbers(
-        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
+        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         """Adds the feature's figures to a consumer's status: may fill in ``verified`` and ``not_verified``, and remove entries
         from ``topics_lost``. Raises as ``AdminDatabase.ask`` does."""
 
     def add_troubles(
-        self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
+        self,
+        console: AdminSession,
+        consumers: Sequence[tuple[ConsumerStatus, AdminDatabase]],
+        outboxes: Sequence[AdminDatabase],
     ) -> dict[str, str]:
         """Adds to each consumer's ``troubles`` the problems that only a comparison with the outboxes reveals. Returns the
         errors of whatever could not be read, by location."""
         return {}
 
-    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         """Returns the problems that show in the figures which ``add_numbers`` has added to a consumer's status."""
         return []
 
@@ -54,20 +57,23 @@ class StatusHooks:
         return {}
 
 
-class JoinedHooks(StatusHooks):
+class CompositeStatusHooks(StatusHooks):
     """Calls the status hooks of several features in order, and combines their results."""
 
     def __init__(self, *features: StatusHooks) -> None:
         self._features = features
 
     def add_numbers(
-        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
+        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         for feature in self._features:
             feature.add_numbers(consumer, database, declared, has_positions=has_positions)
 
     def add_troubles(
-        self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
+        self,
+        console: AdminSession,
+        consumers: Sequence[tuple[ConsumerStatus, AdminDatabase]],
+        outboxes: Sequence[AdminDatabase],
     ) -> dict[str, str]:
         return {
             place: why
@@ -75,7 +81,7 @@ class JoinedHooks(StatusHooks):
             for place, why in feature.add_troubles(console, consumers, outboxes).items()
         }
 
-    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         return [problem for feature in self._features for problem in feature.problems(consumer)]
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:

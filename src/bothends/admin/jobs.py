@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from bothends.admin.status_types import JobStatus
-from bothends.core.schedule import Schedule
+from bothends.core.schedule import JobSchedule
 from bothends.handling.transactions.job_runs import schedule_in_force
-from bothends.stores.common.sequences import SequenceSteps
+from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
@@ -14,11 +14,11 @@ from bothends.stores.steps import Steps
 __all__ = ["job_status"]
 
 
-def job_status(admin: AdminSteps, name: str, schedule: Schedule) -> Steps[JobStatus]:
+def job_status(admin: AdminSteps, name: str, schedule: JobSchedule) -> Steps[JobStatus]:
     """Returns the planned times of a job's last successful run, of its unfinished run, and of its next run."""
     row = by_name((yield from recorded(admin.table)), name)
     number = 0 if row is None else row.id
-    job = yield from SequenceSteps(admin).job(number)
+    job = yield from EntityVersionSteps(admin).job(number)
     last_s, now_s = job.planned_s, job.now_s
     last_success = yield from consumer_counts.last_processed_id(admin, number)
     open_run, error = (yield from consumer_counts.first_parked(admin, number)) or (None, "")

@@ -4,26 +4,26 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.dead_letters import record_of
 from bothends.asking.reply_rows import reply_row
-from bothends.codecs.requests import REPLY_TO, Reply, failure
+from bothends.codecs.requests import REPLY_TO, EncodedReply, failure
 from bothends.config.resolving import need_source
 from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
 from bothends.message import Record
-from bothends.repairs.audit import Actor, audit, consumer_row
+from bothends.repairs.audit import AuditActor, audit, consumer_row
 from bothends.repairs.dead_letters import edit
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
 from bothends.stores import outage_rows
-from bothends.stores.common.sequences import Entity, SequenceSteps
+from bothends.stores.common.sequences import EntityVersionSteps, VersionedEntityKey
 from bothends.stores.contract import AdminSteps, OutboxSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
 from bothends.stores.operations.inbox_rows import InboxKey
-from bothends.stores.operations.key_rows import Head, Queue
+from bothends.stores.operations.key_rows import ConsumerOrderingKey, FirstParkedMessage
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.start_markers import crashed_with
 from bothends.stores.rows import OrderingKey, queue_key
@@ -64,25 +64,27 @@ def keys(admin: AdminSteps, consumer: str, *, state: str | None = None, limit: i
     return [with_capped(row) for row in rows]
 
 
-class _Waiting(NamedTuple):
+class _BlockedOrderingKey(NamedTuple):
     """A key whose messages are parked at a consumer, with its state."""
 
-    queue: Queue
+    queue: ConsumerOrderingKey
     state: str
     held_by: list[int]
     """The ids of the open dead letters that block the key, the earliest first."""
 
 
-def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lock: bool = True) -> Steps[_Waiting]:
+def _find(admin: AdminSteps, consumer: str, key: bytes, topic: str | None, *, lock: bool = True) -> Steps[_BlockedOrderingKey]:
     number = (yield from consumer_row(admin, consumer)).id
     matches = yield from key_rows.find(admin, number, queue_key(key), topic, lock=lock)
     if not matches:
-        raise NotThere(f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them")
+        raise OperatorTargetNotFound(
+            f"no key {shown(key)!r} waits at {consumer}; `bothends keys list --consumer {consumer}` shows them"
+        )
     if len(matches) > 1:
         topics = ", ".join(sorted({match.queue.topic for match in matches}))
-        raise Refused(f"key {shown(key)!r} waits in several topics ({topics}); say which with --topic")
+        raise OperatorCommandRefused(f"key {shown(key)!r} waits in several topics ({topics}); say which with --topic")
     [(queue, state)] = matches
-    return _Waiting(queue, state, (yield from dead_letter_rows.holding(admin, queue)) if state == "held" else [])
+    return _BlockedOrderingKey(queue, state, (yield from dead_letter_rows.holding(admin, queue)) if state == "held" else [])
 
 
 def show(
@@ -110,13 +112,13 @@ def show(
     return with_capped(row)
 
 
-def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: str | None = None) -> Steps[str]:
+def retry(admin: AdminSteps, consumer: str, key: bytes, actor: AuditActor, *, topic: str | None = None) -> Steps[str]:
     """Makes the key's first message due now. If a dead letter holds the key, that dead letter is redriven."""
     waiting_key = yield from _find(admin, consumer, key, topic)
     redriven = next(iter(waiting_key.held_by), None)
     if redriven is not None:
         yield from redrive(admin, redriven, actor)
-    yield from key_rows.go_on(admin, waiting_key.queue)
+    yield from key_rows.resume_key(admin, waiting_key.queue)
     yield from outage_rows.probe_with(
         admin, waiting_key.queue.consumer, OrderingKey(waiting_key.queue.topic, waiting_key.queue.keyed, queue_key(key))
     )
@@ -126,21 +128,21 @@ def retry(admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: 
     return "due now" if redriven is None else f"dead letter {redriven} redriven, due now"
 
 
-class Receiver(NamedTuple):
+class ConsumerWithReplyOutbox(NamedTuple):
     """A declared consumer, with the outbox through which replies to its requests are sent."""
 
     declared: Consumer
     outbox: OutboxSteps
 
 
-def receiver_of(console: Console, consumer: str) -> Receiver | None:
+def receiver_of(console: AdminSession, consumer: str) -> ConsumerWithReplyOutbox | None:
     """Returns the consumer's declaration and reply outbox, which ``skip`` needs to answer a request. Returns None if the
     application does not declare the consumer."""
     if (declared := console.declared(consumer)) is None:
         return None
     store = console.database(declared.service).store
     settings = console.app.settings[declared.service.name]
-    return Receiver(declared, store.messages if need_source(settings) == "message" else store.outbox)
+    return ConsumerWithReplyOutbox(declared, store.messages if need_source(settings) == "message" else store.outbox)
 
 
 def later_versions(declared: Consumer | None) -> str:
@@ -152,7 +154,13 @@ def later_versions(declared: Consumer | None) -> str:
 
 
 def skip(
-    admin: AdminSteps, consumer: str, key: bytes, actor: Actor, *, topic: str | None = None, receiver: Receiver | None = None
+    admin: AdminSteps,
+    consumer: str,
+    key: bytes,
+    actor: AuditActor,
+    *,
+    topic: str | None = None,
+    receiver: ConsumerWithReplyOutbox | None = None,
 ) -> Steps[str]:
     """Turns the key's failed first message into a dead letter (reason ``skipped``), and unblocks the key.
 
@@ -180,7 +188,7 @@ def skip(
                 (yield from answer(admin, moved, receiver, _SKIPPED)),
                 *output,
             ]
-    yield from key_rows.go_on(admin, waiting_key.queue)
+    yield from key_rows.resume_key(admin, waiting_key.queue)
     yield from audit(
         admin,
         actor,
@@ -191,7 +199,7 @@ def skip(
     return "; ".join(filter(None, output))
 
 
-def answer(admin: AdminSteps, letter: int, receiver: Receiver | None, reply: Reply) -> Steps[str]:
+def answer(admin: AdminSteps, letter: int, receiver: ConsumerWithReplyOutbox | None, reply: EncodedReply) -> Steps[str]:
     """Sends ``reply`` to the caller if the dead letter is a request. Returns a sentence for the operator about the outcome, or
     "" if no reply is expected."""
     id_, type_, pairs, now = yield from dead_letter_rows.envelope_of(admin, letter)
@@ -209,7 +217,7 @@ def answer(admin: AdminSteps, letter: int, receiver: Receiver | None, reply: Rep
     return "its caller is told that it has failed"
 
 
-def _give_up(admin: AdminSteps, queue: Queue, head: Head) -> Steps[int]:
+def _give_up(admin: AdminSteps, queue: ConsumerOrderingKey, head: FirstParkedMessage) -> Steps[int]:
     """Turns the first message of a key into a dead letter, and returns its number. For a redriven message, reopens the existing
     dead letter."""
     letter = head.dead_letter
@@ -231,7 +239,7 @@ def record_of_head(admin: AdminSteps, consumer: str, key: bytes, *, topic: str |
 
 
 def replace(
-    admin: AdminSteps, consumer: str, key: bytes, body: bytes | None, actor: Actor, *, topic: str | None = None
+    admin: AdminSteps, consumer: str, key: bytes, body: bytes | None, actor: AuditActor, *, topic: str | None = None
 ) -> Steps[str]:
     """Gives the key's first message another body and makes it due now. Its id stays, and the audit row keeps both hashes.
 
@@ -244,10 +252,10 @@ def replace(
         return f"dead letter {waiting_key.held_by[0]} edited and redriven"
     head = yield from key_rows.lock_head(admin, waiting_key.queue)
     if head is None:
-        raise Refused(f"nothing waits behind key {shown(key)!r}; `bothends keys retry` lets it go on")
+        raise OperatorCommandRefused(f"nothing waits behind key {shown(key)!r}; `bothends keys retry` lets it go on")
     yield from key_rows.replace_body(admin, waiting_key.queue, head.position, body)
     yield from key_rows.end_lease(admin, waiting_key.queue)
-    yield from key_rows.go_on(admin, waiting_key.queue)
+    yield from key_rows.resume_key(admin, waiting_key.queue)
     yield from audit(
         admin,
         actor,
@@ -264,17 +272,19 @@ def replace(
     return f"{head.id} has its new body, due now"
 
 
-def advance(admin: AdminSteps, consumer: str, key: bytes, version: int, actor: Actor, *, topic: str | None) -> Steps[int]:
+def advance(admin: AdminSteps, consumer: str, key: bytes, version: int, actor: AuditActor, *, topic: str | None) -> Steps[int]:
     """Marks an entity's versions up to ``version`` as handled. Returns the version that it had reached before."""
     row = yield from consumer_row(admin, consumer)
-    sequences = SequenceSteps(admin)
+    sequences = EntityVersionSteps(admin)
     topics = [name for name in row.topics if topic in (None, name)]
     if len(topics) != 1:
-        raise Refused(f"{consumer} reads {', '.join(row.topics) or 'no topic'}; give one of its topics with --topic")
-    entity = Entity(topics[0], queue_key(key).decode(errors="replace"))
+        raise OperatorCommandRefused(
+            f"{consumer} reads {', '.join(row.topics) or 'no topic'}; give one of its topics with --topic"
+        )
+    entity = VersionedEntityKey(topics[0], queue_key(key).decode(errors="replace"))
     before = (yield from sequences.lock(row.id, [entity]))[entity]
     if version <= before:
-        raise Refused(f"key {shown(key)} has reached version {before} already; give a higher one")
+        raise OperatorCommandRefused(f"key {shown(key)} has reached version {before} already; give a higher one")
     yield from sequences.advance(row.id, {entity: version})
     detail = {"topic": entity.topic, "from": before, "to": version}
     yield from audit(admin, actor, "keys advance", f"key {shown(key)} of {consumer}", detail)

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from bothends.admin import bands, queues, troubles
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.status_types import (
     ConsumerStatus,
@@ -23,7 +23,7 @@ from bothends.stores.consumers import (
     SEEN_MAX,
     STALLED_S,
 )
-from bothends.stores.troubles import Trouble, backlog_old
+from bothends.stores.troubles import HealthProblem, backlog_old
 
 __all__ = ["abandoned", "add_from_broker"]
 
@@ -33,7 +33,7 @@ _YOUNG_S = 10.0
 
 
 def add_from_broker(
-    consumer: ConsumerStatus, declared: Consumer | None, database: Database, broker: Broker, unknown: list[HealthFinding]
+    consumer: ConsumerStatus, declared: Consumer | None, database: AdminDatabase, broker: Broker, unknown: list[HealthFinding]
 ) -> None:
     """Adds the lag, and the figures derived from it, to the status of a consumer with topics. Adds a finding to ``unknown`` for
     whatever the broker cannot report."""
@@ -57,7 +57,7 @@ def _advise_forgetting(consumer: ConsumerStatus) -> None:
 
 
 def _add_bands(
-    consumer: ConsumerStatus, declared: Consumer, database: Database, broker: Broker, unknown: list[HealthFinding]
+    consumer: ConsumerStatus, declared: Consumer, database: AdminDatabase, broker: Broker, unknown: list[HealthFinding]
 ) -> None:
     try:
         topics = database.ask(bands.unread(database.store.admin, consumer, declared))
@@ -87,7 +87,7 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
         if partition.position >= 0 and not partition.has(partition.position) and not fetches
     ]
     if gaps:
-        trouble = Trouble(
+        trouble = HealthProblem(
             "topic_unavailable",
             f"the lag is unknown: {', '.join(gaps)}",
             "`bothends topics check` says why; `bothends topics create` makes a missing topic, and the program that fills "
@@ -108,7 +108,7 @@ def _add_lag(consumer: ConsumerStatus, broker: Broker, unknown: list[HealthFindi
         unknown.append(unreachable(name, f"its next record cannot be read: {error}"))
 
 
-def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[Trouble]:
+def _expiring_topics(broker: Broker, partitions: Sequence[Lag]) -> Iterator[HealthProblem]:
     """Finds the topics whose next unread record has used half of its retention. Raises PublishError and PositionLost."""
     for topic in sorted({partition.topic for partition in partitions if partition.unread}):
         if (age_s := _waited_s(broker, [partition for partition in partitions if partition.topic == topic])) > _YOUNG_S:

@@ -10,7 +10,7 @@ from bothends.admin import causes
 from bothends.admin.health import HealthFinding
 from bothends.core.display import amount
 from bothends.service import Consumer
-from bothends.stores.consumers import Recorded
+from bothends.stores.consumers import StoredConsumer
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
 from bothends.stores.operations.line_rows import count_waiting
@@ -26,7 +26,7 @@ other."""
 
 
 def left_behind(
-    admin: AdminSteps, others: Sequence[Recorded], declared: Mapping[Consumer, Recorded | None]
+    admin: AdminSteps, others: Sequence[StoredConsumer], declared: Mapping[Consumer, StoredConsumer | None]
 ) -> Steps[tuple[list[HealthFinding], list[HealthFinding]]]:
     """Returns findings and warnings about those consumers in ``others`` that have messages left but no live worker. A consumer
     that looks like a ``declared`` one under another service or group prefix gives a finding. The rest may belong to another
@@ -58,7 +58,7 @@ def left_behind(
     return findings, warnings
 
 
-def is_replaced(admin: AdminSteps, row: Recorded, declared: Mapping[Consumer, Recorded | None]) -> Steps[bool]:
+def is_replaced(admin: AdminSteps, row: StoredConsumer, declared: Mapping[Consumer, StoredConsumer | None]) -> Steps[bool]:
     """Returns whether ``row`` has no live worker, and a ``declared`` consumer has started in its place."""
     for _, _, age_s, started_s in (yield from consumer_counts.idle(admin, [row.id])):
         return (yield from _successor(admin, row, declared, started_s, age_s)) == "started"
@@ -66,7 +66,7 @@ def is_replaced(admin: AdminSteps, row: Recorded, declared: Mapping[Consumer, Re
 
 
 def _successor(
-    admin: AdminSteps, row: Recorded, declared: Mapping[Consumer, Recorded | None], started_s: float, seen_s: float
+    admin: AdminSteps, row: StoredConsumer, declared: Mapping[Consumer, StoredConsumer | None], started_s: float, seen_s: float
 ) -> Steps[_Successor | None]:
     """Looks for a consumer that may have replaced ``row``, and returns whether it is only "declared" or has "started". Returns
     None if there is none. ``started_s`` and ``seen_s`` are the seconds since ``row`` first started and last had a worker."""
@@ -80,7 +80,7 @@ def _successor(
     return None
 
 
-def _remedy(row: Recorded, successor: _Successor | None) -> str:
+def _remedy(row: StoredConsumer, successor: _Successor | None) -> str:
     if successor is None:
         return "If its service was removed, run a release that declares it until they are done"
     renamed = "If its service or group_prefix was renamed"
@@ -92,6 +92,6 @@ def _remedy(row: Recorded, successor: _Successor | None) -> str:
     )
 
 
-def _is_namesake(row: Recorded, consumer: Consumer) -> bool:
+def _is_namesake(row: StoredConsumer, consumer: Consumer) -> bool:
     same_input = not set(row.topics).isdisjoint(consumer.topics) if row.topics else not consumer.topics
     return same_input and row.name.endswith(f"{row.service}.{consumer.short_name}")

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from bothends.admin.hooks import Problem
+from bothends.admin.hooks import ConsumerHealthProblem
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.display import amount
 
-__all__ = ["find_stuck_lines"]
+__all__ = ["find_stuck_wait_queues"]
 
 
-def find_stuck_lines(status: ConsumerStatus) -> list[Problem]:
+def find_stuck_wait_queues(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
     """Returns a problem for each limit whose wait queue is stuck. Returns none for a consumer without a live worker, which has
     a finding of its own."""
     return [
-        Problem(
+        ConsumerHealthProblem(
             what=f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a run is overdue",
             fix="see that its workers are of a release that knows limits, and in `bothends running` whether they are all busy",
             kind="limit_stuck",

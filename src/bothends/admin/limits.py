@@ -7,20 +7,20 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from bothends.admin import outages
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import ConsumerStatus, LimitStatus, LimitWait, WaitingValue
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
-from bothends.core.limits import LINE_PREFIX, STUCK_S, Bounds, Limit, Rate, Use
+from bothends.core.limits import STUCK_S, WAIT_QUEUE_PREFIX, AppliedLimit, Limit, RateAndConcurrencyBounds, RateLimit
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.errors import NotThere
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.common.limits import read_overrides, read_slots, remove_override, store_override
 from bothends.stores.consumers import is_paused
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.line_rows import LISTED_MAX, ListedLine, list_lines
+from bothends.stores.operations.line_rows import LISTED_MAX, WaitQueueSummary, list_lines
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
@@ -29,7 +29,7 @@ __all__ = ["add_to_status", "change_everywhere", "find_databases", "list_limits"
 _LONGEST_MAX = 5
 
 
-def add_to_status(console: Console, database: Database, consumers: Sequence[ConsumerStatus]) -> None:
+def add_to_status(console: AdminSession, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
     """Fills in ``limits`` in the status of each consumer that has messages in wait queues."""
     if waiting := {consumer["consumer"]: consumer for consumer in consumers if consumer["waiting"]}:
         for row, _, declared in console.owned(database):
@@ -39,10 +39,10 @@ def add_to_status(console: Console, database: Database, consumers: Sequence[Cons
 
 def _read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | None) -> Steps[list[LimitWait]]:
     lines = yield from list_lines(admin, number)
-    by_limit: dict[str, dict[Use, ListedLine]] = defaultdict(dict)
+    by_limit: dict[str, dict[AppliedLimit, WaitQueueSummary]] = defaultdict(dict)
     for line in lines:
-        if line.name.startswith(LINE_PREFIX):
-            use = Use.of_line(line.name)
+        if line.name.startswith(WAIT_QUEUE_PREFIX):
+            use = AppliedLimit.of_line(line.name)
             by_limit[use.limit][use] = line
     waits = []
     for limit, limit_lines in sorted(by_limit.items()):
@@ -64,12 +64,12 @@ def _read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | 
     return waits
 
 
-def _describe_value(use: Use, line: ListedLine) -> WaitingValue:
+def _describe_value(use: AppliedLimit, line: WaitQueueSummary) -> WaitingValue:
     return {"value": use.label or f"#{use.digest[:8]}", "keys": line.keys, "oldest_age_s": rounded(line.age_s)}
 
 
 def _measure_standstill(
-    admin: AdminSteps, number: int, declared: Consumer, name: str, lines: Mapping[Use, ListedLine]
+    admin: AdminSteps, number: int, declared: Consumer, name: str, lines: Mapping[AppliedLimit, WaitQueueSummary]
 ) -> Steps[float | None]:
     """Returns the seconds by which the next run from a limit's wait queues is overdue, or None unless that is longer than a
     handler may take. Allows time for each other consumer of the limit to take one turn. During a pause or an outage no run is
@@ -82,8 +82,8 @@ def _measure_standstill(
     circuits = yield from outages.read(admin, number)
     if (yield from is_paused(admin, number)) or any(circuit["state"] != "retrying" for circuit in circuits):
         return None
-    rate = Bounds(limit.rate, limit.running).replaced_by((yield from read_overrides(admin)).get(name)).rate
-    spacing_s = 0.0 if rate is None else Rate.parse(rate).spacing_s
+    rate = RateAndConcurrencyBounds(limit.rate, limit.running).replaced_by((yield from read_overrides(admin)).get(name)).rate
+    spacing_s = 0.0 if rate is None else RateLimit.parse(rate).spacing_s
     latest, turns, now_s = yield from read_slots(admin, old)
     overdue_s = 0.0
     for counter, age_s in old.items():
@@ -98,7 +98,7 @@ def _shares(other: Consumer, consumer: Consumer, limit: str) -> bool:
     return other is consumer or limit in declared_limits(other)
 
 
-def _find_declarations(console: Console, database: Database) -> dict[str, tuple[Limit, list[str]]]:
+def _find_declarations(console: AdminSession, database: AdminDatabase) -> dict[str, tuple[Limit, list[str]]]:
     """Returns the application's limits in this database, each with the names of its consumers."""
     declarations: dict[str, tuple[Limit, list[str]]] = {}
     for consumer in console.started(database):
@@ -107,7 +107,7 @@ def _find_declarations(console: Console, database: Database) -> dict[str, tuple[
     return declarations
 
 
-def list_limits(console: Console, database: Database) -> list[LimitStatus]:
+def list_limits(console: AdminSession, database: AdminDatabase) -> list[LimitStatus]:
     """Returns the limits that the application declares for this database, and those that exist only as an operator's
     override."""
     admin = database.store.admin
@@ -122,7 +122,7 @@ def list_limits(console: Console, database: Database) -> list[LimitStatus]:
     statuses: list[LimitStatus] = []
     for name in sorted(declarations.keys() | overrides.keys()):
         limit, consumers = declarations.get(name, (None, []))
-        declared = Bounds() if limit is None else Bounds(limit.rate, limit.running)
+        declared = RateAndConcurrencyBounds() if limit is None else RateAndConcurrencyBounds(limit.rate, limit.running)
         bounds = declared.replaced_by(overrides.get(name))
         by = None if limit is None else limit.by
         statuses.append(
@@ -142,7 +142,9 @@ def list_limits(console: Console, database: Database) -> list[LimitStatus]:
     return statuses
 
 
-def find_databases(console: Console, service: str | None, name: str, bounds: Bounds | None) -> list[Database]:
+def find_databases(
+    console: AdminSession, service: str | None, name: str, bounds: RateAndConcurrencyBounds | None
+) -> list[AdminDatabase]:
     """Returns the databases in which the limit is to be changed. Raises ConfigError for invalid ``bounds``, and
     OperatorTargetNotFound for an unknown limit."""
     if bounds is not None:
@@ -157,21 +159,23 @@ def find_databases(console: Console, service: str | None, name: str, bounds: Bou
             names.update(database.ask(read_overrides(database.store.admin)))
     if not (databases := [database for database, names in known.items() if name in names]):
         known_names = ", ".join(sorted({limit for names in known.values() for limit in names})) or "none"
-        raise NotThere(f"{console.app.name} declares no limit {name!r:.120}; write one of: {known_names}")
+        raise OperatorTargetNotFound(f"{console.app.name} declares no limit {name!r:.120}; write one of: {known_names}")
     return databases
 
 
-def change_everywhere(databases: Sequence[Database], name: str, bounds: Bounds | None, actor: Actor) -> bool:
+def change_everywhere(
+    databases: Sequence[AdminDatabase], name: str, bounds: RateAndConcurrencyBounds | None, actor: AuditActor
+) -> bool:
     """Overrides a limit in each database with the values that ``bounds`` has, or restores the declared values if it is None.
     Returns whether anything has changed."""
     changed = [database.transact(partial(_change_limit, database.store.admin, name, bounds, actor)) for database in databases]
     return any(changed)
 
 
-def _change_limit(admin: AdminSteps, name: str, bounds: Bounds | None, actor: Actor) -> Steps[bool]:
+def _change_limit(admin: AdminSteps, name: str, bounds: RateAndConcurrencyBounds | None, actor: AuditActor) -> Steps[bool]:
     yield from admin.lock(f"limit {name}")
     before = (yield from read_overrides(admin)).get(name)
-    after = None if bounds is None else (before or Bounds()).replaced_by(bounds)
+    after = None if bounds is None else (before or RateAndConcurrencyBounds()).replaced_by(bounds)
     if after == before:
         return False
     if after is None:

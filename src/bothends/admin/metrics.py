@@ -12,12 +12,12 @@ from contextlib import closing
 from typing import NamedTuple
 
 from bothends.admin import status
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
-from bothends.admin.limit_findings import find_stuck_lines
+from bothends.admin.limit_findings import find_stuck_wait_queues
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.core.thread_context import empty_context
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
@@ -41,7 +41,7 @@ SOON_S = 120.0
 _log = logs.get("metrics")
 
 
-class _More(NamedTuple):
+class _ConsumerGaugeCounts(NamedTuple):
     """The numbers of a consumer that only gauges need."""
 
     due: int
@@ -55,7 +55,11 @@ class DatabaseMetrics:
     """Reads an application's gauges for any number of threads, but one reading at a time, and only when asked."""
 
     def __init__(
-        self, app: App, hooks: StatusHooks, service: str | None = None, clock: Callable[[], float] = time.monotonic
+        self,
+        app: LoadedApplication,
+        hooks: StatusHooks,
+        service: str | None = None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._app = app
         self._hooks = hooks
@@ -95,7 +99,7 @@ class DatabaseMetrics:
 
     def _read(self) -> None:
         try:
-            with closing(Console(self._app)) as console:
+            with closing(AdminSession(self._app)) as console:
                 numbers = status.read(console, self._service, self._hooks)
                 self._values = gauges(console, numbers, self._hooks)
                 self._numbers = numbers
@@ -107,7 +111,7 @@ class DatabaseMetrics:
         self._read_at = self._clock()
 
 
-def gauges(console: Console, numbers: AppStatus, hooks: StatusHooks) -> Values:
+def gauges(console: AdminSession, numbers: AppStatus, hooks: StatusHooks) -> Values:
     """Returns the gauges for a result of ``status.read``. An unknown value is left out, since 0 would mean that all is well."""
     values: dict[Series, float] = {}
     for outbox in numbers["outboxes"]:
@@ -150,7 +154,7 @@ def _outbox_gauges(outbox: OutboxStatus) -> dict[Series, float]:
     return {**topics, **{(metric, outbox["name"]): value for metric, value in plain.items()}}
 
 
-def _consumer_gauges(consumer: ConsumerStatus, counts: _More, hooks: StatusHooks) -> dict[Series, float]:
+def _consumer_gauges(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, hooks: StatusHooks) -> dict[Series, float]:
     name = consumer["consumer"]
     job = consumer.get("job")
     plain: dict[str, float] = {
@@ -168,7 +172,7 @@ def _consumer_gauges(consumer: ConsumerStatus, counts: _More, hooks: StatusHooks
         "dead_letters_on_hold": consumer["dead_on_hold"],
         "dead_letter_oldest_age_seconds": consumer["oldest_dead_age_s"] or 0,
     }
-    plain["consumer_troubles"] += len(find_stuck_lines(consumer))
+    plain["consumer_troubles"] += len(find_stuck_wait_queues(consumer))
     plain |= hooks.gauges(consumer)
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
@@ -193,7 +197,7 @@ def _consumer_gauges(consumer: ConsumerStatus, counts: _More, hooks: StatusHooks
     return values
 
 
-def _work(consumer: ConsumerStatus, counts: _More, waiting: int, shares: int) -> dict[str, int]:
+def _work(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, waiting: int, shares: int) -> dict[str, int]:
     """Returns the autoscaling gauges: the number of messages to handle, and the number of workers that could share them.
     Running messages are not added, since they count as lag or as due until they commit. They only set a minimum, because a
     queue's count and the lag of an ``at_most_once`` consumer leave them out."""
@@ -203,7 +207,7 @@ def _work(consumer: ConsumerStatus, counts: _More, waiting: int, shares: int) ->
     return {"consumer_work": work, "consumer_useful_workers": min(work, max(shares + counts.due_keys, counts.busy_workers))}
 
 
-def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Steps[_More]:
+def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Steps[_ConsumerGaugeCounts]:
     row = next((record for record in (yield from recorded(admin.table)) if record.group == consumer["group"]), None)
     number = 0 if row is None else row.id
     due_keys, due = yield from consumer_counts.due(admin, number, SOON_S)
@@ -214,7 +218,7 @@ def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Step
     with_jobs = yield from consumer_counts.redriving(admin, _JOBS_MAX)
     redriving = int(row is not None and not row.names.isdisjoint(with_jobs))
     deadlines = (yield from saga_rows.count_due(admin, number, SOON_S)) if "saga" in consumer else 0
-    return _More(
+    return _ConsumerGaugeCounts(
         due=max(due + deadlines, redriving),
         due_keys=max(due_keys, redriving, min(deadlines, 1)),
         dead_by_reason=dead,

@@ -9,19 +9,19 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from bothends.stores.consumers import Recorded
+from bothends.stores.consumers import StoredConsumer
 
 __all__ = ["as_declared"]
 
 
 def as_declared(value: Any, renamed: Mapping[str, str], field: object = "") -> Any:
-    """Returns ``value`` with stored consumer names replaced according to ``renamed``: in a ``Recorded``, and in the fields
-    ``consumer`` and ``consumers`` of dicts and named tuples, at any depth."""
+    """Returns ``value`` with stored consumer names replaced according to ``renamed``: in a ``StoredConsumer``, and in the
+    fields ``consumer`` and ``consumers`` of dicts and named tuples, at any depth."""
     if not renamed:
         return value
     if isinstance(value, str):
         return renamed.get(value, value) if field in ("consumer", "consumers") else value
-    if isinstance(value, Recorded):
+    if isinstance(value, StoredConsumer):
         name = renamed.get(value.name, value.name)
         return value._replace(name=name, former=tuple(sorted(value.names - {name})))
     if hasattr(value, "_asdict"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from operator import itemgetter
 
-from bothends.admin.hooks import Problem
+from bothends.admin.hooks import ConsumerHealthProblem
 from bothends.admin.status_types import ConsumerNumbers, OutageStatus
 from bothends.core.circuit import CircuitState, split_circuit_name
 from bothends.core.display import rounded
@@ -57,7 +57,7 @@ def sentence(outage: OutageStatus) -> str:
     return f"{began}, which is unavailable; the next try is in {outage['next_try_s']:,.0f} s"
 
 
-def problems(consumer: ConsumerNumbers) -> Iterator[Problem]:
+def problems(consumer: ConsumerNumbers) -> Iterator[ConsumerHealthProblem]:
     """Yields a problem for each outage for which the consumer's messages wait. A circuit can stay open after its messages were
     withdrawn, dropped or cancelled; it is not reported then."""
     name = consumer["consumer"]
@@ -65,4 +65,4 @@ def problems(consumer: ConsumerNumbers) -> Iterator[Problem]:
         if outage["state"] != "retrying" or outage["age_s"] >= _BLIP_S:
             fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
             fix += f". `bothends consumers resume {name}` tries at once" if outage["state"] == "probing" else ""
-            yield Problem(sentence(outage), fix, "system_unavailable", outage["age_s"], outage["name"])
+            yield ConsumerHealthProblem(sentence(outage), fix, "system_unavailable", outage["age_s"], outage["name"])

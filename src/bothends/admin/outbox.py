@@ -12,8 +12,8 @@ from typing import Any, Literal
 from bothends.codecs.requests import failure
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import held_rows
@@ -48,7 +48,9 @@ def dead(
     if seqs:
         existing = yield from held_rows.dead(admin, seqs=seqs, limit=len(seqs))
         if missing := sorted(set(seqs) - {event.seq for event in existing}):
-            raise NotThere(f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them")
+            raise OperatorTargetNotFound(
+                f"no event {missing[0]} is dead in the outbox; `bothends dead list --outbox` shows them"
+            )
     events = yield from held_rows.dead(
         admin, seqs=seqs, limit=limit, reason=reason, older_than_s=older_than_s, name=name, discarded=discarded
     )
@@ -60,14 +62,16 @@ def keys(admin: AdminSteps, *, limit: int = 100) -> Steps[list[dict[str, Any]]]:
     return [_as_json(event) for event in (yield from held_rows.heads(admin, limit))]
 
 
-def request(admin: AdminSteps, seq: int, what: Request, actor: Actor) -> Steps[bool]:
+def request(admin: AdminSteps, seq: int, what: Request, actor: AuditActor) -> Steps[bool]:
     """Stores an operator's request, such as retry or discard, for one held event; a relay carries it out. Returns False if the
     same request was already stored."""
     if (held := (yield from held_rows.lock(admin, seq))) is None:
-        raise NotThere(f"no event {seq} is held in the outbox; `bothends dead list --outbox` shows them")
+        raise OperatorTargetNotFound(f"no event {seq} is held in the outbox; `bothends dead list --outbox` shows them")
     id_, source, state, asked = held
     if state == "behind":
-        raise Refused(f"event {seq} waits behind another of its key; act on that one: `bothends keys list --outbox`")
+        raise OperatorCommandRefused(
+            f"event {seq} waits behind another of its key; act on that one: `bothends keys list --outbox`"
+        )
     if asked == what:
         return False
     yield from held_rows.save_request(admin, seq, what)
@@ -80,7 +84,7 @@ def request(admin: AdminSteps, seq: int, what: Request, actor: Actor) -> Steps[b
 
 
 def request_key(
-    admin: AdminSteps, key: bytes, what: Literal["retry", "skip"], actor: Actor, *, topic: str | None = None
+    admin: AdminSteps, key: bytes, what: Literal["retry", "skip"], actor: AuditActor, *, topic: str | None = None
 ) -> Steps[str]:
     """Stores an operator's request to retry or skip the first held event of a key. Returns a sentence for the operator."""
     seq = yield from _head(admin, key, topic)
@@ -91,21 +95,21 @@ def request_key(
 def _head(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[int]:
     heads = yield from held_rows.heads_of_key(admin, key, topic)
     if not heads:
-        raise NotThere(f"no key {shown(key)!r} waits in the outbox; `bothends keys list --outbox` shows them")
+        raise OperatorTargetNotFound(f"no key {shown(key)!r} waits in the outbox; `bothends keys list --outbox` shows them")
     if len(heads) > 1:
-        raise Refused(f"key {shown(key)!r} waits in {', '.join(heads)}; say which with --topic")
+        raise OperatorCommandRefused(f"key {shown(key)!r} waits in {', '.join(heads)}; say which with --topic")
     [seq] = heads.values()
     return seq
 
 
-def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: Actor, *, topic: str | None = None) -> Steps[str]:
+def replace(admin: AdminSteps, key: bytes, body: bytes | None, actor: AuditActor, *, topic: str | None = None) -> Steps[str]:
     """Replaces the body of a key's first held event, keeps its id, and requests a retry.
 
     Raises OperatorCommandRefused unless the event is dead, since a relay may have a copy of any other event in memory.
     """
     seq = yield from _head(admin, key, topic)
     if (event := (yield from held_rows.lock_dead(admin, seq))) is None:
-        raise Refused(f"event {seq} is still being tried; replace it once it is dead")
+        raise OperatorCommandRefused(f"event {seq} is still being tried; replace it once it is dead")
     id_, old = event
     yield from held_rows.replace_body(admin, seq, body)
     yield from audit(

@@ -6,11 +6,11 @@ from collections import deque
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.status_types import AppStatus, ConsumerStatus, ForecastStatus
 from bothends.errors import PublishError
 
-__all__ = ["Forecast", "History", "forecasts", "totals"]
+__all__ = ["CapacityForecast", "StatusHistory", "forecasts", "totals"]
 
 _APART_S, _KEPT_S = 2.0, 900.0
 _TREND_S, _TREND_MIN_S = 120.0, 10.0
@@ -18,7 +18,7 @@ _SOON_S = 2 * 86_400.0
 """Forecasts look no further ahead than this, since rates change."""
 
 
-class Forecast(NamedTuple):
+class CapacityForecast(NamedTuple):
     """A limit that is reached in ``in_s`` seconds if the rates stay."""
 
     where: str
@@ -47,7 +47,7 @@ def totals(numbers: AppStatus) -> dict[str, int | None]:
     }
 
 
-class History:
+class StatusHistory:
     """The status figures of the last 15 minutes, by (figure, consumer). The consumer is "" for a total. Not thread-safe."""
 
     def __init__(self) -> None:
@@ -82,19 +82,19 @@ class History:
         return (d - a) / length_s if a < b < c < d or a > b > c > d else None
 
 
-def forecasts(console: Console, numbers: AppStatus, history: History) -> list[Forecast]:
+def forecasts(console: AdminSession, numbers: AppStatus, history: StatusHistory) -> list[CapacityForecast]:
     """Returns the limits that consumers reach within two days at the present rates, the nearest first."""
     predictions = [forecast for consumer in numbers["consumers"] for forecast in _of_consumer(console, consumer, history)]
     return sorted((forecast for forecast in predictions if forecast.in_s <= _SOON_S), key=lambda forecast: forecast.in_s)
 
 
-def _of_consumer(console: Console, status: ConsumerStatus, history: History) -> Iterator[Forecast]:
+def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusHistory) -> Iterator[CapacityForecast]:
     name = status["consumer"]
     if (declared := console.declared(name)) is None:
         return
     most = console.app.settings[declared.service.name].parked_max
     if (parks := history.growth_per_s("parked", name) or 0) > 0 and status["parked"] < most:
-        yield Forecast(
+        yield CapacityForecast(
             name, f"it stops taking new messages, at {most:,} parked ones (parked_max)", (most - status["parked"]) / parks
         )
     if status["lag"] and (grows := history.growth_per_s("lag", name) or 0) > 0:
@@ -106,7 +106,7 @@ def _of_consumer(console: Console, status: ConsumerStatus, history: History) -> 
             if keep_s:
                 # The number of events that arrive within one retention period.
                 kept = keep_s * (grows + status["processed_per_s"])
-                yield Forecast(
+                yield CapacityForecast(
                     name,
                     f"the broker may delete unread events of {topic} (its retention)",
                     max(0.0, (kept - status["lag"]) / grows),

@@ -6,34 +6,36 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.health import HealthFinding
 from bothends.core.display import amount
 from bothends.core.message_names import TASK_TYPE
-from bothends.stores.consumers import Recorded, functions_of
-from bothends.stores.operations.owed import Owed, find_owed
+from bothends.stores.consumers import StoredConsumer, functions_of
+from bothends.stores.operations.owed import FutureWorkKind, find_owed
 
 __all__ = ["REMEDY", "describe_owed", "left_by", "read_all", "stranded"]
 
-OwedByDatabase = Mapping[Database, Mapping[Owed, int]]
+OwedByDatabase = Mapping[AdminDatabase, Mapping[FutureWorkKind, int]]
 REMEDY = (
     "declare the consumer or task queue again until that work is done, or cancel the work; `bothends scheduled list` and "
     "`bothends sagas list` show it"
 )
 
 
-def read_all(databases: Sequence[Database]) -> OwedByDatabase:
+def read_all(databases: Sequence[AdminDatabase]) -> OwedByDatabase:
     return {database: database.ask(find_owed(database.store.admin, whole=True)) for database in databases}
 
 
-def describe_owed(owed: Mapping[Owed, int]) -> str:
+def describe_owed(owed: Mapping[FutureWorkKind, int]) -> str:
     parts = [
         amount(count, work.kind) + (f" for {work.type} in {work.topic}" if work.topic else "") for work, count in owed.items()
     ]
     return ", ".join(parts[:5]) + (", and more" if len(parts) > 5 else "")
 
 
-def left_by(console: Console, database: Database, row: Recorded, owed: OwedByDatabase) -> Counter[Owed]:
+def left_by(
+    console: AdminSession, database: AdminDatabase, row: StoredConsumer, owed: OwedByDatabase
+) -> Counter[FutureWorkKind]:
     """Counts the pending work of a consumer that was removed from the code: its own work items, and events that only it would
     handle."""
     types = database.ask(functions_of(database.store.admin, row.id))  # Empty if an early release has run the consumer.
@@ -44,7 +46,7 @@ def left_by(console: Console, database: Database, row: Recorded, owed: OwedByDat
     )
 
 
-def stranded(console: Console, gone: Collection[str], owed: OwedByDatabase) -> list[HealthFinding]:
+def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase) -> list[HealthFinding]:
     """Finds the pending work of the removed consumers ``gone``, and calls for a task queue that is not declared. Other events
     without a handler are not reported, since another application may read their topic."""
     rows = [(database, row) for database in owed for row, _, _ in console.owned(database) if row.name in gone]
@@ -64,12 +66,12 @@ def stranded(console: Console, gone: Collection[str], owed: OwedByDatabase) -> l
     ]
 
 
-def _without_handler(console: Console, owed: OwedByDatabase) -> Counter[Owed]:
+def _without_handler(console: AdminSession, owed: OwedByDatabase) -> Counter[FutureWorkKind]:
     handled = {
         (topic, type)
         for consumer in console.app.declared()
         for topic in (*consumer.topics, *consumer.bands)
         for type in consumer.handlers
     }
-    every = sum(map(Counter, owed.values()), Counter[Owed]())
+    every = sum(map(Counter, owed.values()), Counter[FutureWorkKind]())
     return Counter({work: count for work, count in every.items() if work.topic and (work.topic, work.type) not in handled})

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from bothends.admin import troubles
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.status_types import ConsumerStatus
 from bothends.admin.topics import declared, has_manifests, in_use
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
@@ -14,15 +14,15 @@ from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.refusing import check_consumer, check_order
 from bothends.codecs.manifests import group_for, topic_for
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.events import queue_of
-from bothends.repairs.errors import Refused
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Consumer, Service
 from bothends.service.verifiable import manifest_topics
-from bothends.stores.consumers import Recorded
+from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations import outbox_counts
-from bothends.stores.troubles import Trouble, backlog_old
+from bothends.stores.troubles import HealthProblem, backlog_old
 from bothends.worker.line_duties import PAUSING_KEYS
 
 __all__ = [
@@ -52,7 +52,7 @@ class ConsumerQueue(NamedTuple):
     topic: str
 
 
-def consumer_queues(console: Console, service: str | None) -> Iterator[ConsumerQueue]:
+def consumer_queues(console: AdminSession, service: str | None) -> Iterator[ConsumerQueue]:
     """Yields the queue of each declared consumer for each of its topics. Yields none for a broker with positions."""
     for consumer in console.app.declared(service):
         for topic in consumer.topics:
@@ -62,7 +62,7 @@ def consumer_queues(console: Console, service: str | None) -> Iterator[ConsumerQ
                 yield ConsumerQueue(queues, consumer, console.group(consumer), topic)
 
 
-def manifest_queues(console: Console, service: str | None) -> Iterator[ConsumerQueue]:
+def manifest_queues(console: AdminSession, service: str | None) -> Iterator[ConsumerQueue]:
     """Yields each consumer's queues for manifests, for the topics for which this application sends manifests or the broker
     already has some."""
     planned = list(consumer_queues(console, service))
@@ -93,7 +93,7 @@ def unread(consumer: Consumer, group: str, broker: Broker, note: Callable[[str],
         return {}
 
 
-def check_no_relay(console: Console, planned: Sequence[ConsumerQueue]) -> None:
+def check_no_relay(console: AdminSession, planned: Sequence[ConsumerQueue]) -> None:
     """Raises OperatorCommandRefused if a relay could publish to a new topic before its queues exist: those events would reach
     no consumer."""
     missing = [
@@ -108,20 +108,22 @@ def check_no_relay(console: Console, planned: Sequence[ConsumerQueue]) -> None:
         except (ConfigError, StoreUnavailable):  # The broker may be set up before any database exists.
             continue
         if database.ask(outbox_counts.has_live_relay(database.store.admin)):
-            raise Refused(
+            raise OperatorCommandRefused(
                 f"a relay of {service.name} is alive, and would publish to {missing[0]} before its queues exist, "
                 f"which loses those events; stop the relays, run this command, and start them again"
             )
 
 
-def has_foreign_positions(console: Console, service: Service, row: Recorded) -> bool:
+def has_foreign_positions(console: AdminSession, service: Service, row: StoredConsumer) -> bool:
     """Returns whether the consumer's positions at the broker belong to another database, of which this one is a copy. Positions
     that are stored in the database itself were copied with it, and do not count."""
     database = console.database(service)
     return row.is_copy(database.ask(database.store.inbox.database())) and not isinstance(console.broker(service), RecordsBroker)
 
 
-def left_behind(console: Console, service: Service, row: Recorded, *, adopt: bool = False) -> dict[str, int | None] | None:
+def left_behind(
+    console: AdminSession, service: Service, row: StoredConsumer, *, adopt: bool = False
+) -> dict[str, int | None] | None:
     """Returns ``{"queued": count}``: the messages that ``forget`` would delete at the broker. The count is None if the broker
     does not report it, and the dict is empty if the consumer has no queues.
 
@@ -147,7 +149,7 @@ def left_behind(console: Console, service: Service, row: Recorded, *, adopt: boo
     return {"queued": None if any(state.waiting is None for state in states) else sum(state.waiting or 0 for state in states)}
 
 
-def resources(console: Console, service: str | None, note: Callable[[str], object]) -> list[Resource]:
+def resources(console: AdminSession, service: str | None, note: Callable[[str], object]) -> list[Resource]:
     """Returns the broker resources that must exist for the application's topics. Raises ConfigError for a broker with
     positions, which needs only the topics."""
     required: list[Resource] = []
@@ -202,7 +204,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
     problems = [old for state in states if (old := backlog_old(state.name, backlog_age_s(consumer, state), state.keep_s))]
     if gaps:
         problems.append(
-            Trouble(
+            HealthProblem(
                 "topic_unavailable",
                 f"the lag is unknown: {', '.join(gaps)}",
                 "`bothends topics check` says why; `bothends topics create` makes the consumer's own queues, and the program "
@@ -217,7 +219,7 @@ def backlog(consumer: ConsumerStatus, broker: Broker) -> float:
     return max((state.oldest_s or 0.0 for state in states), default=0.0)
 
 
-def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s: float) -> Iterator[Risk]:
+def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s: float) -> Iterator[ConfigurationRisk]:
     """Yields the risks of a consumer's queues, which must keep their messages for ``outage_s`` seconds."""
     try:
         check_consumer(consumer, broker)
@@ -230,21 +232,23 @@ def risks(consumer: Consumer, group: Callable[[], str], broker: Broker, outage_s
         if (state := queues.state(group(), topic)) is not None:
             yield from _queue_risks(consumer, state, outage_s)
         elif queue_of(topic) is None:
-            yield Risk("error", "queue", f"it has no queue for {topic}", "run `bothends topics create`")
+            yield ConfigurationRisk("error", "queue", f"it has no queue for {topic}", "run `bothends topics create`")
     if consumer.topics and not broker.features.positions:
         yield from _unread_queue_risks(consumer, group(), broker)
 
 
-def _unread_queue_risks(consumer: Consumer, group: str, broker: Broker) -> Iterator[Risk]:
+def _unread_queue_risks(consumer: Consumer, group: str, broker: Broker) -> Iterator[ConfigurationRisk]:
     notes: list[str] = []
     for topic, state in unread(consumer, group, broker, notes.append).items():
-        yield Risk(
+        yield ConfigurationRisk(
             "warning", "unread-queue", f"it no longer reads {topic}, and its queue {state.name} goes on filling", UNREAD_FIX
         )
-    yield from (Risk("unknown", "unread-queue", note, "run this command with the right to list queues") for note in notes)
+    yield from (
+        ConfigurationRisk("unknown", "unread-queue", note, "run this command with the right to list queues") for note in notes
+    )
 
 
-def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[Risk]:
+def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequence[ConfigurationRisk]:
     queue_risks = list(state.risks)
     if state.broken:
         queue_risks.append(_refused(ConfigError(f"{state.name}: {state.broken}")))
@@ -257,7 +261,7 @@ def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequ
         queue_risks.append(state.disorder._replace(level="error"))
     if state.keep_s is not None and state.keep_s < outage_s:
         queue_risks.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "retention",
                 f"{state.name} keeps events for {state.keep_s / 3600:.3g} h, so a longer outage loses them",
@@ -267,6 +271,6 @@ def _queue_risks(consumer: Consumer, state: QueueState, outage_s: float) -> Sequ
     return queue_risks
 
 
-def _refused(error: ConfigError) -> Risk:
+def _refused(error: ConfigError) -> ConfigurationRisk:
     what, _, fix = str(error).partition("; ")
-    return Risk("error", "queue", what, fix or "`bothends topics resources` shows the settings that it needs")
+    return ConfigurationRisk("error", "queue", what, fix or "`bothends topics resources` shows the settings that it needs")

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.asking.reply_rows import is_over
-from bothends.repairs.redrive import READ_MAX, REFUSABLE, Decision, refusal, sorting
+from bothends.repairs.redrive import READ_MAX, REFUSABLE, UnknownEffectDecision, refusal, sorting
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
-__all__ = ["Preview", "expired_requests", "preview"]
+__all__ = ["RedrivePreview", "expired_requests", "preview"]
 
 
-class Preview(NamedTuple):
+class RedrivePreview(NamedTuple):
     """The predicted result of a redrive. The id of each dead letter appears in exactly one field."""
 
     ready: list[int]
@@ -32,12 +32,12 @@ class Preview(NamedTuple):
 
 
 def preview(
-    console: Console,
+    console: AdminSession,
     admin: AdminSteps,
     letters: Sequence[DeadLetter],
-    decisions: Mapping[str, Decision],
+    decisions: Mapping[str, UnknownEffectDecision],
     read_max: int = READ_MAX,
-) -> Steps[Preview]:
+) -> Steps[RedrivePreview]:
     """Classifies ``letters`` by what a redrive with these ``decisions`` would do with them now."""
     inbox = yield from dead_letter_rows.inbox_matches(admin, [letter.id for letter in letters])
     over = set((yield from expired_requests(console, admin, letters)))
@@ -57,10 +57,10 @@ def preview(
             runs.append(letter)
     parts = yield from sorting(admin, console.broker_of, runs, read_max)
     ready, overtaken = ([letter.id for letter in group] for group in (parts.ready, parts.overtaken))
-    return Preview(ready, overtaken, refused, needless, expired, parts.unsure)
+    return RedrivePreview(ready, overtaken, refused, needless, expired, parts.unsure)
 
 
-def expired_requests(console: Console, admin: AdminSteps, letters: Sequence[DeadLetter]) -> Steps[list[int]]:
+def expired_requests(console: AdminSession, admin: AdminSteps, letters: Sequence[DeadLetter]) -> Steps[list[int]]:
     """Returns the ids of the dead letters that are requests, and whose deadline would keep them from being carried out."""
     declared = {name: console.declared(name) for name in {letter.consumer for letter in letters}}
     commands = {(name, type_) for name, consumer in declared.items() if consumer is not None for type_ in consumer.commands}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.health import HealthFinding
 from bothends.admin.topics import known_events
 from bothends.codecs.requests import FAILED
@@ -46,7 +46,7 @@ def _describe_state(row: RequestRow) -> str:
     return "failed" if row.reply_type == FAILED else "answered"
 
 
-def command_findings(console: Console, service: str | None, unreachable: set[str]) -> list[HealthFinding]:
+def command_findings(console: AdminSession, service: str | None, unreachable: set[str]) -> list[HealthFinding]:
     """Finds commands without a receiver in the application, and requests of the last hour that got no reply at all. Skips the
     databases of the services in ``unreachable``."""
     app = console.app

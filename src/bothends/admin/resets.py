@@ -9,26 +9,26 @@ from datetime import datetime
 from functools import partial
 from typing import NamedTuple
 
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.topics import has_manifests
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
 from bothends.codecs import resent
 from bothends.codecs.cloudevents import from_record
-from bothends.core.liveness import SessionWatch
+from bothends.core.liveness import FrozenSessionDetector
 from bothends.errors import ConfigError, Undecodable
 from bothends.legacy.formats import as_carried
 from bothends.message import Message, Record, RecordPosition
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store, answered
 from bothends.stores.carried_over import carried
-from bothends.stores.consumers import Recorded
+from bothends.stores.consumers import StoredConsumer
 from bothends.stores.received_manifests import verify_from_now
 from bothends.stores.steps import Steps
 
-__all__ = ["LOOKED_AT_MAX", "Effect", "Move", "effect", "moves", "reset", "target"]
+__all__ = ["LOOKED_AT_MAX", "OffsetResetPreview", "PartitionOffsetChange", "effect", "moves", "reset", "target"]
 
 LOOKED_AT_MAX = 100_000
 """Largest number of records that are read to predict the result of a reset."""
@@ -37,7 +37,7 @@ _LOOK_S, _WATCH_LEASE_S = 0.1, 4.0
 Note = Callable[[], Steps[None]]
 
 
-class Move(NamedTuple):
+class PartitionOffsetChange(NamedTuple):
     """One partition, and the offset to which its position moves."""
 
     lag: Lag
@@ -46,14 +46,14 @@ class Move(NamedTuple):
     def as_json(self) -> dict[str, object]:
         return self.lag.as_json() | {"to": self.to}
 
-    def recovers(self, consumer: Recorded) -> bool:
+    def recovers(self, consumer: StoredConsumer) -> bool:
         """Returns whether this change recovers from a position that the broker has lost, so that it is unknown which records
         the consumer has read."""
         position = self.lag.position
         return self.lag.topic in consumer.topics and (position < 0 or (self.to < position and not self.lag.has(position)))
 
 
-class Effect(NamedTuple):
+class OffsetResetPreview(NamedTuple):
     """Counts what a reset would do with the records between the old and the new positions."""
 
     again: int = 0
@@ -89,7 +89,9 @@ def target(text: str) -> StartAt | int:
     return StartAt(at)
 
 
-def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt | int, partition: int | None) -> list[Move]:
+def moves(
+    broker: Broker, consumer: StoredConsumer, topics: Sequence[str], to: StartAt | int, partition: int | None
+) -> list[PartitionOffsetChange]:
     """Returns the old and the new position of each partition that is not yet at the target."""
     lags = [lag for lag in broker.lag(consumer.group, topics) if partition in (None, lag.partition)]
     if not lags:
@@ -106,11 +108,17 @@ def moves(broker: Broker, consumer: Recorded, topics: Sequence[str], to: StartAt
         starts = {Partition(lag.topic, lag.partition): to}
     else:
         starts = broker.starts(topics, to)
-    changes = [Move(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
+    changes = [PartitionOffsetChange(lag, starts[Partition(lag.topic, lag.partition)]) for lag in lags]
     return [move for move in changes if move.lag.position != move.to]
 
 
-def effect(database: Database, broker: Broker, consumer: Recorded, declared: Consumer | None, moves: Sequence[Move]) -> Effect:
+def effect(
+    database: AdminDatabase,
+    broker: Broker,
+    consumer: StoredConsumer,
+    declared: Consumer | None,
+    moves: Sequence[PartitionOffsetChange],
+) -> OffsetResetPreview:
     """Predicts what a position reset would do. Reads the records between the old and the new positions, at most
     ``LOOKED_AT_MAX``, and looks them up in the inbox."""
     admin = database.store.admin
@@ -130,7 +138,7 @@ def effect(database: Database, broker: Broker, consumer: Recorded, declared: Con
             before = lag.high
         for page in pages(broker, lag.topic, lag.partition, min(before, to), max(before, to)):
             if looked_at >= LOOKED_AT_MAX:
-                return Effect(whole=False, **counts)
+                return OffsetResetPreview(whole=False, **counts)
             looked_at += len(page)
             messages = [_message(declared, record if note is None else note.as_then(record)) for record in page]
             names = [None if message is None else (message.source, message.id) for message in messages]
@@ -147,7 +155,7 @@ def effect(database: Database, broker: Broker, consumer: Recorded, declared: Con
                 counts.update(dropped=len(page) - len(new), again=len(unknown) - old, doubtful=old)
             else:
                 counts.update(dropped=len(page) - len(new), again=len(unknown), forgotten=old)
-    return Effect(whole=True, **counts)
+    return OffsetResetPreview(whole=True, **counts)
 
 
 def _message(declared: Consumer | None, record: Record) -> Message | None:
@@ -160,7 +168,12 @@ def _message(declared: Consumer | None, record: Record) -> Message | None:
 
 
 def reset(
-    database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], actor: Actor, to: StartAt | int
+    database: AdminDatabase,
+    broker: Broker,
+    consumer: StoredConsumer,
+    moves: Sequence[PartitionOffsetChange],
+    actor: AuditActor,
+    to: StartAt | int,
 ) -> None:
     """Sets a consumer's positions, and writes the audit row. Skipped events do not count as missing. Records that are read
     again after their position was lost are marked as old copies. ``to`` is the target of the ``moves``.
@@ -169,7 +182,7 @@ def reset(
     such as that of a frozen worker, is prevented from committing afterwards, since it would commit out of order.
     """
     if busy := _busy_workers(database, consumer):
-        raise Refused(
+        raise OperatorCommandRefused(
             f"a handler of {consumer.name} still runs in {', '.join(busy[:3])} (host:process:start); stop its workers, and "
             "wait until they have ended"
         )
@@ -194,14 +207,14 @@ def reset(
     database.transact(lambda: audit(database.store.admin, actor, "consumers reset", consumer.name, detail))
 
 
-def _busy_workers(database: Database, consumer: Recorded) -> list[str]:
+def _busy_workers(database: AdminDatabase, consumer: StoredConsumer) -> list[str]:
     """Returns the workers that are running a handler of the consumer.
 
     Behind a pooler, a killed worker looks busy until some process has observed that its heartbeat has stopped. All other
     observers may be stopped, so this function watches until each heartbeat has changed or is gone.
     """
     store = database.store
-    watch = SessionWatch(_WATCH_LEASE_S)
+    watch = FrozenSessionDetector(_WATCH_LEASE_S)
     began_s = time.monotonic()
     still = set(database.ask(store.sessions.heartbeats()))
     while True:
@@ -216,14 +229,18 @@ def _busy_workers(database: Database, consumer: Recorded) -> list[str]:
         still &= set(database.ask(store.sessions.heartbeats()))
 
 
-def _void_markers(store: Store, consumer: Recorded) -> Steps[None]:
+def _void_markers(store: Store, consumer: StoredConsumer) -> Steps[None]:
     runs = yield from store.inbox.markers(consumer.id, "")
     for worker in sorted({run.worker for run in runs}):
         yield from store.inbox.void(worker, [run.id for run in runs if run.worker == worker])
 
 
 def _steps_for_skipped_events(
-    database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move], target: StartAt | int
+    database: AdminDatabase,
+    broker: Broker,
+    consumer: StoredConsumer,
+    moves: Sequence[PartitionOffsetChange],
+    target: StartAt | int,
 ) -> list[Note]:
     """Returns the steps that record which events of one topic are skipped: their ids, or the time if they are too many.
     In a topic that is new to the consumer, the events before ``target`` that the broker has lost or removed are skipped too."""
@@ -242,7 +259,9 @@ def _steps_for_skipped_events(
     return [partial(answered.note_dropped, admin, consumer.id, page) for page in names] if whole else by_time
 
 
-def _steps_for_rewind(database: Database, broker: Broker, consumer: Recorded, moves: Sequence[Move]) -> list[Note]:
+def _steps_for_rewind(
+    database: AdminDatabase, broker: Broker, consumer: StoredConsumer, moves: Sequence[PartitionOffsetChange]
+) -> list[Note]:
     """Returns the steps that record that events of one topic are no longer skipped after a rewind. Events without a handler
     were never looked up in the inbox, so if there were any, verification starts again from now."""
     admin = database.store.admin

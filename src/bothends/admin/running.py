@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import ConsumerStatus, Run
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import amount, shown
-from bothends.core.start_markers import LONG_S, goes_on
+from bothends.core.start_markers import LONG_S, is_run_in_progress
 from bothends.service import Consumer
-from bothends.stores.common.running import MARKERS_MAX, Begun
-from bothends.stores.consumers import Recorded, by_name
+from bothends.stores.common.running import MARKERS_MAX, HandlerRunInProgress
+from bothends.stores.consumers import StoredConsumer, by_name
 
 __all__ = ["add_to_status", "longest_first", "runs", "traced", "which"]
 
@@ -22,7 +22,7 @@ _UNDECLARED_S = 3_600.0
 """The timeout that is assumed for a consumer that was removed from the code."""
 
 
-def runs(console: Console, database: Database, consumer: str | None = None, service: str | None = None) -> list[Run]:
+def runs(console: AdminSession, database: AdminDatabase, consumer: str | None = None, service: str | None = None) -> list[Run]:
     """Returns the handler runs in progress for the consumer with this full name, or for all consumers of the application or
     ``service`` in this database."""
     consumers = {row: declared for row, owner, declared in console.owned(database) if owner in console.app.chosen(service)}
@@ -33,7 +33,7 @@ def runs(console: Console, database: Database, consumer: str | None = None, serv
 
 
 def add_to_status(
-    console: Console, database: Database, own: dict[Recorded, Consumer | None], rows: list[ConsumerStatus]
+    console: AdminSession, database: AdminDatabase, own: dict[StoredConsumer, Consumer | None], rows: list[ConsumerStatus]
 ) -> None:
     """Adds to each consumer's status the number of handler runs in progress, and the longest of those that have lasted at least
     ``LONG_S``."""
@@ -45,7 +45,7 @@ def add_to_status(
         row["capped"] = capped_names(row)
 
 
-def traced(console: Console, database: Database, event_id: str) -> list[dict[str, Any]]:
+def traced(console: AdminSession, database: AdminDatabase, event_id: str) -> list[dict[str, Any]]:
     """Returns the long-running handler calls for one event, as entries of its trace."""
     return [
         {
@@ -72,7 +72,9 @@ def which(run: Run) -> str:
     return str(run["message_id"]) + (f" and {run['messages'] - 1} more" if run["messages"] > 1 else "")
 
 
-def _read(console: Console, database: Database, consumers: dict[Recorded, Consumer | None]) -> tuple[list[Run], bool]:
+def _read(
+    console: AdminSession, database: AdminDatabase, consumers: dict[StoredConsumer, Consumer | None]
+) -> tuple[list[Run], bool]:
     """Returns the runs in progress according to the start markers, and whether there may be more."""
     markers = database.ask(database.store.running.begun([row.id for row in consumers])) if consumers else []
     rows = {row.id: row for row in consumers}
@@ -80,7 +82,7 @@ def _read(console: Console, database: Database, consumers: dict[Recorded, Consum
     # A worker never runs a message twice at once. So if two markers name the same worker and messages, the older one is stale.
     for marker in {(begun.consumer, begun.worker, begun.names): begun for begun in reversed(markers)}.values():
         declared = consumers[row := rows[marker.consumer]]
-        if goes_on(
+        if is_run_in_progress(
             worker_lives=marker.worker_lives,
             names_call=marker.call is not None or len(marker.names) == 1,
             handled=marker.handled if declared is None or declared.inbox else None,
@@ -91,11 +93,11 @@ def _read(console: Console, database: Database, consumers: dict[Recorded, Consum
     return longest_first(active), len(markers) >= MARKERS_MAX
 
 
-def _longest_s(console: Console, declared: Consumer | None) -> float:
+def _longest_s(console: AdminSession, declared: Consumer | None) -> float:
     return _UNDECLARED_S if declared is None else 2 * (declared.timeout_s + console.app.settings[declared.service.name].lease_s)
 
 
-def _run(consumer: str, marker: Begun) -> Run:
+def _run(consumer: str, marker: HandlerRunInProgress) -> Run:
     """Converts a start marker to the status entry of a run. A marker without call details gives only the ids of its
     messages."""
     call = marker.call

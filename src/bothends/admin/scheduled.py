@@ -10,25 +10,32 @@ from typing import Literal, NamedTuple, TypedDict, get_args
 
 import msgspec
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.display import shown
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339, unix_of
 from bothends.errors import ConfigError
-from bothends.repairs.errors import NotThere
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.stores.common import tasks
 from bothends.stores.operations import scheduled_rows
 from bothends.stores.operations.queries import SCAN_MAX
-from bothends.stores.operations.scheduled_rows import LAST_S, Content, Entry, Kind, Position, Wanted
+from bothends.stores.operations.scheduled_rows import (
+    LAST_S,
+    Kind,
+    ScheduledEventContent,
+    ScheduledEventCursor,
+    ScheduledEventRow,
+    ScheduledEventSearchCriteria,
+)
 
 __all__ = [
-    "Found",
+    "ScheduledEventMatch",
     "Kind",
     "Page",
     "Places",
     "Scheduled",
-    "Search",
+    "ScheduledEventFilter",
     "State",
     "content_of",
     "described",
@@ -38,7 +45,7 @@ __all__ = [
     "version_of",
 ]
 
-Places = Mapping[Database, Sequence[str]]
+Places = Mapping[AdminDatabase, Sequence[str]]
 """The databases to search, each with the sources whose events to include."""
 State = Literal["waiting", "in_outbox", "task_cancelled"]
 _KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -76,7 +83,7 @@ class Page(TypedDict):
     notes: list[str]
 
 
-class Search(NamedTuple):
+class ScheduledEventFilter(NamedTuple):
     """Filters timers and delayed events by due time, key and name. Times are as an operator types them: with a zone, or as a
     duration from now."""
 
@@ -86,51 +93,53 @@ class Search(NamedTuple):
     name: str | None = None
 
 
-class Found(NamedTuple):
+class ScheduledEventMatch(NamedTuple):
     """A timer or a delayed event, with the database in which it was found."""
 
-    database: Database
-    entry: Entry
+    database: AdminDatabase
+    entry: ScheduledEventRow
 
 
-class _Cursor(NamedTuple):
+class _ScheduledListCursor(NamedTuple):
     """A position in the list of scheduled events, which is sorted by these fields. Without a ``position``, the list continues
     after everything that is due at ``due_s``."""
 
     due_s: float
     service: str = ""
     kind: str = ""
-    position: Position | None = None
+    position: ScheduledEventCursor | None = None
 
 
-def places(console: Console, databases: Sequence[Database], service: str | None = None, source: str | None = None) -> Places:
+def places(
+    console: AdminSession, databases: Sequence[AdminDatabase], service: str | None = None, source: str | None = None
+) -> Places:
     """Returns, for each database, the sources of the application's services, or only ``source`` if it is given. Other
     applications may share a database."""
     return {database: [source] if source else console.sources(database, service) for database in databases}
 
 
-def page(where: Places, search: Search, limit: int, after: str | None = None) -> Page:
+def page(where: Places, search: ScheduledEventFilter, limit: int, after: str | None = None) -> Page:
     """Returns one page of at most ``limit`` timers and delayed events, ordered by due time. The search is bounded, so it may
     stop early at ``searched_until``. Raises ConfigError for an invalid time or ``after``."""
     if not where:
         return {"scheduled": [], "next": None, "searched_until": None, "notes": []}
-    cursor = _decode_cursor(after) if after else _Cursor(-1.0)
+    cursor = _decode_cursor(after) if after else _ScheduledListCursor(-1.0)
     first = next(iter(where))
     now_s = first.ask(scheduled_rows.now_s(first.store.admin))
     since_s = max(cursor.due_s, _parse_time(search.since, now_s) if search.since else 0.0)
     until_s = _parse_time(search.until, now_s) if search.until else LAST_S
-    wanted = Wanted((), since_s, until_s, search.key, search.name)
+    wanted = ScheduledEventSearchCriteria((), since_s, until_s, search.key, search.name)
     end_s = min(database.ask(scheduled_rows.search_end(database.store.admin, wanted)) for database in where)
-    matches: list[Found] = []
+    matches: list[ScheduledEventMatch] = []
     for database, sources in where.items():
         wanted = wanted._replace(sources=sources, until_s=end_s)
         for kind in _KINDS:
             passed = _passed_by(cursor, database, kind) if since_s == cursor.due_s else None
             entries = database.ask(scheduled_rows.page(database.store.admin, kind, wanted, limit + 1, passed))
-            matches += [Found(database, entry) for entry in entries]
+            matches += [ScheduledEventMatch(database, entry) for entry in entries]
     matches.sort(key=lambda match: (match.entry.due_s, match.database.name, match.entry.kind))
     is_cut = len(matches) <= limit and end_s < until_s
-    following = _cursor_of(matches[limit - 1]) if len(matches) > limit else _Cursor(end_s) if is_cut else None
+    following = _cursor_of(matches[limit - 1]) if len(matches) > limit else _ScheduledListCursor(end_s) if is_cut else None
     return {
         "scheduled": described(matches[:limit]),
         "next": None if following is None else base64.urlsafe_b64encode(msgspec.json.encode(following)).decode(),
@@ -144,22 +153,26 @@ def page(where: Places, search: Search, limit: int, after: str | None = None) ->
     }
 
 
-def _passed_by(cursor: _Cursor, database: Database, kind: Kind) -> Position | Literal["all"] | None:
+def _passed_by(
+    cursor: _ScheduledListCursor, database: AdminDatabase, kind: Kind
+) -> ScheduledEventCursor | Literal["all"] | None:
     """Returns which of the entries at the cursor's time are on earlier pages."""
     if cursor.position is None or (database.name, kind) < (cursor.service, cursor.kind):
         return "all"
     return cursor.position if (database.name, kind) == (cursor.service, cursor.kind) else None
 
 
-def _cursor_of(match: Found) -> _Cursor:
+def _cursor_of(match: ScheduledEventMatch) -> _ScheduledListCursor:
     entry = match.entry
-    return _Cursor(entry.due_s, match.database.name, entry.kind, Position(entry.seq, entry.source, entry.timer or ""))
+    return _ScheduledListCursor(
+        entry.due_s, match.database.name, entry.kind, ScheduledEventCursor(entry.seq, entry.source, entry.timer or "")
+    )
 
 
-def _decode_cursor(text: str) -> _Cursor:
+def _decode_cursor(text: str) -> _ScheduledListCursor:
     wrong = ConfigError(f"{text[:40]!r} names no page; give `next` of the page before as it is, or begin again")
     try:
-        cursor = msgspec.json.decode(base64.urlsafe_b64decode(text), type=_Cursor)
+        cursor = msgspec.json.decode(base64.urlsafe_b64decode(text), type=_ScheduledListCursor)
     except (ValueError, msgspec.DecodeError) as error:
         raise wrong from error
     seq, source, timer = cursor.position or (0, "", "")
@@ -183,7 +196,7 @@ def _parse_time(text: str, now_s: float) -> float:
     return min(max(time.timestamp(), 0.0), LAST_S)
 
 
-def find(where: Places, id: str | None, timer: str | None, version: str = "") -> Found | None:
+def find(where: Places, id: str | None, timer: str | None, version: str = "") -> ScheduledEventMatch | None:
     """Returns the timer with the name ``timer``, or else the first scheduled event with this id. Raises ConfigError if several
     sources have a match.
 
@@ -200,37 +213,41 @@ def find(where: Places, id: str | None, timer: str | None, version: str = "") ->
     return next(iter(matches), None)
 
 
-def _search(where: Places, id: str | None, timer: str | None, due_s: float | None) -> list[Found]:
-    matches: list[Found] = []
+def _search(where: Places, id: str | None, timer: str | None, due_s: float | None) -> list[ScheduledEventMatch]:
+    matches: list[ScheduledEventMatch] = []
     for database, sources in where.items():
         admin = database.store.admin
         entries = [] if timer is None else database.ask(scheduled_rows.with_timer_name(admin, sources, timer))
         if not entries and id is not None:
-            wanted = Wanted(sources) if due_s is None else Wanted(sources, due_s - 0.001, due_s + 0.001)
+            wanted = (
+                ScheduledEventSearchCriteria(sources)
+                if due_s is None
+                else ScheduledEventSearchCriteria(sources, due_s - 0.001, due_s + 0.001)
+            )
             entries = database.ask(scheduled_rows.with_id(admin, _KINDS, wanted, id))
-        matches += [Found(database, entry) for entry in entries]
+        matches += [ScheduledEventMatch(database, entry) for entry in entries]
     return matches
 
 
-def version_of(entry: Entry) -> str:
+def version_of(entry: ScheduledEventRow) -> str:
     """Returns a token for the current state of a timer or delayed event. It changes when a timer is set again, but not when a
     relay moves an event between tables."""
     return f"{entry.due_s:.6f}-{zlib.crc32(repr((entry.id, entry.source, entry.time)).encode()):08x}"
 
 
-def content_of(match: Found) -> Content:
+def content_of(match: ScheduledEventMatch) -> ScheduledEventContent:
     """Returns the redacted body and headers of a timer or delayed event. Raises OperatorTargetNotFound if it has gone
     meanwhile."""
     content = match.database.ask(scheduled_rows.content_of(match.database.store.admin, match.entry))
     if content is None:
-        raise NotThere("it has just been published, cancelled or set again; look at the list again")
+        raise OperatorTargetNotFound("it has just been published, cancelled or set again; look at the list again")
     return content
 
 
-def described(matches: Sequence[Found]) -> list[Scheduled]:
+def described(matches: Sequence[ScheduledEventMatch]) -> list[Scheduled]:
     databases = dict.fromkeys(match.database for match in matches)
     now_s = {database: database.ask(scheduled_rows.now_s(database.store.admin)) for database in databases}
-    cancelled: set[tuple[Database, str, str]] = set()
+    cancelled: set[tuple[AdminDatabase, str, str]] = set()
     for database in databases:
         if ids := [entry.id for entry_database, entry in matches if entry_database is database and entry.type == TASK_TYPE]:
             cancelled |= {(database, *call) for call in database.ask(tasks.cancelled(database.store.admin, ids))}
@@ -256,7 +273,7 @@ def described(matches: Sequence[Found]) -> list[Scheduled]:
     ]
 
 
-def _state_of(entry: Entry, *, is_cancelled: bool) -> State:
+def _state_of(entry: ScheduledEventRow, *, is_cancelled: bool) -> State:
     if is_cancelled:
         return "task_cancelled"
     return "in_outbox" if entry.table == "outbox" else "waiting"

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Any, NamedTuple
 
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.config.resolving import need_database
 from bothends.config.urls import mask
 from bothends.core.display import amount, size
@@ -15,7 +15,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.table_contents import RowKind, count_lost_contents
 from bothends.stores.steps import Steps, run
 
-__all__ = ["Tables", "apply", "losses", "not_rolling", "tables_of"]
+__all__ = ["SchemaMigrationTarget", "apply", "losses", "not_rolling", "tables_of"]
 
 _NOUNS: dict[RowKind, tuple[str, str | None]] = {
     "unpublished": ("unpublished event", None),
@@ -34,7 +34,7 @@ _NOUNS: dict[RowKind, tuple[str, str | None]] = {
 _LATER = "the tables and columns of the later versions, with their contents"
 
 
-class Tables(NamedTuple):
+class SchemaMigrationTarget(NamedTuple):
     """The bothends tables in one database schema, as the target of schema commands."""
 
     service: str
@@ -44,13 +44,15 @@ class Tables(NamedTuple):
     """Whether ``relay_source`` is ``message``."""
 
 
-def tables_of(app: App, service: str | None) -> list[Tables]:
+def tables_of(app: LoadedApplication, service: str | None) -> list[SchemaMigrationTarget]:
     """Returns each outbox of the application, or of one service, once."""
-    tables: dict[tuple[str, str], Tables] = {}
+    tables: dict[tuple[str, str], SchemaMigrationTarget] = {}
     for chosen in app.chosen(service):
         key = (need_database(app.settings[chosen.name]), chosen.schema)
         if key not in tables:
-            tables[key] = Tables(chosen.name, open_store(*key), app.settings[chosen.name].relay_source == "message")
+            tables[key] = SchemaMigrationTarget(
+                chosen.name, open_store(*key), app.settings[chosen.name].relay_source == "message"
+            )
     return list(tables.values())
 
 
@@ -64,7 +66,7 @@ def not_rolling(stores: Sequence[Store], to: int | None) -> list[str]:
     ]
 
 
-def apply(tables: Tables, to: int | None) -> dict[str, Any]:
+def apply(tables: SchemaMigrationTarget, to: int | None) -> dict[str, Any]:
     """Migrates the tables to version ``to``, or to the newest.
 
     If ``relay_source`` is ``message``, also creates the replication slot, so that messages added before the first relay runs

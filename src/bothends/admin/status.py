@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.admin import failovers, lag, limits, running, troubles, warnings
-from bothends.admin.console import Console, Database, WrongTables
+from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.hooks import StatusHooks
@@ -35,7 +35,7 @@ from bothends.stores.consumers import (
     one_of_each_name,
 )
 from bothends.stores.operations import consumer_counts
-from bothends.stores.operations.owed import Owed, find_owed
+from bothends.stores.operations.owed import FutureWorkKind, find_owed
 from bothends.stores.troubles import OUTBOX, noted
 
 __all__ = ["consumer_status", "outbox_status", "read", "unread"]
@@ -43,11 +43,11 @@ __all__ = ["consumer_status", "outbox_status", "read", "unread"]
 _TABLES_FIX = "`bothends schema status` shows the details"
 
 
-def read(console: Console, service: str | None, hooks: StatusHooks) -> AppStatus:
+def read(console: AdminSession, service: str | None, hooks: StatusHooks) -> AppStatus:
     """Reads the status of the application, or of one service: ``outboxes``, ``consumers``, ``abandoned`` groups, what is
     ``left_behind``, ``warnings``, and what is ``unknown``. Consumers that only ``inbox.add`` has used are listed as ``loops``;
     they have neither lag nor workers."""
-    builder = _Reading(console, service, hooks)
+    builder = _AppStatusBuilder(console, service, hooks)
     for chosen in console.app.chosen(service):
         builder.add_service(chosen)
     return builder.finish()
@@ -69,10 +69,10 @@ def unread(app: str, unknown: Sequence[HealthFinding]) -> AppStatus:
     }
 
 
-class _Reading:
+class _AppStatusBuilder:
     """Collects the parts of one status, service by service. Services may share a database or a broker."""
 
-    def __init__(self, console: Console, chosen: str | None, hooks: StatusHooks) -> None:
+    def __init__(self, console: AdminSession, chosen: str | None, hooks: StatusHooks) -> None:
         self._console = console
         self._chosen = chosen
         self._hooks = hooks
@@ -83,9 +83,9 @@ class _Reading:
         self._warnings: list[HealthFinding] = []
         self._unknown: list[HealthFinding] = []
         self._brokers: list[Broker] = []
-        self._outbox_databases: list[Database] = []
-        self._consumer_databases: dict[str, Database] = {}
-        self._owed: dict[Database, dict[Owed, int]] = {}
+        self._outbox_databases: list[AdminDatabase] = []
+        self._consumer_databases: dict[str, AdminDatabase] = {}
+        self._owed: dict[AdminDatabase, dict[FutureWorkKind, int]] = {}
 
     def add_service(self, service: Service) -> None:
         try:
@@ -130,7 +130,7 @@ class _Reading:
             "warnings": [finding.as_json() for finding in self._warnings],
         }
 
-    def _read_outbox(self, service: Service, database: Database) -> OutboxStatus:
+    def _read_outbox(self, service: Service, database: AdminDatabase) -> OutboxStatus:
         """Reads the status of a service's outbox. Also collects the pending work and the messages of undeclared consumers in
         its database."""
         outbox = database.ask(outbox_status(database.store.admin))
@@ -141,7 +141,7 @@ class _Reading:
         self._warnings += strangers
         return {"name": service.name, "database": mask(database.store.url), **outbox}
 
-    def _add_warnings(self, service: Service, database: Database, *, with_outbox: bool) -> None:
+    def _add_warnings(self, service: Service, database: AdminDatabase, *, with_outbox: bool) -> None:
         app = self._console.app
         full_names = {
             name: app.full_name(consumer) for consumer in app.declared(service.name) for name in self._console.names(consumer)
@@ -161,7 +161,7 @@ class _Reading:
             self._unknown.append(unreachable(service.name, description))
         return None
 
-    def _add_consumer(self, consumer: ConsumerStatus, database: Database, broker: Broker | None) -> None:
+    def _add_consumer(self, consumer: ConsumerStatus, database: AdminDatabase, broker: Broker | None) -> None:
         declared = self._console.declared(consumer["consumer"]) if consumer["declared"] else None
         if declared is not None:
             consumer["runbook"] = declared.runbook
@@ -175,7 +175,7 @@ class _Reading:
 
 
 def _find_left_behind(
-    console: Console, database: Database, service: str | None
+    console: AdminSession, database: AdminDatabase, service: str | None
 ) -> tuple[list[HealthFinding], list[HealthFinding]]:
     """Returns findings and warnings about messages of consumers that belong to no service of this application. Ignores
     consumers of this application's services that have another database URL: it may lead to this database with another role, or
@@ -186,7 +186,7 @@ def _find_left_behind(
     return database.ask(left_behind(database.store.admin, others, console.started(database, service))) if others else ([], [])
 
 
-def _consumers_of(console: Console, service: Service, database: Database, hooks: StatusHooks) -> list[ConsumerStatus]:
+def _consumers_of(console: AdminSession, service: Service, database: AdminDatabase, hooks: StatusHooks) -> list[ConsumerStatus]:
     """Returns the status of the service's consumers and jobs: those that have run, even if they were removed from the code
     since, and those that have never started."""
     admin = database.store.admin
@@ -210,7 +210,7 @@ def _consumers_of(console: Console, service: Service, database: Database, hooks:
     return consumers
 
 
-def _with_declaration(row: ConsumerNumbers, declared: Consumer | None, database: Database) -> ConsumerStatus:
+def _with_declaration(row: ConsumerNumbers, declared: Consumer | None, database: AdminDatabase) -> ConsumerStatus:
     """Completes a consumer's stored figures with what its declaration shows. Fields that are filled in later get defaults here,
     which fixes their order in the JSON."""
     admin = database.store.admin

@@ -8,9 +8,9 @@ shows unchanged is declared beside its query, in ``stores/operations/``.
 # Annotations are not postponed here: TypedDict would not see NotRequired in a string.
 from typing import NotRequired, TypedDict, final
 
-from bothends.stores.operations.audit_log import Pause
-from bothends.stores.operations.consumer_counts import HourCounts
-from bothends.stores.operations.outbox_counts import RelayStatus, SlotStatus
+from bothends.stores.operations.audit_log import ConsumerPauseRecord
+from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
+from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 
 
 class Finding(TypedDict):
@@ -79,7 +79,7 @@ class OutboxNumbers(OutboxCounts):
     topics: list[TopicStatus]
     relays: list[RelayStatus]
     troubles: list[TroubleStatus]
-    slots: list[SlotStatus]
+    slots: list[ReplicationSlotStatus]
     slots_lost: list[LostSlot]
 
 
@@ -175,11 +175,11 @@ class ConsumerNumbers(DeadLetterCounts):
     received_types: list[str]
     ignored_types: list[IgnoredType]
     key_ages_s: dict[str, float]
-    pause: Pause | None
+    pause: ConsumerPauseRecord | None
     processed_per_s: float
     lag: int | None
     drain_s: float | None
-    hours: list[HourCounts]
+    hours: list[ConsumerHourlyCounts]
     topics_lost: list[LostTopic]
     positions_lost: list[str]
     idle_s: float | None

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bothends.core.display import amount
 from bothends.stores.operations.timer_counts import TimerCounts
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 
 __all__ = ["timer_troubles"]
 
@@ -12,7 +12,7 @@ OVERDUE_S = 60.0
 """Seconds by which a timer may be late before this is a finding, while a process that could fire it may be alive."""
 
 
-def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) -> list[Trouble]:
+def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) -> list[HealthProblem]:
     problems = []
     if counts.due and (counts.overdue_s > OVERDUE_S or not (has_relay or has_debezium)):
         timers_are = amount(counts.due, "timer is", "timers are")
@@ -27,10 +27,10 @@ def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) 
         else:
             what = f"{timers_are} overdue, and no relay is alive"
             fix = "start `bothends relay`"
-        problems.append(Trouble("timers_overdue", what, fix))
+        problems.append(HealthProblem("timers_overdue", what, fix))
     if counts.refused:
         problems.append(
-            Trouble(
+            HealthProblem(
                 "timers_refused",
                 f"the outbox refuses the event of {amount(counts.refused, 'timer')}: {counts.error}",
                 "see `timer_refused` in a relay's log, and the database's log; remove the cause or cancel the timer, "

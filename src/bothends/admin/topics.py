@@ -9,7 +9,7 @@ from functools import lru_cache, partial
 from pathlib import Path
 from typing import NamedTuple
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.brokers.contract import Broker
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import from_record
@@ -17,17 +17,17 @@ from bothends.core.display import amount
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.events import EventType, find_event_type
 from bothends.jobs import JobRun
-from bothends.repairs.audit import Actor, audit
+from bothends.repairs.audit import AuditActor, audit
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Service
 from bothends.stores.operations.waiting_events import count_by_topic
 
 __all__ = [
-    "Flow",
-    "Use",
+    "EventProducersAndConsumers",
+    "TopicUsage",
     "declared",
     "delete",
-    "events_beside",
+    "find_events_in_source_files",
     "flows",
     "forget_manifests",
     "has_manifests",
@@ -44,7 +44,7 @@ _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
 _OF_DJANGO = {("bothends.django", name) for name in ("", "outbox", "service")}
 
 
-class Use(NamedTuple):
+class TopicUsage(NamedTuple):
     """What uses a topic, and whether the topic must exist."""
 
     by: str
@@ -55,7 +55,7 @@ class Use(NamedTuple):
     missing."""
 
 
-class Flow(NamedTuple):
+class EventProducersAndConsumers(NamedTuple):
     """One event type in one topic, with the sources that were found to publish it and the declared consumers that handle it."""
 
     event: str
@@ -64,7 +64,9 @@ class Flow(NamedTuple):
     handled_by: list[str]
 
 
-def in_use(console: Console, service: str | None, note: Callable[[str], object]) -> Iterator[tuple[Service, str, Use]]:
+def in_use(
+    console: AdminSession, service: str | None, note: Callable[[str], object]
+) -> Iterator[tuple[Service, str, TopicUsage]]:
     """Yields each topic of each service, with its usage.
 
     If services share an outbox, a topic that only waiting events name is assigned to the first of them. If an outbox cannot be
@@ -90,7 +92,7 @@ def in_use(console: Console, service: str | None, note: Callable[[str], object])
             listed.add((outbox, topic))
 
 
-def users_of(console: Console, topics: Iterable[str], note: Callable[[str], object]) -> dict[str, Service]:
+def users_of(console: AdminSession, topics: Iterable[str], note: Callable[[str], object]) -> dict[str, Service]:
     """Returns these topics, each with a service that uses it. Raises ConfigError for one that the application does not use."""
     users = {name: service for service, name, _ in in_use(console, None, note)}
     if unknown := sorted(set(topics) - users.keys()):
@@ -98,7 +100,7 @@ def users_of(console: Console, topics: Iterable[str], note: Callable[[str], obje
     return {name: users[name] for name in topics}
 
 
-def delete(console: Console, users: Mapping[str, Service], actor: Actor) -> list[str]:
+def delete(console: AdminSession, users: Mapping[str, Service], actor: AuditActor) -> list[str]:
     """Deletes topics with their manifest topics, and the application's consumer groups that read no other topic. Returns the
     names of the deleted groups."""
     groups = []
@@ -135,7 +137,7 @@ def has_manifests(broker: Broker, topic: str) -> bool:
         return False
 
 
-def readable(console: Console, service: Service) -> Iterator[tuple[Broker, str]]:
+def readable(console: AdminSession, service: Service) -> Iterator[tuple[Broker, str]]:
     """Yields the declared topics that the service's broker has. Raises PublishError if it does not answer."""
     broker = console.answering_broker(service)
     for topic in declared(service):
@@ -143,7 +145,7 @@ def readable(console: Console, service: Service) -> Iterator[tuple[Broker, str]]
             yield broker, topic
 
 
-def flows(console: Console, service: str | None, newest: int) -> list[Flow]:
+def flows(console: AdminSession, service: str | None, newest: int) -> list[EventProducersAndConsumers]:
     """Returns the producers and consumers of each event type that has a handler or is among the ``newest`` records of a
     partition, sorted by topic."""
     added: dict[tuple[str, str], set[str]] = {}
@@ -161,7 +163,7 @@ def flows(console: Console, service: str | None, newest: int) -> list[Flow]:
             for topic in consumer.topics if handler.event.topic is None else [handler.event.topic]:
                 handled.setdefault((topic, type_), []).append(consumer.name)
     return [
-        Flow(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))
+        EventProducersAndConsumers(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))
         for topic, type_ in sorted(added.keys() | handled.keys())
     ]
 
@@ -171,7 +173,7 @@ def _default_of(service: Service) -> str:
     return f"{service.name}.events"
 
 
-def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service] = ()) -> dict[str, Use]:
+def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service] = ()) -> dict[str, TopicUsage]:
     """Returns a service's topics with their usage: those that the code declares, those of waiting events, and the default
     topic, in this order.
 
@@ -179,19 +181,19 @@ def uses(service: Service, waiting: Mapping[str, int], others: Iterable[Service]
     """
     bands = [topic for consumer in service.consumers.values() if consumer.makes_bands for topic in consumer.bands[::2]]
     bands += map(manifests.topic_for, list(bands))
-    usages = {topic: Use(by, True, topic in bands) for topic, by in declared(service).items()}
+    usages = {topic: TopicUsage(by, True, topic in bands) for topic, by in declared(service).items()}
     default = _default_of(service)
     # This scan of the source files is too slow to run at each start of a worker.
-    for type_, named in events_beside({}, getattr(service, "_apps", dict)()).items():
-        usages.setdefault(named or default, Use(type_, True))
-        usages |= {name: Use(by, True) for name, by in _manifests_of(service, named or default).items()}
+    for type_, named in find_events_in_source_files({}, getattr(service, "_apps", dict)()).items():
+        usages.setdefault(named or default, TopicUsage(type_, True))
+        usages |= {name: TopicUsage(by, True) for name, by in _manifests_of(service, named or default).items()}
     topics_of_others = {topic for other in others for topic in (_default_of(other), *declared(other))}
     for topic, count in sorted(waiting.items()):
         if topic in usages or topic == default or topic not in topics_of_others:
             before = usages[topic].by if topic in usages else None
-            usages[topic] = Use(_joined(before, amount(count, "waiting event")), True)
-            usages |= {name: Use(by, True) for name, by in _manifests_of(service, topic).items()}
-    usages.setdefault(default, Use("events without a topic, if there will be any", False))
+            usages[topic] = TopicUsage(_joined(before, amount(count, "waiting event")), True)
+            usages |= {name: TopicUsage(by, True) for name, by in _manifests_of(service, topic).items()}
+    usages.setdefault(default, TopicUsage("events without a topic, if there will be any", False))
     return usages
 
 
@@ -213,7 +215,7 @@ def declared(service: Service) -> dict[str, str]:
     files = {name: file for name in sorted(names) if (file := getattr(sys.modules.get(name), "__file__", None)) is not None}
     events = {event.type: event.topic for event in _events(names) if event.cls is not JobRun}
     # Imported event classes come first, and take precedence over parsed ones.
-    events = events | events_beside(files) | events
+    events = events | find_events_in_source_files(files) | events
     for type_, event_topic in events.items():
         topic = event_topic or _default_of(service)
         users[topic] = _joined(users.get(topic), type_)
@@ -276,7 +278,7 @@ def _events(names: Iterable[str]) -> list[EventType]:
     return list(events.values())
 
 
-class _File(NamedTuple):
+class _ParsedSourceFile(NamedTuple):
     """The event declarations and imports of a Python file, which is parsed but never run."""
 
     events: list[tuple[str, str | None, str]]
@@ -286,7 +288,7 @@ class _File(NamedTuple):
     makes_service: bool = False
 
 
-def events_beside(modules: Mapping[str, str], apps: Mapping[str, str] | None = None) -> dict[str, str | None]:
+def find_events_in_source_files(modules: Mapping[str, str], apps: Mapping[str, str] | None = None) -> dict[str, str | None]:
     """Scans source files for events that the service does not import, and returns their topics by event type. Finds events that
     are declared or imported in files which import one of ``modules`` (name to file).
 
@@ -332,22 +334,22 @@ def _files(name: str, file: Path) -> dict[str, Path]:
     return paths
 
 
-def _read(name: str, path: Path) -> _File:
+def _read(name: str, path: Path) -> _ParsedSourceFile:
     try:
         stat = path.stat()
     except OSError:
-        return _File([], set())
+        return _ParsedSourceFile([], set())
     return _parsed(name, path, stat.st_size, stat.st_mtime_ns)
 
 
 @lru_cache(maxsize=_FILES_MAX)
-def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _File:
+def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _ParsedSourceFile:
     """Parses a Python file for its events and imports. ``size`` and ``changed_ns`` are part of the cache key, so an unchanged
     file is parsed only once."""
     try:
         tree = ast.parse(path.read_text() if size <= _SIZE_MAX else "")
     except (OSError, ValueError, SyntaxError, RecursionError):
-        return _File([], set())  # a file that cannot be parsed cannot be imported either
+        return _ParsedSourceFile([], set())  # a file that cannot be parsed cannot be imported either
     package = name.split(".") if path.name == "__init__.py" else name.split(".")[:-1]
     called = {
         ast.unparse(node.func)
@@ -356,7 +358,7 @@ def _parsed(name: str, path: Path, size: int, changed_ns: int) -> _File:
     }
     imports = set(_imports(tree, package))
     makes_service = "bothends.Service" in called or ("Service" in called and ("bothends", "Service") in imports)
-    return _File(list(_marked(tree)), imports, makes_service)
+    return _ParsedSourceFile(list(_marked(tree)), imports, makes_service)
 
 
 def _imports(tree: ast.Module, package: list[str]) -> Iterator[tuple[str, str]]:

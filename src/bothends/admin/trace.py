@@ -11,7 +11,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import traced
 from bothends.admin.steering import fate
 from bothends.admin.topics import readable
@@ -26,11 +26,11 @@ from bothends.repairs.audit import consumer_row
 from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
-from bothends.stores.consumers import Recorded, recorded
+from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import saga_rows
 from bothends.stores.operations import trace as traces
-from bothends.stores.operations.trace import ContentTable, KeyEvent, OutboxTable
+from bothends.stores.operations.trace import ContentTable, EventFoundByKey, OutboxTable
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
@@ -66,7 +66,7 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     return in_order(entries)
 
 
-def _find_at_consumer(admin: AdminSteps, consumer: Recorded, event_id: str) -> Steps[list[dict[str, Any]]]:
+def _find_at_consumer(admin: AdminSteps, consumer: StoredConsumer, event_id: str) -> Steps[list[dict[str, Any]]]:
     inbox = yield from traces.inbox_rows(admin, consumer.id, event_id)
     places: dict[str, Sequence[NamedTuple]] = {
         "inbox": [row._replace(state=_INBOX.get(row.state, row.state)) for row in inbox],
@@ -82,7 +82,7 @@ def _to_entry(row: NamedTuple) -> dict[str, Any]:
     return {field: value for field, value in row._asdict().items() if field != "name" or value is not None}
 
 
-def _caused(admin: AdminSteps, consumer: Recorded, source: str, event_id: str) -> Steps[list[str]]:
+def _caused(admin: AdminSteps, consumer: StoredConsumer, source: str, event_id: str) -> Steps[list[str]]:
     """Returns the ids that the first events would have which the consumer emits while handling ``event_id``. The events that
     end a saga instance count as caused by the event that started it."""
     name = id_name((yield from carried(admin, consumer, to_show=True)), consumer.group)
@@ -110,7 +110,7 @@ def _find_added(admin: AdminSteps, table: OutboxTable, ids: list[str], about: di
     return [{**about, **_to_entry(row), "key": shown(row.key)} for row in (yield from traces.added_events(admin, table, ids))]
 
 
-def caused_earlier(databases: list[Database], event_id: str, life: list[dict[str, Any]]) -> list[dict[str, Any]]:
+def caused_earlier(databases: list[AdminDatabase], event_id: str, life: list[dict[str, Any]]) -> list[dict[str, Any]]:
     """Returns entries for caused events that have left the outbox: inboxes still have their ids, though not their types."""
     possible: dict[str, dict[str, Any]] = {}
     for database in databases:
@@ -155,7 +155,7 @@ def content(admin: AdminSteps, event_id: str, entry: dict[str, Any]) -> Steps[di
     return {"body": stored.body, "headers": [[name, as_text(value) or shown(value)] for name, value in headers]}
 
 
-def of_event(console: Console, service: str | None, event_id: str) -> list[dict[str, Any]]:
+def of_event(console: AdminSession, service: str | None, event_id: str) -> list[dict[str, Any]]:
     """Returns the history of ``event_id`` in all databases, as ``trace`` does, and its long runs."""
     return in_order(
         {"service": database.name, **row}
@@ -164,7 +164,7 @@ def of_event(console: Console, service: str | None, event_id: str) -> list[dict[
     )
 
 
-def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[KeyEvent]]:
+def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> Steps[list[EventFoundByKey]]:
     """Returns the events of ``key`` that are found without reading a whole table: the latest of the outbox, parked ones, and
     open dead letters."""
     events = yield from traces.key_in_latest_rows(admin, key)
@@ -177,7 +177,7 @@ def _find_waiting(admin: AdminSteps, key: bytes, prefixes: tuple[str, ...]) -> S
 
 
 def of_key(
-    console: Console,
+    console: AdminSession,
     service: str | None,
     key: bytes,
     newest: int,
@@ -185,10 +185,10 @@ def of_key(
     advance: Callable[[], object],
     note: Callable[[str], object],
     whole_tables: bool = True,
-) -> list[KeyEvent]:
+) -> list[EventFoundByKey]:
     """Returns each event of ``key`` once, in order of time: from the tables, and from the ``newest`` records of each
     partition. Calls ``advance`` after each page, and ``note`` for a broker that does not answer."""
-    events: dict[str, KeyEvent] = {}
+    events: dict[str, EventFoundByKey] = {}
     for database in console.databases(service):
         admin = database.store.admin
         search = traces.key_in_all_tables(admin, key) if whole_tables else _find_waiting(admin, key, console.prefixes(database))
@@ -211,7 +211,7 @@ def of_key(
     return sorted(events.values(), key=lambda event: event.at)
 
 
-def _decoder(console: Console, consumer: Consumer) -> Callable[[Record], Message]:
+def _decoder(console: AdminSession, consumer: Consumer) -> Callable[[Record], Message]:
     """Returns a function that decodes a record as ``consumer`` does. The consumer must have a ``format``."""
     database = console.database(consumer.service)
     row = console.recorded(consumer.service, *console.names(consumer))
@@ -221,12 +221,12 @@ def _decoder(console: Console, consumer: Consumer) -> Callable[[Record], Message
     return format.message if note is None else lambda record: format.message(note.as_then(record))
 
 
-def _in_log(page: Iterable[Record], key: bytes, decode: Callable[[Record], Message]) -> Iterator[KeyEvent]:
+def _in_log(page: Iterable[Record], key: bytes, decode: Callable[[Record], Message]) -> Iterator[EventFoundByKey]:
     for record in page:
         if record.key == key:
             with suppress(Undecodable):
                 message, (topic, partition, offset) = decode(record), record.origin
-                yield KeyEvent(message.id, message.type, message.time or "", f"{topic} {partition}:{offset}")
+                yield EventFoundByKey(message.id, message.type, message.time or "", f"{topic} {partition}:{offset}")
 
 
 def in_order(entries: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ from bothends.stores.consumers import WORKER_GONE_S
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import start_markers
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Noted, Trouble
+from bothends.stores.troubles import HealthProblem, StoredHealthProblem
 
 __all__ = ["RECENT_S", "STARTS_MIN", "as_json", "crashes", "present", "series"]
 
@@ -24,11 +24,11 @@ STARTS_MIN = 3
 """This many worker starts without progress indicate a crash loop, and not a deployment."""
 
 
-def as_json(trouble: Trouble) -> TroubleStatus:
+def as_json(trouble: HealthProblem) -> TroubleStatus:
     return {"kind": trouble.kind, "what": trouble.what, "fix": trouble.fix}
 
 
-def present(noted: Sequence[Noted], places: Collection[str], seen_age_s: float | None) -> list[TroubleStatus]:
+def present(noted: Sequence[StoredHealthProblem], places: Collection[str], seen_age_s: float | None) -> list[TroubleStatus]:
     """Returns the latest reported problem of each kind that still applies to the consumers or outboxes in ``places``.
     ``seen_age_s`` is the time since one of their workers or relays was last alive."""
     by_kind: dict[str, TroubleStatus] = {}
@@ -55,7 +55,7 @@ def crashes(admin: AdminSteps, consumer: int) -> Steps[list[TroubleStatus]]:
     """Returns a problem report if processes have died at least twice while handling a message that is still not done."""
     if not (yield from start_markers.is_crashing(admin, consumer, RECENT_S)):
         return []
-    trouble = Trouble(
+    trouble = HealthProblem(
         "crashing",
         "its process has died again and again while it handled the same message",
         "see `child_died` in the log, and look for a memory limit; if the crashes go on, the message becomes a dead letter",

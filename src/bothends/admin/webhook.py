@@ -14,7 +14,7 @@ from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandl
 from bothends.errors import ConfigError
 from bothends.telemetry import logs
 
-__all__ = ["Webhook"]
+__all__ = ["AlertWebhookSender"]
 
 WAITING_MAX = 1_000
 _AT_ONCE = 10
@@ -25,7 +25,7 @@ _NEVER_TAKEN = (400, 413, 422)
 _log = logs.get("alerts")
 
 
-class Webhook:
+class AlertWebhookSender:
     """Queues alerts and posts them to one webhook URL, in order. The URL's path is often a secret, so errors and the log name
     only the host."""
 

@@ -11,7 +11,7 @@ from concurrent.futures import wait
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, Protocol
 
-from bothends.asking.request import Request
+from bothends.asking.request import PendingRequest
 from bothends.config.resolving import need_database, resolve
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUnavailable, hint
@@ -23,10 +23,10 @@ from bothends.stores.steps import run
 from bothends.system.wakeup import database_of, notify
 
 if TYPE_CHECKING:
-    from bothends.config.resolving import Configured
+    from bothends.config.resolving import ConfigurableService
     from bothends.config.settings import Settings
 
-__all__ = ["Caller", "DatabaseCaller"]
+__all__ = ["RequestReplyClient", "DatabaseRequestReplyClient"]
 
 IN_FLIGHT_MAX = 10_000
 _SEND_MAX = 50
@@ -39,32 +39,32 @@ _GRACE_S = 0.5
 """Seconds that a caller waits beyond its timeout for a database that does not answer."""
 
 
-class Caller(Protocol):
+class RequestReplyClient(Protocol):
     """Sends a request and waits for its reply, for ``Service.ask``. The test kit substitutes its own implementation."""
 
-    def ask(self, request: Request) -> Any: ...
+    def ask(self, request: PendingRequest) -> Any: ...
 
-    async def ask_async(self, request: Request) -> Any: ...
+    async def ask_async(self, request: PendingRequest) -> Any: ...
 
 
-class DatabaseCaller:
+class DatabaseRequestReplyClient:
     """Sends the requests of ``Service.ask`` through the outbox, and polls the database for their replies. Any thread and any
     event loop may use it."""
 
-    def __init__(self, service: Configured, schema: str, settings: Settings | None = None) -> None:
+    def __init__(self, service: ConfigurableService, schema: str, settings: Settings | None = None) -> None:
         self._service = service
         self._schema = schema
         self._settings = settings
-        self._pollers: dict[int, _Poller] = {}
+        self._pollers: dict[int, _ReplyPoller] = {}
         """The poller of each process id. A forked child does not have its parent's thread, and must not use its connection."""
 
-    def ask(self, request: Request) -> Any:
+    def ask(self, request: PendingRequest) -> Any:
         poller = self._poller()
         with poller.waiting(request):
             wait([request.ended], request.timeout_s + _GRACE_S)
         return poller.answer(request)
 
-    async def ask_async(self, request: Request) -> Any:
+    async def ask_async(self, request: PendingRequest) -> Any:
         import asyncio
 
         poller = self._poller()
@@ -76,15 +76,17 @@ class DatabaseCaller:
             ended.cancel()  # the outcome is read from the request
         return poller.answer(request)
 
-    def _poller(self) -> _Poller:
+    def _poller(self) -> _ReplyPoller:
         if os.getpid() not in self._pollers:
             settings = self._settings or resolve(self._service)
             store = open_store(need_database(settings), self._schema)
-            self._pollers.setdefault(os.getpid(), _Poller(store, database_of(store.url, self._schema), settings.runtime_dir))
+            self._pollers.setdefault(
+                os.getpid(), _ReplyPoller(store, database_of(store.url, self._schema), settings.runtime_dir)
+            )
         return self._pollers[os.getpid()]
 
 
-class _Poller:
+class _ReplyPoller:
     """Writes requests to the database and polls for their replies, on a thread that runs while callers wait."""
 
     def __init__(self, store: Store, database: str, runtime_dir: str | None) -> None:
@@ -92,13 +94,13 @@ class _Poller:
         self._relays = (database, runtime_dir)
         self._lock = threading.Lock()
         self._wake_up = threading.Event()
-        self._requests: dict[Request, None] = {}
+        self._requests: dict[PendingRequest, None] = {}
         self._running = False
         self._database_problem = ""
         """Why the database cannot be used now, as a part of a timeout's message."""
 
     @contextmanager
-    def waiting(self, request: Request) -> Iterator[None]:
+    def waiting(self, request: PendingRequest) -> Iterator[None]:
         with self._lock:
             if len(self._requests) >= IN_FLIGHT_MAX:
                 raise ConfigError(f"{IN_FLIGHT_MAX} requests wait in this process, and this one was not sent; ask less at once")
@@ -112,7 +114,7 @@ class _Poller:
             with self._lock:
                 del self._requests[request]
 
-    def answer(self, request: Request) -> Any:
+    def answer(self, request: PendingRequest) -> Any:
         if request.ended.done():
             return request.answer(request.ended.result())
         locked = "" if self._store.dialect.many_writers else ": on SQLite, commit your own transaction before you ask"
@@ -122,7 +124,7 @@ class _Poller:
             request.note_outage(self._store, timeout)
             raise
 
-    def _open(self) -> list[Request]:
+    def _open(self) -> list[PendingRequest]:
         with self._lock:
             return [request for request in self._requests if not request.ended.done()]
 
@@ -147,7 +149,7 @@ class _Poller:
         """Sends pending requests and polls for their replies, until no caller has waited for ``_IDLE_S``. On a new connection
         each request is written again, since the answer to a COMMIT may have been lost. Its id keeps it from being sent
         twice."""
-        sent = set[Request]()
+        sent = set[PendingRequest]()
         pause_s = _POLL_MIN_S
         while self._open() or self._wake_up.wait(_IDLE_S):
             self._wake_up.clear()
@@ -167,7 +169,7 @@ class _Poller:
             pause_s = _POLL_MIN_S if new else min(_POLL_MAX_S, pause_s * 1.2)
             self._wake_up.wait(pause_s)
 
-    def _send(self, connection: Connection, request: Request) -> None:
+    def _send(self, connection: Connection, request: PendingRequest) -> None:
         try:
             connection.begin()
             stored = run(request.send(self._store), connection)

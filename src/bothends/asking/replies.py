@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any
 
-from bothends.codecs.requests import REQUEST_ID, REQUEST_SOURCE, Reply, is_reply_topic
+from bothends.codecs.requests import REQUEST_ID, REQUEST_SOURCE, EncodedReply, is_reply_topic
 from bothends.errors import ConfigError
 from bothends.events import event
 from bothends.foreign import ForeignJson
@@ -24,11 +24,11 @@ _store = cache(open_store)
 
 
 @event(_TYPE)
-class _AnyReply(bytes):
+class _RawReplyBody(bytes):
     """The undecoded body of any record in the reply topic. The caller that waits for the reply decodes it."""
 
 
-class _AnyRecord(ForeignJson):
+class _ReplyTopicFormat(ForeignJson):
     """The format of the reply topic. It gives every record, even a CloudEvent, the single type that the reply consumer handles,
     and leaves the headers unchanged."""
 
@@ -48,7 +48,7 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         by_bothends = REQUEST_ID in headers
         id = headers.get(REQUEST_ID if by_bothends else "ce_correlationid", "")
         version = headers.get("ce_dataversion", "")
-        reply = Reply(
+        reply = EncodedReply(
             headers.get("ce_type", "") if by_bothends else "",
             int(version[:9]) if version.isdecimal() else 1,
             bytes(body or b""),
@@ -58,6 +58,6 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         ):
             _log.warning("reply_unexpected", request=id, effect="this service knows no such request; the reply is dropped")
 
-    replies = consumer("replies", topic=topic, format=_AnyRecord(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
+    replies = consumer("replies", topic=topic, format=_ReplyTopicFormat(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
     replies.built_in = True
-    replies.handle(_AnyReply)(store_reply)
+    replies.handle(_RawReplyBody)(store_reply)

@@ -15,7 +15,7 @@ from bothends.codecs.requests import (
     REQUEST_ID,
     REQUEST_SOURCE,
     TO_QUEUES,
-    Reply,
+    EncodedReply,
     is_reply_queue,
     is_reply_topic,
 )
@@ -39,7 +39,7 @@ def is_over(asked: Mapping[str, bytes], now: str, header: str = DEADLINE) -> boo
 
 
 def reply_row(
-    id: str, asked: Mapping[str, bytes], reply: Reply, *, source: str, allowed: Sequence[str], now: str
+    id: str, asked: Mapping[str, bytes], reply: EncodedReply, *, source: str, allowed: Sequence[str], now: str
 ) -> OutboxRow | None:
     """Returns the outbox row for the reply to the request ``id``, whose headers are ``asked``. Logs a warning and returns None
     if the reply address does not match the patterns in ``allowed``, or is not a reply topic or queue."""

@@ -13,11 +13,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from bothends.asking.run_requests import ASKING, BLOCKS, RunRequests
+from bothends.asking.run_requests import ASKING, BLOCKS, HandlerRunRequests
 from bothends.codecs.casts import DROPPED, event_of
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import check_text
-from bothends.codecs.requests import DEADLINE, FAILED, REPLY_TO, WAITING, Failed, Reply
+from bothends.codecs.requests import DEADLINE, FAILED, REPLY_TO, WAITING, EncodedReply, FailureReply
 from bothends.contexts import RUNNING
 from bothends.core.command_texts import argument
 from bothends.core.content_hash import content_hash
@@ -40,7 +40,7 @@ from bothends.stores.common.requests import ASK, add_request, ask_again, record_
 from bothends.stores.steps import Steps
 from bothends.system.wakeup import database_of
 
-__all__ = ["Request"]
+__all__ = ["PendingRequest"]
 
 _TIMEOUT_MAX_S = 86_400
 _ID_BYTES_MAX = 255
@@ -52,7 +52,7 @@ def _without(fields: dict[str, msgspec.Raw], names: list[str]) -> bytes:
     return msgspec.json.encode({name: value for name, value in fields.items() if name not in names})
 
 
-class Request:
+class PendingRequest:
     """One call of ``Service.ask``: a command that waits for its reply. The constructor raises all errors that need no
     database."""
 
@@ -103,7 +103,7 @@ class Request:
             self._run.names.append(ASK + self.id)
             if not self._run.is_current():
                 raise StoreUnavailable("this run was given up, as after its timeout or at a stop, and may send no request")
-        self.ended: Future[Reply | None] = Future()
+        self.ended: Future[EncodedReply | None] = Future()
         """Resolves to the reply, or to None at the deadline."""
         self.ended.set_running_or_notify_cancel()
 
@@ -124,7 +124,7 @@ class Request:
             )
         self._headers.append((WAITING, json.dumps(waiting).encode()))
 
-    def send(self, store: Store, ahead_s: float = 0.0) -> Steps[Reply | None]:
+    def send(self, store: Store, ahead_s: float = 0.0) -> Steps[EncodedReply | None]:
         """Records the request and adds it to the outbox, in the caller's transaction. If its id is already known, sends
         nothing, and returns the stored reply if there is one. ``ahead_s`` says how far a test has moved the receiver's
         clock."""
@@ -143,7 +143,7 @@ class Request:
         yield from self._outbox._group(dialect).add([replace(self._row, headers=headers)])
         return None
 
-    def _ask_again(self, store: Store, hash: bytes, values: dict[str, Any]) -> Steps[Reply | None]:
+    def _ask_again(self, store: Store, hash: bytes, values: dict[str, Any]) -> Steps[EncodedReply | None]:
         try:
             return (yield from ask_again(store.admin, self.source, self.id, **values, hash=hash))
         except PayloadConflict:
@@ -167,13 +167,13 @@ class Request:
                     defaults.append(name)
                     yield from map(content_hash, {body, _without(fields, defaults)})
 
-    def record(self, store: Store, reply: Reply | None, *, is_new: bool = False) -> Steps[None]:
+    def record(self, store: Store, reply: EncodedReply | None, *, is_new: bool = False) -> Steps[None]:
         """If a handler has sent this request, records what is known of its outcome as an outside call of the handler's message.
         Runs in the caller's transaction or outside a transaction."""
         if (run := self._run) is not None and self._is_in_database_of(run, store):
             yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
 
-    def _is_in_database_of(self, run: RunRequests, store: Store) -> bool:
+    def _is_in_database_of(self, run: HandlerRunRequests, store: Store) -> bool:
         other = run.store
         return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(
             other.url, other.schema
@@ -185,7 +185,7 @@ class Request:
         if self._run is not None and self._is_in_database_of(self._run, store):
             self._run.outage = timeout
 
-    def answer(self, reply: Reply | None, trouble: str = "") -> Any:
+    def answer(self, reply: EncodedReply | None, trouble: str = "") -> Any:
         """Decodes and returns the answer in ``reply``. Raises ReplyTimeout if ``reply`` is None, RequestFailed for a failure
         reply, and Undecodable for an answer that does not fit the expected class."""
         named = f"request {self.id} ({self._row.type})"
@@ -197,7 +197,7 @@ class Request:
                 self.id,
             )
         if reply.type == FAILED:
-            failed: Failed = codec_for(Failed).decode(reply.body)
+            failed: FailureReply = codec_for(FailureReply).decode(reply.body)
             raise RequestFailed(f"{named} failed ({failed.reason}): {failed.error}", self.id, failed.reason)
         if reply.type and (reply.type != expected.type or reply.version > expected.version):
             raise Undecodable(

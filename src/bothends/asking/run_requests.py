@@ -7,18 +7,18 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 
 from bothends.stores import Store
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 
-__all__ = ["ASKING", "BLOCKS", "RunRequests"]
+__all__ = ["ASKING", "BLOCKS", "HandlerRunRequests"]
 
 
 @dataclass(eq=False)
-class RunRequests:
+class HandlerRunRequests:
     """Tracks the requests that one run of a handler with ``effects=True`` sends with ``ask``."""
 
     store: Store
     service: str
-    message: EffectKey
+    message: ExternalCallKey
     """Identifies the handler's message. Its ``name`` is not set."""
     key_digest: bytes
     is_over: Callable[[], bool]
@@ -32,7 +32,7 @@ class RunRequests:
     """The latest ``ReplyTimeout`` that the consumer's own database has caused."""
 
 
-ASKING: ContextVar[RunRequests | None] = ContextVar("bothends_asking", default=None)
+ASKING: ContextVar[HandlerRunRequests | None] = ContextVar("bothends_asking", default=None)
 """The requests of the current handler run. None within a call of ``ctx.once``, which records the outcome of all that it
 sends."""
 BLOCKS: ContextVar[Callable[[str, str], bool] | None] = ContextVar("bothends_blocks", default=None)

@@ -12,20 +12,20 @@ from typing import Any, Generic, Protocol, TypeVar
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
-__all__ = ["ClientThreads"]
+__all__ = ["ClientThreadPool"]
 
 _log = logs.get("brokers")
 
 
-class _Closable(Protocol):
+class _ClosableClient(Protocol):
     def close(self) -> None: ...
 
 
-C = TypeVar("C", bound=_Closable)
+C = TypeVar("C", bound=_ClosableClient)
 T = TypeVar("T")
 
 
-class ClientThreads(Generic[C]):
+class ClientThreadPool(Generic[C]):
     """A thread pool in which each thread has its own broker client. Only one thread at a time may use the pool.
 
     A thread is started only when all others are busy. The threads are daemons, so that a long poll does not delay the end of

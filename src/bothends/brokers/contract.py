@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
-from bothends.core.retention import Window
-from bothends.core.risks import Risk
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.risks import ConfigurationRisk
 from bothends.deprecated import warn_at_reading
 from bothends.errors import PublishError
 from bothends.events import queue_of
@@ -24,9 +24,9 @@ __all__ = [
     "Broker",
     "Checked",
     "DatabaseId",
-    "Expires",
+    "ExpiresRecordsOnRequest",
     "Features",
-    "KeepsUnread",
+    "KeepsUnreadRecords",
     "Outgoing",
     "Partition",
     "Publisher",
@@ -307,12 +307,12 @@ class Broker(Protocol):
 
     def delete_topic(self, name: str) -> None: ...
 
-    def window(self, topic: str) -> Window:
+    def window(self, topic: str) -> TopicRetentionWindow:
         """Returns how long the topic can still deliver a record, by its settings. An inbox must remember its messages for
         longer. Raises PublishError if the broker does not answer. A missing topic has no limit, or is an error (TOPIC)."""
         ...
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         """Returns the settings of the server, or of an existing topic, that can lose confirmed records. Raises PublishError if
         the broker does not answer."""
         ...
@@ -357,7 +357,7 @@ class SubscribesByTopic(Protocol):
 
 
 @runtime_checkable
-class Expires(Protocol):
+class ExpiresRecordsOnRequest(Protocol):
     """A broker that has no process of its own to remove old records. Each purge calls its ``expire`` instead."""
 
     def expire(self, keep_going: Callable[[], bool]) -> None:
@@ -367,7 +367,7 @@ class Expires(Protocol):
 
 
 @runtime_checkable
-class KeepsUnread(Protocol):
+class KeepsUnreadRecords(Protocol):
     """A broker that removes no record before every consumer group has read it. Its ``window`` therefore has no limit."""
 
     def keeps_read_s(self) -> float | None:
@@ -379,7 +379,7 @@ class KeepsUnread(Protocol):
 def expire(broker: object, keep_going: Callable[[], bool] = lambda: True) -> None:
     """Removes the expired records of a broker that implements ``ExpiresRecordsOnRequest``. Does nothing for other brokers,
     which remove them by themselves."""
-    if isinstance(broker, Expires):
+    if isinstance(broker, ExpiresRecordsOnRequest):
         broker.expire(keep_going)
 
 
@@ -403,8 +403,8 @@ class QueueState(NamedTuple):
     owner: DatabaseId | None = None
     broken: str = ""
     """Why events of the topic do not reach the queue, or arrive changed, and what to do. Empty: no reason is known."""
-    risks: tuple[Risk, ...] = ()
-    disorder: Risk | None = None
+    risks: tuple[ConfigurationRisk, ...] = ()
+    disorder: ConfigurationRisk | None = None
     """A setting by which it may lose the order although it is ``ordered``. That stops no consumer."""
     lease_s: float | None = None
     """For how long a message stays hidden if its worker dies, or never gets it."""

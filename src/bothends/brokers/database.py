@@ -18,27 +18,34 @@ from typing import Any, cast
 import msgspec
 
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
-from bothends.brokers.database_listener import Listener
-from bothends.brokers.database_readers import Readers
+from bothends.brokers.database_listener import NewRecordListener
+from bothends.brokers.database_readers import ReadConnectionPool
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
-from bothends.brokers.log.log import Topic
-from bothends.brokers.log.quiet import Quiet
+from bothends.brokers.log.log import TopicMetadata
+from bothends.brokers.log.quiet import CaughtUpPartitions
 from bothends.brokers.log.refusing import refusals, refused_topics
-from bothends.brokers.log.shared_poller import Page, Place, SharedPoller
+from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller
 from bothends.brokers.notes import read_note
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask, parts_of
-from bothends.core.retention import Window
-from bothends.core.risks import Risk
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, position_of
 from bothends.stores import open_store
-from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, LogTables, TopicUnusable
-from bothends.stores.receipts import Fate, Receipt
+from bothends.stores.log_tables import (
+    LEAP_MIN,
+    BrokerAppendResult,
+    BrokerTableRow,
+    BrokerTables,
+    PartitionRecordPage,
+    TopicUnusable,
+)
+from bothends.stores.receipts import BrokerPublishReceipt, Fate
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.telemetry import logs
 
-__all__ = ["DatabaseBroker", "DatabaseRecords"]
+__all__ = ["DatabaseBroker", "DatabaseRecordLog"]
 
 _log = logs.get("brokers")
 
@@ -53,21 +60,21 @@ _EXPIRE_EVERY_S = 60.0
 
 
 @dataclass(slots=True)
-class Confirmed:
+class ConfirmedPublishOffsets:
     """Remembers up to which offsets the server has confirmed this process's appends, to detect records that a failover has
     lost."""
 
     history: str = ""
     ends: dict[Partition, tuple[str, int]] = field(default_factory=dict)
     """For each partition, the topic's id and the offset after the last confirmed record."""
-    latest: Receipt | None = None
+    latest: BrokerPublishReceipt | None = None
     shared_fates: set[bool] = field(default_factory=set)
     """For each outbox that this process publishes, whether it is in the broker's database."""
 
 
-class DatabaseRecords:
-    """Reads and writes the topics that are stored in PostgreSQL, for one thread at a time. Implements ``RecordLog``,
-    ``SupportsBulkLookup``, ``SupportsIdleWait`` and ``SupportsSharedPolling``.
+class DatabaseRecordLog:
+    """Reads and writes the topics that are stored in PostgreSQL, for one thread at a time. Implements ``Records``,
+    ``LooksUpMany``, ``Wakes`` and ``SupportsSharedPolling``.
 
     Appends use the object's own connection, ``tables``. Everything else borrows a connection from ``readers``. With ``writes``,
     ``ping`` also checks that the server accepts events.
@@ -75,23 +82,23 @@ class DatabaseRecords:
 
     def __init__(
         self,
-        tables: LogTables,
-        readers: Readers,
-        listener: Listener,
+        tables: BrokerTables,
+        readers: ReadConnectionPool,
+        listener: NewRecordListener,
         poller: SharedPoller,
         keep_s: float | None,
-        confirmed: Confirmed,
+        confirmed: ConfirmedPublishOffsets,
         *,
         writes: bool,
     ) -> None:
         self._tables, self._readers, self._listener, self.poller = tables, readers, listener, poller
         self._keep_s, self._confirmed, self._writes = keep_s, confirmed, writes
         self._turn = 0
-        self.quiet: Quiet | None = None
+        self.quiet: CaughtUpPartitions | None = None
         """The partitions that were read to their end. It is set once this object serves a subscription."""
         self._expire_at = 0.0
 
-    def _lent(self, timeout_s: float | None = None) -> AbstractContextManager[LogTables]:
+    def _lent(self, timeout_s: float | None = None) -> AbstractContextManager[BrokerTables]:
         return self._readers.lent(self, timeout_s)
 
     def identity(self) -> str:
@@ -102,17 +109,17 @@ class DatabaseRecords:
         with self._lent(timeout_s) as tables:
             tables.ping(timeout_s, writes=self._writes)
 
-    def risks(self) -> list[Risk]:
+    def risks(self) -> list[ConfigurationRisk]:
         with self._lent() as tables:
             return tables.risks()
 
-    def topic(self, name: str) -> Topic | None:
+    def topic(self, name: str) -> TopicMetadata | None:
         with self._lent() as tables:
-            return Topic(*row) if (row := tables.topic(name)) else None
+            return TopicMetadata(*row) if (row := tables.topic(name)) else None
 
-    def topics(self, names: Collection[str]) -> dict[str, Topic]:
+    def topics(self, names: Collection[str]) -> dict[str, TopicMetadata]:
         existing = self._listener.look(self, names)
-        return {name: Topic(*existing[name][:3]) for name in names if name in existing}
+        return {name: TopicMetadata(*existing[name][:3]) for name in names if name in existing}
 
     def create(self, topic: str, partitions: int) -> bool:
         """Creates the topic, and returns False if it exists already. An existing topic needs no write, so that workers also
@@ -154,15 +161,17 @@ class DatabaseRecords:
             return refusals(records, lambda _: False)
         return {}
 
-    def _split_into_transactions(self, records: Sequence[Outgoing]) -> Iterator[list[LogRow]]:
-        rows: list[LogRow] = []
+    def _split_into_transactions(self, records: Sequence[Outgoing]) -> Iterator[list[BrokerTableRow]]:
+        rows: list[BrokerTableRow] = []
         size = 0
         for topic, key, value, headers in records:
             # Records without a key go to the partitions in turn. The others go by the hash of their key, so that
             # the records of one key stay in one partition, in order.
             if key is None:
                 self._turn += 1
-            rows.append(row := LogRow(topic, self._turn if key is None else zlib.crc32(key), key, value, pack_headers(headers)))
+            rows.append(
+                row := BrokerTableRow(topic, self._turn if key is None else zlib.crc32(key), key, value, pack_headers(headers))
+            )
             size += len(key or b"") + len(value or b"") + len(row.headers)
             if len(rows) >= _TOGETHER or size >= _TOGETHER_BYTES:
                 yield rows
@@ -170,7 +179,7 @@ class DatabaseRecords:
         if rows:
             yield rows
 
-    def _note(self, appended: Appended) -> None:
+    def _note(self, appended: BrokerAppendResult) -> None:
         """Records the offsets that an append has confirmed. Raises ConfigError, once, if a failover has lost records that were
         confirmed earlier and that no outbox will publish again. A consumer that had not read them yet cannot notice the
         loss."""
@@ -183,12 +192,12 @@ class DatabaseRecords:
             lost = [
                 f"{topic}[{number}]"
                 for (topic, number), (log, end) in sorted(confirmed.ends.items())
-                if _since_failover(self._tables, Receipt(confirmed.history, topic, number, log, end)) == "lost"
+                if _since_failover(self._tables, BrokerPublishReceipt(confirmed.history, topic, number, log, end)) == "lost"
             ]
             # Forget the old offsets before raising below. Otherwise every later append would report the same loss.
             confirmed.history, confirmed.ends = appended.history, {}
         confirmed.ends |= {Partition(topic, number): (log, end) for topic, number, log, end in appended.ends}
-        confirmed.latest = Receipt(appended.history, *appended.ends[-1])
+        confirmed.latest = BrokerPublishReceipt(appended.history, *appended.ends[-1])
         # An outbox in the broker's own database is rolled back together with the topics, and publishes the lost records again.
         # Any other outbox has them marked as published, so the operator must be told.
         if lost and confirmed.shared_fates != {True}:
@@ -198,7 +207,7 @@ class DatabaseRecords:
                 f"the latest events again. A synchronous standby prevents this"
             )
 
-    def fate(self, receipt: Receipt) -> Fate:
+    def fate(self, receipt: BrokerPublishReceipt) -> Fate:
         with self._lent() as tables:
             return "no_failover" if receipt.history == tables.history() else _since_failover(tables, receipt)
 
@@ -249,7 +258,7 @@ class DatabaseRecords:
             quiet.read_to_end(partition, log, high)
         return records
 
-    def pages(self, wanted: Mapping[Place, int]) -> dict[Place, Page | None]:
+    def pages(self, wanted: Mapping[ReadPosition, int]) -> dict[ReadPosition, RecordPage | None]:
         try:
             with self._lent() as tables:
                 read = tables.pages([(*partition, offset, count) for (partition, offset, _), count in wanted.items()])
@@ -260,7 +269,7 @@ class DatabaseRecords:
         except Exception as error:  # Each subscription then polls separately and reports a lasting error.
             _log.debug("shared_read_failed", error=error)
             return dict.fromkeys(wanted)
-        pages: dict[Place, Page | None] = {}
+        pages: dict[ReadPosition, RecordPage | None] = {}
         # ``read`` may be shorter than ``wanted``: the database leaves out the remaining pages once its answer is large.
         for place, page in zip(wanted, read, strict=False):
             try:
@@ -320,7 +329,7 @@ def _read_owner(group: str, note: str) -> DatabaseId:
     return read_note(f"the owner of the group {group!r}", note, DatabaseId)
 
 
-def _since_failover(tables: LogTables, receipt: Receipt) -> Fate:
+def _since_failover(tables: BrokerTables, receipt: BrokerPublishReceipt) -> Fate:
     """Returns whether the record of ``receipt`` has survived a failover. A deleted or recreated topic gives ``no_failover``."""
     page = tables.read(receipt.topic, receipt.partition, receipt.end, 0)
     if page is None or page.log != receipt.log:
@@ -330,7 +339,7 @@ def _since_failover(tables: LogTables, receipt: Receipt) -> Fate:
     return "lost" if receipt.end > page.high or page.follows < receipt.end < page.starts else "kept"
 
 
-def _expire(tables: LogTables) -> bool:
+def _expire(tables: BrokerTables) -> bool:
     try:
         tables.upgrade()
     except PublishError as error:
@@ -350,12 +359,14 @@ def _headers(packed: bytes) -> Headers:
         return [("unreadable-headers", packed)]
 
 
-def _page_of(partition: Partition, offset: int, log: str | None, page: LogPage | None, *, has_rows: bool) -> Page:
+def _page_of(
+    partition: Partition, offset: int, log: str | None, page: PartitionRecordPage | None, *, has_rows: bool
+) -> RecordPage:
     """Turns the rows that were read from ``offset`` on into a page of records. Raises PositionLost if the partition does not
     have that offset. If the topic is gone, or its id is not ``log``, the page is empty and ends at ``offset``. ``has_rows``
     says whether the read asked for any records."""
     if page is None or log not in (None, page.log):
-        return Page([], offset)
+        return RecordPage([], offset)
     topic, number = partition
     if not page.low <= offset <= page.high:
         raise PositionLost(topic, number, position=offset, low=page.low, high=page.high)
@@ -365,11 +376,11 @@ def _page_of(partition: Partition, offset: int, log: str | None, page: LogPage |
         Record(position_of((topic, number, at)), key, value, _headers(headers), at_ms, page.log)
         for at, at_ms, key, value, headers in rows
     ]
-    return Page(records, page.high)
+    return RecordPage(records, page.high)
 
 
 def _contiguous_rows(
-    partition: Partition, offset: int, page: LogPage
+    partition: Partition, offset: int, page: PartitionRecordPage
 ) -> list[tuple[int, int, bytes | None, bytes | None, bytes]]:
     """Returns the rows that follow ``offset`` without a gap. Raises PositionLost if the very next record is missing."""
     topic, number = partition
@@ -396,8 +407,8 @@ def _contiguous_rows(
 
 
 class DatabaseBroker(RecordsBroker):
-    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest`` and ``GivesReceipts``.
-    The module's docstring describes the URL.
+    """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest`` and
+    ``BrokerWithPublishReceipts``. The module's docstring describes the URL.
 
     All users of one broker object, and of the copies that ``grouped`` returns, share its listener, its read connections and its
     poller.
@@ -417,32 +428,32 @@ class DatabaseBroker(RecordsBroker):
             raise ConfigError(f"{mask(url)} has no option {min(settings)!r}; write libpq's parameters into the URL")
         libpq_query = "&".join("".join(pair) for pair in pairs if pair[0] != _RETENTION)
         self._database = open_store((url.removesuffix(query) + libpq_query).removesuffix("?"))
-        self._confirmed = Confirmed()
+        self._confirmed = ConfirmedPublishOffsets()
         self._open_tables = partial(self._database.log_tables, time_left)
-        self._readers = Readers(self._open_tables, self._database.url)
-        self._listener = Listener(self._open_tables, self._readers)
+        self._readers = ReadConnectionPool(self._open_tables, self._database.url)
+        self._listener = NewRecordListener(self._open_tables, self._readers)
         self._poller = SharedPoller()
 
-    def open_records(self) -> DatabaseRecords:
+    def open_records(self) -> DatabaseRecordLog:
         shared = (self._readers, self._listener, self._poller)
-        return DatabaseRecords(self._open_tables(), *shared, self._keep_s, self._confirmed, writes=self._store is None)
+        return DatabaseRecordLog(self._open_tables(), *shared, self._keep_s, self._confirmed, writes=self._store is None)
 
     def add_outbox(self, database_url: str) -> bool:
         self._confirmed.shared_fates.add(shares_fate := database_url == self._database.url)
         return not shares_fate
 
-    def receipt(self) -> Receipt | None:
+    def receipt(self) -> BrokerPublishReceipt | None:
         return self._confirmed.latest
 
-    def fate(self, receipt: Receipt) -> Fate:
+    def fate(self, receipt: BrokerPublishReceipt) -> Fate:
         with self._using:
-            return cast(DatabaseRecords, self._records).fate(receipt)
+            return cast(DatabaseRecordLog, self._records).fate(receipt)
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
         with self._using:
             lags = super().lag(group, topics)
             may_have_gaps = {lag.topic for lag in lags if lag.high - lag.low >= LEAP_MIN}
-            leaps = [(topic, *leap) for topic in may_have_gaps for leap in cast(DatabaseRecords, self._records).leaps(topic)]
+            leaps = [(topic, *leap) for topic in may_have_gaps for leap in cast(DatabaseRecordLog, self._records).leaps(topic)]
         # A failover may have added a gap between the two queries. Such a gap lies beyond ``high``, so it is left out.
         return [
             lag._replace(gaps=tuple(leap[2:] for leap in leaps if leap[:2] == lag[:2] and leap[3] < lag.high)) for lag in lags
@@ -453,11 +464,13 @@ class DatabaseBroker(RecordsBroker):
             while records.expire() and keep_going():
                 pass
 
-    def window(self, topic: str) -> Window:
+    def window(self, topic: str) -> TopicRetentionWindow:
         keep_s = super().window(topic).keep_s
-        return Window(topic, keep_s, (keep_s or 0.0) / 7)  # a segment takes records for a seventh of the retention
+        return TopicRetentionWindow(
+            topic, keep_s, (keep_s or 0.0) / 7
+        )  # a segment takes records for a seventh of the retention
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         if topic:
             return []
         with closing(self.open_records()) as records:

@@ -15,14 +15,14 @@ import time
 from collections.abc import Callable, Collection
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.database_readers import ASK_AGAIN_S, Readers
-from bothends.brokers.log.quiet import Quiet
+from bothends.brokers.database_readers import ASK_AGAIN_S, ReadConnectionPool
+from bothends.brokers.log.quiet import CaughtUpPartitions
 from bothends.core.thread_context import empty_context
 from bothends.errors import PublishError
-from bothends.stores.log_tables import LogTables, TopicEnds, TopicUnusable
+from bothends.stores.log_tables import BrokerTables, TopicEndOffsets, TopicUnusable
 from bothends.telemetry import logs
 
-__all__ = ["Listener"]
+__all__ = ["NewRecordListener"]
 
 _log = logs.get("brokers")
 
@@ -35,14 +35,14 @@ _TURN_S = 0.1
 """Seconds within which the thread notices that its last subscription is gone."""
 
 
-class Listener:
+class NewRecordListener:
     """Wakes subscriptions when records are appended to their partitions. While it has subscriptions, it runs one thread with a
     connection that listens for PostgreSQL notifications."""
 
-    def __init__(self, open_tables: Callable[[], LogTables], readers: Readers) -> None:
+    def __init__(self, open_tables: Callable[[], BrokerTables], readers: ReadConnectionPool) -> None:
         self._open_tables, self._readers = open_tables, readers
         self._lock = threading.Lock()
-        self._all: list[Quiet] = []
+        self._all: list[CaughtUpPartitions] = []
         self._runs = False
         self.error: Exception | None = None
         """The error of the thread's latest iteration, or None once a check has succeeded again."""
@@ -56,15 +56,15 @@ class Listener:
         self._pause_s = _POLL_S
         self._refused = False
 
-    def add(self) -> Quiet:
+    def add(self) -> CaughtUpPartitions:
         with self._lock:
-            self._all.append(quiet := Quiet(self._lock))
+            self._all.append(quiet := CaughtUpPartitions(self._lock))
             if not self._runs:
                 threading.Thread(target=self._run, name="bothends-listener", daemon=True, **empty_context()).start()
                 self._runs = True
         return quiet
 
-    def remove(self, quiet: Quiet) -> None:
+    def remove(self, quiet: CaughtUpPartitions) -> None:
         with self._lock:
             self._all.remove(quiet)
 
@@ -76,7 +76,7 @@ class Listener:
         if error is not None:
             raise copy.copy(error) from error
 
-    def look(self, user: object, names: Collection[str] = ()) -> dict[str, TopicEnds]:
+    def look(self, user: object, names: Collection[str] = ()) -> dict[str, TopicEndOffsets]:
         """Checks the end offsets of all caught-up partitions, and wakes the subscriptions whose partitions have changed.
         Returns the topics of those partitions and the topics in ``names``, if they exist. The connection is borrowed for
         ``user``."""
@@ -96,7 +96,7 @@ class Listener:
     def _adapt_pause(self, *, has_news: bool) -> None:
         self._pause_s = _POLL_MIN_S if has_news else min(2 * self._pause_s, _POLL_S)
 
-    def _ends(self, user: object, names: Collection[str], watched: set[str]) -> dict[str, TopicEnds]:
+    def _ends(self, user: object, names: Collection[str], watched: set[str]) -> dict[str, TopicEndOffsets]:
         """Reads the topics in ``names`` and ``watched``, with the end offsets of the watched ones. A topic whose table is gone
         would fail the whole statement, so its ends are left out until the topic is created again."""
         unusable = dict(self._unusable)
@@ -114,7 +114,7 @@ class Listener:
         }
         return topics
 
-    def _wake(self, changed: Collection[tuple[Quiet, Partition]]) -> None:
+    def _wake(self, changed: Collection[tuple[CaughtUpPartitions, Partition]]) -> None:
         with self._lock:
             # The value is None while a read is running. That entry is removed too: the read may have missed the new record, and
             # must not mark the partition as caught up when it ends.
@@ -157,7 +157,7 @@ class Listener:
                     self._runs, self.error = False, None
                     return
 
-    def _turn(self, tables: LogTables) -> None:
+    def _turn(self, tables: BrokerTables) -> None:
         if self.error is not None or time.monotonic() >= self._next_check_at(tables):
             self.look(self)
             self.error = None
@@ -208,10 +208,10 @@ class Listener:
         self._wake(changed)
         return bool(changed)
 
-    def _next_check_at(self, tables: LogTables) -> float:
+    def _next_check_at(self, tables: BrokerTables) -> float:
         return self._looked_at + (_LOOK_ALL_S if tables.listens or self._mark else self._pause_s)
 
-    def _listen(self, tables: LogTables) -> None:
+    def _listen(self, tables: BrokerTables) -> None:
         try:
             if tables.listen():
                 # Records that were appended before LISTEN took effect sent no notification to this connection. All
@@ -229,6 +229,6 @@ class Listener:
             self._refused = True
 
 
-def _end_of(topics: dict[str, TopicEnds], partition: Partition) -> tuple[str, int] | None:
+def _end_of(topics: dict[str, TopicEndOffsets], partition: Partition) -> tuple[str, int] | None:
     topic = topics.get(partition.topic)
     return (topic.log, topic.highs[partition.number]) if topic and partition.number < len(topic.highs) else None

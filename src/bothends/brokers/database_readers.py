@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from bothends.brokers.time_limit import is_polling, may_begin, time_left
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
-from bothends.stores.log_tables import LogTables
+from bothends.stores.log_tables import BrokerTables
 from bothends.telemetry import logs
 
-__all__ = ["ASK_AGAIN_S", "Readers"]
+__all__ = ["ASK_AGAIN_S", "ReadConnectionPool"]
 
 _log = logs.get("brokers")
 
@@ -34,32 +34,32 @@ ASK_AGAIN_S = 10.0
 
 
 @dataclass(eq=False, slots=True)
-class _Waiter:
+class _ConnectionWaiter:
     served: threading.Event = field(default_factory=threading.Event)
-    tables: LogTables | None = None
+    tables: BrokerTables | None = None
 
 
-class Readers:
+class ReadConnectionPool:
     """A pool of at most two connections for reading the broker's database. Borrowers are served in order of arrival, and must
     not wait for anything but the server while they hold a connection. The connections are closed when their last user is
     gone."""
 
-    def __init__(self, open_tables: Callable[[], LogTables], url: str) -> None:
+    def __init__(self, open_tables: Callable[[], BrokerTables], url: str) -> None:
         self._open_tables, self._url = open_tables, url
         self._lock = threading.Lock()
         self._users: set[object] = set()
-        self._all: set[LogTables] = set()
+        self._all: set[BrokerTables] = set()
         """Connections that are idle, lent or being opened."""
-        self._to_close: set[LogTables] = set()
-        self._idle: list[tuple[LogTables, float]] = []
+        self._to_close: set[BrokerTables] = set()
+        self._idle: list[tuple[BrokerTables, float]] = []
         """Idle connections, each with the time when it was returned. The latest is lent first, so that the other can time
         out."""
-        self._waiting: deque[_Waiter] = deque()
+        self._waiting: deque[_ConnectionWaiter] = deque()
         self._grow_at = -math.inf
         self._refused = False
 
     @contextmanager
-    def lent(self, user: object, timeout_s: float | None = None) -> Iterator[LogTables]:
+    def lent(self, user: object, timeout_s: float | None = None) -> Iterator[BrokerTables]:
         """Lends a connection for the duration of the block. Raises PublishError if none is free within ``timeout_s``, or sooner
         if the caller is polling."""
         tables = self._borrow(user, _WAIT_S if timeout_s is None else timeout_s)
@@ -68,7 +68,7 @@ class Readers:
         finally:
             self._take_back(tables)
 
-    def _borrow(self, user: object, timeout_s: float) -> LogTables:
+    def _borrow(self, user: object, timeout_s: float) -> BrokerTables:
         with self._lock:
             self._users.add(user)
             if self._idle:
@@ -76,7 +76,7 @@ class Readers:
             if not self._all:
                 self._all.add(tables := self._open_tables())
                 return tables
-            self._waiting.append(waiter := _Waiter())
+            self._waiting.append(waiter := _ConnectionWaiter())
         try:
             self._wait(waiter, time.monotonic() + time_left(timeout_s))
         except BaseException:
@@ -96,13 +96,13 @@ class Readers:
             reason="unavailable",
         )
 
-    def _wait(self, waiter: _Waiter, deadline: float) -> None:
+    def _wait(self, waiter: _ConnectionWaiter, deadline: float) -> None:
         patience_s = _SECOND_AFTER_S * (1 if is_polling() else _PATIENCE)
         while (left_s := deadline - time.monotonic()) > 0 and not waiter.served.wait(min(left_s, patience_s)):
             if left_s >= patience_s and may_begin():
                 self._grow()
 
-    def _stop_waiting(self, waiter: _Waiter) -> LogTables | None:
+    def _stop_waiting(self, waiter: _ConnectionWaiter) -> BrokerTables | None:
         with self._lock:
             if waiter.tables is None:
                 self._waiting.remove(waiter)
@@ -127,7 +127,7 @@ class Readers:
         finally:
             self._take_back(tables)
 
-    def _take_back(self, tables: LogTables) -> None:
+    def _take_back(self, tables: BrokerTables) -> None:
         with self._lock:
             if tables in self._to_close:
                 self._to_close.remove(tables)
@@ -148,7 +148,7 @@ class Readers:
             if len(self._all) > 1 and self._idle and time.monotonic() >= self._idle[0][1] + _SURPLUS_S:
                 self._drop(self._idle.pop(0)[0])
 
-    def _drop(self, tables: LogTables) -> None:
+    def _drop(self, tables: BrokerTables) -> None:
         self._all.remove(tables)
         tables.close()
 

@@ -27,10 +27,10 @@ import msgspec
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.embedded_formats import FORMAT, prepare
-from bothends.brokers.embedded_watcher import Ends, Watcher
+from bothends.brokers.embedded_watcher import EndOffsetWatcher, Ends
 from bothends.brokers.log.broker import LogBroker, keep_s_of
-from bothends.brokers.log.groups import GroupsInRows
-from bothends.brokers.log.log import LEASE_S, Topic
+from bothends.brokers.log.groups import SqlConsumerGroupStore
+from bothends.brokers.log.log import LEASE_S, TopicMetadata
 from bothends.brokers.log.refusing import refusals
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
@@ -42,7 +42,7 @@ from bothends.system import sqlite_wal as wal
 from bothends.system.processes import boot_clock
 from bothends.telemetry import logs
 
-__all__ = ["FORMAT", "EmbeddedBroker", "FileLog", "LogFile"]
+__all__ = ["FORMAT", "EmbeddedBroker", "SqliteRecordLog", "SqliteLogConnection"]
 
 T = TypeVar("T")
 
@@ -63,7 +63,7 @@ _NOTE_KEEP = "insert into meta values ('keep_s', ?1) on conflict (name) do updat
 _OPEN_TIMEOUT_S = 2.0
 
 
-class LogFile:
+class SqliteLogConnection:
     """Holds one connection to the embedded broker's SQLite file, for one thread at a time. The first use opens it."""
 
     def __init__(self, path: str) -> None:
@@ -172,13 +172,13 @@ def _number_of(connection: sqlite3.Connection, topic: str) -> int:
     return 0 if row is None else int(row[0])
 
 
-class FileLog(GroupsInRows):
-    """Stores the embedded broker's records and consumer groups in a SQLite file. Implements ``RecordLogWithGroups`` and
-    ``SupportsIdleWait``. Each user (publisher, member, broker) has its own instance and connection."""
+class SqliteRecordLog(SqlConsumerGroupStore):
+    """Stores the embedded broker's records and consumer groups in a SQLite file. Implements ``Log`` and
+    ``Wakes``. Each user (publisher, member, broker) has its own instance and connection."""
 
-    def __init__(self, path: str, keep_s: float | None, watcher: Watcher) -> None:
+    def __init__(self, path: str, keep_s: float | None, watcher: EndOffsetWatcher) -> None:
         super().__init__(self, sqlite_groups())
-        self._file = LogFile(path)
+        self._file = SqliteLogConnection(path)
         self._keep_s = keep_s
         self._expire_at = 0.0
         self._watcher, self._news = watcher, threading.Event()
@@ -196,10 +196,10 @@ class FileLog(GroupsInRows):
         with self._file.writing(timeout_s) as connection:
             connection.execute(_PROBE, [PROBE_BYTES // 2])
 
-    def topic(self, name: str) -> Topic | None:
+    def topic(self, name: str) -> TopicMetadata | None:
         with self._file.reading() as connection:
             row = connection.execute("select log, partitions from topics where name = ?", [name]).fetchone()
-            return None if row is None else Topic(*row)
+            return None if row is None else TopicMetadata(*row)
 
     def create(self, topic: str, partitions: int) -> bool:
         with self._file.writing() as connection:
@@ -424,10 +424,10 @@ class EmbeddedBroker(LogBroker):
         self._keep_s = keep_s_of(settings, url)
         if settings:
             raise ConfigError(f"{url!r}: the only option is retention_days, not {', '.join(map(str, settings))}")
-        self._watcher = Watcher(self.open_records)
+        self._watcher = EndOffsetWatcher(self.open_records)
 
-    def open_records(self) -> FileLog:
-        return FileLog(self._path, self._keep_s, self._watcher)
+    def open_records(self) -> SqliteRecordLog:
+        return SqliteRecordLog(self._path, self._keep_s, self._watcher)
 
     def keeps_read_s(self) -> float | None:
         return self._keep_s

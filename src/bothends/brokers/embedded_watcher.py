@@ -16,7 +16,7 @@ from bothends.brokers.contract import Partition
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
-__all__ = ["Ends", "Watcher"]
+__all__ = ["Ends", "EndOffsetWatcher"]
 
 _log = logs.get("brokers")
 
@@ -26,7 +26,7 @@ Ends = Mapping[Partition, tuple[str, int]]
 """For each partition, the topic's id and the offset of the next record."""
 
 
-class _Log(Protocol):
+class _WatchedRecordLog(Protocol):
     def version(self) -> int: ...
 
     def all_ends(self) -> Ends: ...
@@ -34,11 +34,11 @@ class _Log(Protocol):
     def close(self) -> None: ...
 
 
-class Watcher:
+class EndOffsetWatcher:
     """Polls the embedded log's end offsets, and wakes the idle members whose partitions have changed. Its thread and connection
     exist only while a member is waiting."""
 
-    def __init__(self, open_log: Callable[[], _Log]) -> None:
+    def __init__(self, open_log: Callable[[], _WatchedRecordLog]) -> None:
         self._open_log = open_log
         self._lock = threading.Lock()
         self._resting: dict[threading.Event, Ends] = {}

@@ -16,10 +16,10 @@ from urllib.parse import urlsplit
 
 from bothends.brokers.contract import DatabaseId, Features, Outgoing, Partition, StartAt
 from bothends.brokers.log.broker import LogBroker
-from bothends.brokers.log.log import Assignment, Claim, Member, Topic, first_offsets
+from bothends.brokers.log.log import ConsumerGroupMember, PartitionAssignment, PartitionClaim, TopicMetadata, first_offsets
 from bothends.brokers.log.refusing import check_claim, fenced, refusals
 from bothends.core.partition_shares import share
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 
@@ -29,20 +29,20 @@ RECORDS_MAX = 2_000_000
 """Records that one log may hold. Remove records with ``trim`` once all consumers have read them, or delete whole topics."""
 
 
-class _Topic:
+class _MemoryTopic:
     def __init__(self, partitions: int) -> None:
         self.records: list[list[Record]] = [[] for _ in range(partitions)]
         self.low = [0] * partitions
         self.turn = 0
-        self.about = Topic(uuid.uuid4().hex, partitions)
+        self.about = TopicMetadata(uuid.uuid4().hex, partitions)
 
     def high(self, number: int) -> int:
         return self.low[number] + len(self.records[number])
 
 
-class _Group:
+class _MemoryConsumerGroup:
     def __init__(self) -> None:
-        self.members: dict[str, Member] = {}
+        self.members: dict[str, ConsumerGroupMember] = {}
         self.claims: dict[Partition, str] = {}
         self.positions: dict[Partition, int] = {}
         self.epochs: Counter[Partition] = Counter()
@@ -58,8 +58,8 @@ class MemoryLog:
         self._changed = threading.Condition()
         self._version = 0
         self._count = 0
-        self._topics: dict[str, _Topic] = {}
-        self._groups: dict[str, _Group] = defaultdict(_Group)
+        self._topics: dict[str, _MemoryTopic] = {}
+        self._groups: dict[str, _MemoryConsumerGroup] = defaultdict(_MemoryConsumerGroup)
         self._owners: dict[str, DatabaseId] = {}
 
     def identity(self) -> str:
@@ -70,7 +70,7 @@ class MemoryLog:
 
     # Topics and records
 
-    def topic(self, name: str) -> Topic | None:
+    def topic(self, name: str) -> TopicMetadata | None:
         with self._changed:
             return self._topics[name].about if name in self._topics else None
 
@@ -78,7 +78,7 @@ class MemoryLog:
         with self._changed:
             if topic in self._topics:
                 return False
-            self._topics[topic] = _Topic(partitions)
+            self._topics[topic] = _MemoryTopic(partitions)
             self._changed.notify_all()
             return True
 
@@ -168,7 +168,7 @@ class MemoryLog:
             check_claim(group, self.owner(group, database, adopt=adopt), database)
             return True
 
-    def join(self, member: Member) -> None:
+    def join(self, member: ConsumerGroupMember) -> None:
         with self._changed:
             if member.database is not None:
                 self.claim(member.group, member.database)
@@ -177,7 +177,7 @@ class MemoryLog:
             group.epochs.update(p for p, name in group.claims.items() if name == member.name)
             self._changed.notify_all()
 
-    def beat(self, member: Member, known: Container[str]) -> Assignment:
+    def beat(self, member: ConsumerGroupMember, known: Container[str]) -> PartitionAssignment:
         with self._changed:
             group = self._groups[member.group]
             if group.members.get(member.name) is not member:
@@ -198,13 +198,13 @@ class MemoryLog:
                 surplus += [Partition(topic, number) for number in due.give_up]
                 wanting = wanting or due.wanting
             held = {
-                p: Claim(self._topics[p.topic].about.id, group.epochs[p], group.positions[p])
+                p: PartitionClaim(self._topics[p.topic].about.id, group.epochs[p], group.positions[p])
                 for p, name in group.claims.items()
                 if name == member.name
             }
-            return Assignment(held, surplus, wanting)
+            return PartitionAssignment(held, surplus, wanting)
 
-    def _start(self, group: _Group, topic: str, member: Member, *, anew: bool) -> None:
+    def _start(self, group: _MemoryConsumerGroup, topic: str, member: ConsumerGroupMember, *, anew: bool) -> None:
         """Stores start positions for the topic's partitions that have none. A group that is new to the topic starts where its
         member's ``start`` says. Any other starts at the first record."""
         known = {partition for partition in group.positions if partition.topic == topic}
@@ -212,7 +212,7 @@ class MemoryLog:
             offsets = first_offsets(self, topic, StartAt() if known or anew else member.start)
             group.positions |= {partition: offset for partition, offset in offsets.items() if partition not in known}
 
-    def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
+    def store(self, group: str, claims: dict[Partition, PartitionClaim]) -> set[Partition]:
         with self._changed:
             state = self._groups[group]
             owned = {
@@ -223,14 +223,14 @@ class MemoryLog:
             state.positions |= {p: max(state.positions[p], claims[p].position) for p in owned}
             return owned
 
-    def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
+    def give_up(self, member: ConsumerGroupMember, partitions: Sequence[Partition]) -> None:
         with self._changed:
             group = self._groups[member.group]
             if group.members.get(member.name) is member:
                 group.claims = {p: name for p, name in group.claims.items() if p not in partitions or name != member.name}
             self._changed.notify_all()
 
-    def leave(self, member: Member) -> None:
+    def leave(self, member: ConsumerGroupMember) -> None:
         with self._changed:
             group = self._groups[member.group]
             if group.members.get(member.name) is member:
@@ -287,5 +287,9 @@ class MemoryBroker(LogBroker):
         with _OPENING:
             return _LOGS.setdefault(self._name, MemoryLog())
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
-        return [] if topic else [Risk("error", "persistence", "its events end with the process", "use memory:// in tests only")]
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
+        return (
+            []
+            if topic
+            else [ConfigurationRisk("error", "persistence", "its events end with the process", "use memory:// in tests only")]
+        )

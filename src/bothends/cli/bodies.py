@@ -11,7 +11,7 @@ from codecs import BOM_UTF8
 from pathlib import Path
 from typing import BinaryIO
 
-from bothends.cli.output import WrongUse
+from bothends.cli.output import CliUsageError
 from bothends.core.relay_rules import BODY_MAX
 from bothends.message import Record
 from bothends.service import Consumer
@@ -24,7 +24,7 @@ def check_readable(consumer: Consumer | None, record: Record, body: bytes | None
     from bothends.handling.transactions.delivery import problem_with
 
     if (problem := problem_with(consumer, record, body)) is not None:
-        raise WrongUse(f"with this body the message cannot be read, so nothing was changed: {problem}; correct the body")
+        raise CliUsageError(f"with this body the message cannot be read, so nothing was changed: {problem}; correct the body")
 
 
 def read_body(path: Path) -> bytes:
@@ -35,20 +35,20 @@ def read_body(path: Path) -> bytes:
         with path.open("rb") as file:
             return _read_checked_body(file)
     except OSError as error:
-        raise WrongUse(f"--body: {error}") from error
+        raise CliUsageError(f"--body: {error}") from error
 
 
 def in_editor(old: bytes) -> bytes:
     """Opens the body in the user's editor, and returns the edited text."""
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR")
     if not editor:
-        raise WrongUse("set EDITOR, or give the new body with --body FILE")
+        raise CliUsageError("set EDITOR, or give the new body with --body FILE")
     with tempfile.NamedTemporaryFile(suffix=".json", prefix="bothends-") as file:
         file.write(old)
         file.flush()
         editor_process = subprocess.run([*shlex.split(editor), file.name], check=False)
         if editor_process.returncode:
-            raise WrongUse(f"the editor ended with status {editor_process.returncode}; nothing was changed")
+            raise CliUsageError(f"the editor ended with status {editor_process.returncode}; nothing was changed")
         with open(file.name, "rb") as saved:
             new = _read_checked_body(saved, may_be_empty=not old.strip())
     return old if new == old.removeprefix(BOM_UTF8) else new
@@ -59,8 +59,8 @@ def _read_checked_body(file: BinaryIO, *, may_be_empty: bool = False) -> bytes:
     large."""
     body = file.read(BODY_MAX + 1)
     if len(body) > BODY_MAX:
-        raise WrongUse(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; give a smaller one")
+        raise CliUsageError(f"the new body is larger than {BODY_MAX:,} bytes, so nothing was changed; give a smaller one")
     body = body.removeprefix(BOM_UTF8)
     if not body.strip() and not may_be_empty:
-        raise WrongUse("the new body is empty, so nothing was changed; give the whole body that the message should have")
+        raise CliUsageError("the new body is empty, so nothing was changed; give the whole body that the message should have")
     return body

@@ -17,7 +17,7 @@ from bothends.cli.options import AppArgument, AppOption, Json
 
 if TYPE_CHECKING:
     from bothends.explorer.findings.reports import Report
-    from bothends.explorer.functions.plain_caller import Caller
+    from bothends.explorer.functions.plain_caller import FunctionCaller
 
 __all__ = ["check", "exit_status"]
 
@@ -100,7 +100,7 @@ def check(
     case, and 3 where nothing is found but something could not be checked.
     """
     from bothends.config.resolving import app_name
-    from bothends.explorer.check_targets import Names
+    from bothends.explorer.check_targets import CheckTargetResolver
     from bothends.explorer.databases import abandon_scratch
     from bothends.explorer.files.scratch_folders import abandon_folders
     from bothends.explorer.findings.reports import as_text
@@ -112,17 +112,17 @@ def check(
     options: dict[str, Any] = {"depth": depth, "budget": budget, "seed": seed, "ignore": ignore or []}
     options["rehearse"] = not _owns_process()
     options |= {"baseline": baseline, "accept": accept or [], "prune": prune}
-    names = Names()
+    names = CheckTargetResolver()
     if (named := names.code(name, calls or [])) is None:
         if calls or answers or then or within or user:
-            raise output.WrongUse(
+            raise output.CliUsageError(
                 f"--call, --answer, --then, --within and --user are for a function; write {name.partition(':')[0]}:NAME"
             )
         if repeat_is_new:
-            raise output.WrongUse("--repeat-is-new is for a function, since no copy of a message is new; leave it out")
+            raise output.CliUsageError("--repeat-is-new is for a function, since no copy of a message is new; leave it out")
         checks = _checks_for_cases(name, cases or [], {**options, "database": database})
     elif cases or database:
-        raise output.WrongUse("a function starts from the database that it connects to; leave out --case and --database")
+        raise output.CliUsageError("a function starts from the database that it connects to; leave out --case and --database")
     else:
         options["repeat_is_new"] = repeat_is_new
         caller = names.caller(named, calls or [], user, within)
@@ -179,7 +179,7 @@ def _checks_for_cases(name: str, names: Sequence[str], options: dict[str, Any]) 
 
 
 def _check_for_function(
-    caller: Caller, answers: Sequence[str], then: Callable[[], object] | None, options: dict[str, Any]
+    caller: FunctionCaller, answers: Sequence[str], then: Callable[[], object] | None, options: dict[str, Any]
 ) -> Callable[[], Report]:
     from bothends.explorer.exploration import explore
     from bothends.explorer.functions.servers import given_answers
@@ -201,7 +201,7 @@ def _chosen(checks: Sequence[tuple[str, Callable[[], Report]]], names: Sequence[
     """Returns the checks of the named cases and sagas, or all."""
     by_name = dict(checks)
     if unknown := [name for name in names if name not in by_name]:
-        raise output.WrongUse(f"there is no case {unknown[0]!r}; there is {', '.join(by_name)}")
+        raise output.CliUsageError(f"there is no case {unknown[0]!r}; there is {', '.join(by_name)}")
     return [run_check for name, run_check in checks if not names or name in names]
 
 

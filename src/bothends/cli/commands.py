@@ -87,9 +87,9 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
 
 def _version(asked: bool) -> None:
     if asked:
-        from bothends.cli.version import described
+        from bothends.cli.version import version_text
 
-        print(described())
+        print(version_text())
         raise typer.Exit
 
 

@@ -21,8 +21,8 @@ from bothends.core.capped_counts import with_capped
 from bothends.core.display import amount
 from bothends.errors import hint
 from bothends.repairs.audit import consumer_row
-from bothends.repairs.errors import Refused
-from bothends.repairs.purge import Purged, purge_forgotten
+from bothends.repairs.errors import OperatorCommandRefused
+from bothends.repairs.purge import PurgeStatistics, purge_forgotten
 from bothends.stores.operations.dropped_rows import extent
 
 __all__ = ["app"]
@@ -122,7 +122,7 @@ def forget_(
             {}
             if row is None
             else {
-                **database.ask(operations.belongings(database.store.admin, row.id)),
+                **database.ask(operations.count_rows_by_kind(database.store.admin, row.id)),
                 **operations.unread_retries(app_console, service, row),
                 **(queued or {}),
             }
@@ -140,7 +140,7 @@ def forget_(
                 fields(report)
             return
         if refusal:
-            raise Refused(refusal)
+            raise OperatorCommandRefused(refusal)
         loop = row is not None and row.loop
         warning = "If code still calls inbox.add with this name, copies will take effect again. " if loop else ""
         warning += f"Note: {report['stays']}. " if queued is None else ""
@@ -152,7 +152,7 @@ def forget_(
             forget_manifests(app_console.broker(service), group, () if row is None else row.topics)
         if row is not None:
             database.transact(lambda: operations.forget(database.store.admin, name, actor(by, reason), unhandled=unhandled))
-            purge_forgotten(database.connection, database.store.admin, purged=Purged())
+            purge_forgotten(database.connection, database.store.admin, purged=PurgeStatistics())
     left = f"; {stays}" if queued is None else ""
     if json:
         as_json(with_capped(report))
@@ -223,7 +223,7 @@ def reset_(
 app.command("drop")(drop_)
 
 
-def _reset_effect(moves: Sequence[resets.Move], effect: resets.Effect) -> str:
+def _reset_effect(moves: Sequence[resets.PartitionOffsetChange], effect: resets.OffsetResetPreview) -> str:
     parts = [amount(effect.again, "message") + " will be handled (not in the inbox)"]
     if effect.forgotten:
         parts.append(f"of which the inbox may have forgotten {effect.forgotten}, whose effects would happen again")

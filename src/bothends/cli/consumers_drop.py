@@ -9,7 +9,7 @@ import typer
 
 from bothends.admin.console import actor, console
 from bothends.admin.consumers import of_worker
-from bothends.admin.dropping import WHY_LEFT, Drop
+from bothends.admin.dropping import WHY_LEFT, ParkedMessageDropper
 from bothends.admin.keys import receiver_of
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import as_json, ask, progress, say, table
@@ -34,7 +34,7 @@ def drop_(
     callers are told. Messages that have begun and the undos of sagas stay, and are listed. Workers may keep running."""
     with console(app_) as app_console:
         service, name = of_worker(app_console, consumer)
-        drop = Drop(app_console.database(service), name, receiver := receiver_of(app_console, name), value)
+        drop = ParkedMessageDropper(app_console.database(service), name, receiver := receiver_of(app_console, name), value)
         with progress("searching", drop.parked) as advance:
             report = drop.dry_run(advance)
         matched = Counter(use.limit for use in drop.matches.elements())

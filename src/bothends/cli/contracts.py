@@ -9,10 +9,10 @@ from typing import Annotated
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.contracts import Contract, compare, find_owed_versions
+from bothends.admin.contracts import EventContractCheck, compare, find_owed_versions
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json, complain, copyable, note, say
-from bothends.core.compatibility import Compat
+from bothends.core.compatibility import SchemaCompatibilityMode
 from bothends.errors import ConfigError, StoreUnavailable
 
 __all__ = ["app"]
@@ -21,7 +21,7 @@ app = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
 
 Folder = Annotated[Path, typer.Option("--dir", help="The folder with this application's contract files.")]
 CompatOption = Annotated[
-    Compat,
+    SchemaCompatibilityMode,
     typer.Option("--compat", help="backward: new code reads old messages. forward: old code reads new messages. full: both."),
 ]
 
@@ -31,7 +31,7 @@ def write(
     app: AppArgument = None,
     app_option: AppOption = None,
     folder: Folder = Path("contracts"),
-    compat: CompatOption = Compat.FULL,
+    compat: CompatOption = SchemaCompatibilityMode.FULL,
     json: Json = False,
 ) -> None:
     """Write a JSON Schema file for each version of each event. Writes nothing if a change is incompatible."""
@@ -45,7 +45,7 @@ def check(
     app: AppArgument = None,
     app_option: AppOption = None,
     folder: Folder = Path("contracts"),
-    compat: CompatOption = Compat.FULL,
+    compat: CompatOption = SchemaCompatibilityMode.FULL,
     json: Json = False,
 ) -> None:
     """Compare the events with their files. Exit status 1 if a change is incompatible, or a file is out of date."""
@@ -60,7 +60,7 @@ def check(
         raise typer.Exit(1)
 
 
-def _outdated(name: str | None, folder: Path, compat: Compat, json: bool) -> list[Contract]:
+def _outdated(name: str | None, folder: Path, compat: SchemaCompatibilityMode, json: bool) -> list[EventContractCheck]:
     """Prints all contracts, and returns those whose files must be written. Exits if a change is incompatible."""
     with console(name) as app_console:
         contracts = compare(app_console.app, folder, compat)

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin import causes, outbox
-from bothends.admin.console import Console, Database, actor, console
+from bothends.admin.console import AdminDatabase, AdminSession, actor, console
 from bothends.admin.dead_letters import LIST_MAX, letters, record_of, show
 from bothends.admin.diffs import diff
 from bothends.admin.keys import later_versions
@@ -21,26 +21,26 @@ from bothends.cli.dead_redrive import MORE_MATCH, redrive_letters
 from bothends.cli.dead_screen import print_groups, print_letter, print_letters
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes, duration_option
 from bothends.cli.output import (
-    WrongUse,
+    CliUsageError,
     app_options,
     as_json,
     ask,
+    columns_for_rows,
     copyable,
     duration,
     echo,
-    for_names,
     note,
     note_cut,
     say,
     table,
 )
-from bothends.core.display import amount, letters_of
+from bothends.core.display import amount, describe_dead_letters
 from bothends.deprecated import json_fields
 from bothends.errors import ConfigError
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter, discard, edit
-from bothends.repairs.errors import NotThere
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.repairs.redrive import Outcome, decision, redrive, sort
 from bothends.stores.steps import Steps
 
@@ -77,12 +77,12 @@ def list_(
 ) -> None:
     """List open dead letters of the application's consumers, in the order in which their messages first failed."""
     if group not in (None, "fingerprint"):
-        raise WrongUse("--group takes: fingerprint")
+        raise CliUsageError("--group takes: fingerprint")
     lists: list[list[dict[str, Any]]] = []
     with console(app_) as app_console:
         for database, name in app_console.places_of_letters(consumer, service):
             admin = database.store.admin
-            wanted = Filter(fingerprint=fingerprint, reason=why, older_than_s=older, name=called)
+            wanted = DeadLetterFilter(fingerprint=fingerprint, reason=why, older_than_s=older, name=called)
             if outbox_:
                 lists.append([{"service": database.name, **row} for row in _dead_events(database, wanted, limit)])
                 continue
@@ -98,7 +98,7 @@ def list_(
         as_json(rows)
     elif outbox_:
         table(
-            for_names(rows, "seq", "service", "topic", "key", "name", "reason", "attempts", "request"),
+            columns_for_rows(rows, "seq", "service", "topic", "key", "name", "reason", "attempts", "request"),
             rows,
             empty="no dead events in the outbox",
         )
@@ -106,7 +106,7 @@ def list_(
         (print_groups if group else print_letters)(rows, app_options(app_))
     elif group:
         table(
-            for_names(
+            columns_for_rows(
                 rows, "count", "consumer", "fingerprint", "reason", "owner", "oldest", "example", "error", "hold", "name"
             ),
             [
@@ -117,15 +117,17 @@ def list_(
         )
     else:
         table(
-            for_names(rows, "id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error"),
+            columns_for_rows(rows, "id", "consumer", "reason", "fingerprint", "key", "name", "attempts", "age", "error"),
             [{**row, "age": duration(row["age_s"]), "error": row["error"][:80]} for row in rows],
             empty="no dead letters",
         )
 
 
-def _dead_events(database: Database, wanted: Filter, limit: int, *, discarded: bool = True) -> list[dict[str, Any]]:
+def _dead_events(
+    database: AdminDatabase, wanted: DeadLetterFilter, limit: int, *, discarded: bool = True
+) -> list[dict[str, Any]]:
     if wanted.fingerprint is not None:
-        raise WrongUse("events in the outbox have no fingerprint; give numbers, --name, --dead-reason or --older-than")
+        raise CliUsageError("events in the outbox have no fingerprint; give numbers, --name, --dead-reason or --older-than")
     return database.ask(
         outbox.dead(
             database.store.admin,
@@ -162,14 +164,14 @@ def show_(
         )
 
 
-def _find_dead_letter(databases: list[Database], id_: int) -> tuple[Database, dict[str, Any]]:
+def _find_dead_letter(databases: list[AdminDatabase], id_: int) -> tuple[AdminDatabase, dict[str, Any]]:
     """Returns the dead letter with that number, and the database that has it. Raises ConfigError if several do."""
-    shown: list[tuple[Database, dict[str, Any]]] = []
-    missing: NotThere | None = None
+    shown: list[tuple[AdminDatabase, dict[str, Any]]] = []
+    missing: OperatorTargetNotFound | None = None
     for database in databases:
         try:
             shown.append((database, database.ask(show(database.store.admin, id_))))
-        except NotThere as error:
+        except OperatorTargetNotFound as error:
             missing = error
     if not shown and missing is not None:
         raise missing
@@ -211,13 +213,13 @@ def redrive_(
 ) -> None:
     """Run dead letters again, each before the messages of its key that wait."""
     if wait and detach:
-        raise WrongUse("--wait and --detach contradict each other; give one of them")
+        raise CliUsageError("--wait and --detach contradict each other; give one of them")
     if outbox_ and (consumer or wait or rate or effect or skip_overtaken or stop_after_failures):
-        raise WrongUse(
+        raise CliUsageError(
             "--consumer, --wait, --rate, --effect, --skip-overtaken and --stop-after-failures apply only to dead letters; "
             "leave them out with --outbox"
         )
-    wanted = Filter(
+    wanted = DeadLetterFilter(
         ids=ids or (),
         fingerprint=fingerprint,
         reason=why,
@@ -226,7 +228,7 @@ def redrive_(
         states=("open", "discarded") if ids else ("open",),
     )
     if consumer is None and not wanted.narrow() and not outbox_:
-        raise WrongUse(
+        raise CliUsageError(
             "no dead letters are selected; give numbers, --consumer, --fingerprint, --name, --dead-reason, --older-than "
             "or --outbox"
         )
@@ -353,25 +355,31 @@ def release_(
         say(f"cause {full_fingerprint} of {name} {'is no longer' if ended else 'was not'} on hold")
 
 
-def _find_cause(console: Console, fingerprint: str, consumer: str | None, service: str | None) -> tuple[Database, str, str]:
+def _find_cause(
+    console: AdminSession, fingerprint: str, consumer: str | None, service: str | None
+) -> tuple[AdminDatabase, str, str]:
     """Returns the database, consumer and full fingerprint of the failure cause that a fingerprint prefix selects. Raises
-    NotThere if none matches, and CliUsageError if several do."""
+    OperatorTargetNotFound if none matches, and CliUsageError if several do."""
     matches = [
         (database, row["consumer"], row["fingerprint"])
         for database, name in console.places(consumer, service)
         for row in database.ask_list(
             causes.causes(
                 database.store.admin,
-                Filter(consumer=name, fingerprint=fingerprint, prefixes=() if name else console.prefixes(database, service)),
+                DeadLetterFilter(
+                    consumer=name, fingerprint=fingerprint, prefixes=() if name else console.prefixes(database, service)
+                ),
                 _CAUSES_SHOWN,
             )
         )
     ]
     if not matches:
-        raise NotThere(f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` shows them")
+        raise OperatorTargetNotFound(
+            f"no dead letter has the fingerprint {fingerprint}; `bothends dead list --group fingerprint` shows them"
+        )
     if len(matches) > 1:
         choices = ", ".join(f"{whole} --consumer {name}" for _, name, whole in matches)
-        raise WrongUse(f"several causes match; write one of: {choices}")
+        raise CliUsageError(f"several causes match; write one of: {choices}")
     return matches[0]
 
 
@@ -404,7 +412,9 @@ def edit_(
             echo("\n".join(lines) or ("only the line ends differ" if changed else "no difference"))
         if changed or then_redrive:
             check_readable(app_console.declared(consumer_name), record, stored)
-        chosen = database.ask_list(letters(admin, Filter(ids=[id_], states=("open", "discarded")))) if then_redrive else []
+        chosen = (
+            database.ask_list(letters(admin, DeadLetterFilter(ids=[id_], states=("open", "discarded")))) if then_redrive else []
+        )
         overtaken = bool(sort(database.connection, admin, app_console.broker_of, chosen).overtaken)
         if overtaken and not json:
             say("overtaken: later events of its key may have been handled, so it will run out of order")
@@ -466,7 +476,7 @@ def discard_(
         admin, who = database.store.admin, actor(by, reason)
 
         def counted(count: int) -> str:
-            return amount(count, "dead event") if outbox_ else letters_of(count, names)
+            return amount(count, "dead event") if outbox_ else describe_dead_letters(count, names)
 
         ask(f"Discard {counted(len(ids))}?", yes)
 
@@ -488,7 +498,7 @@ def discard_(
 
 
 def _redrive_outbox(
-    database: Database, wanted: Filter, limit: int, who: Actor, *, yes: bool, json: bool, dry_run: bool
+    database: AdminDatabase, wanted: DeadLetterFilter, limit: int, who: AuditActor, *, yes: bool, json: bool, dry_run: bool
 ) -> None:
     """Asks the relays to publish dead outbox events again: those that ``wanted`` selects, or all. A discarded event is included
     only if it is selected by its number."""

@@ -10,15 +10,15 @@ from typing import Any
 
 import typer
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.dead_letters import letters, seen_now
-from bothends.admin.redrive_preview import Preview, preview
+from bothends.admin.redrive_preview import RedrivePreview, preview
 from bothends.cli.output import as_json, ask, complain, copyable, note, progress, say
-from bothends.core.display import letters_of
+from bothends.core.display import describe_dead_letters
 from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import Actor
-from bothends.repairs.dead_letters import Filter
-from bothends.repairs.redrive import Decision
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.repairs.redrive import UnknownEffectDecision
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps, run
 
@@ -37,12 +37,12 @@ _RESENT = {
 
 
 def redrive_letters(
-    console: Console,
-    database: Database,
-    start: Callable[[Filter], Steps[int]],
-    wanted: Filter,
-    decisions: Mapping[str, Decision],
-    who: Actor,
+    console: AdminSession,
+    database: AdminDatabase,
+    start: Callable[[DeadLetterFilter], Steps[int]],
+    wanted: DeadLetterFilter,
+    decisions: Mapping[str, UnknownEffectDecision],
+    who: AuditActor,
     *,
     limit: int,
     skip_overtaken: bool,
@@ -77,7 +77,7 @@ def redrive_letters(
     job: dict[str, Any] = dict.fromkeys((*_ENDS, "skipped", "refused"), 0) | {"id": None, "state": "finished", "refusals": []}
     if todo:
         ask(f"{line}. Redrive {len(todo) - len(parts.refused)} of them?", yes)
-        number = database.transact(partial(start, Filter(ids=todo, states=wanted.states, seen=seen)))
+        number = database.transact(partial(start, DeadLetterFilter(ids=todo, states=wanted.states, seen=seen)))
         if not detach:
             _follow(database, number, len(todo), who, wait_s)
         job = database.ask(redrive_jobs.job(admin, number))
@@ -103,7 +103,7 @@ def redrive_letters(
         for text in refusals:
             complain(text)
         if wait_s is not None and job["failed_again"]:
-            for letter in database.ask(letters(admin, Filter(ids=todo), limit=min(_SHOWN, job["failed_again"]))):
+            for letter in database.ask(letters(admin, DeadLetterFilter(ids=todo), limit=min(_SHOWN, job["failed_again"]))):
                 say(f"dead letter {letter.id}: {letter.error}")
             say(copyable("`bothends dead show ID` shows the details", app))
             say("a running worker has the code that it was started with: after a fix, restart it, then redrive again")
@@ -118,7 +118,7 @@ def redrive_letters(
     raise typer.Exit(1)
 
 
-def _describe_preview(chosen: Sequence[DeadLetter], parts: Preview, *, more: bool) -> tuple[str, dict[str, Any]]:
+def _describe_preview(chosen: Sequence[DeadLetter], parts: RedrivePreview, *, more: bool) -> tuple[str, dict[str, Any]]:
     """Returns the preview of a redrive as a sentence, and as the fields of its JSON."""
     others = (
         (len(parts.overtaken) - parts.unsure, "overtaken (later events of the key have been handled)"),
@@ -128,7 +128,7 @@ def _describe_preview(chosen: Sequence[DeadLetter], parts: Preview, *, more: boo
         (len(parts.expired), "expired (requests past their deadline are closed, and not carried out)"),
     )
     reasons = Counter(letter.reason for letter in chosen if letter.old_copy)
-    line = f"{letters_of(len(chosen), [letter.consumer for letter in chosen])}: {len(parts.ready)} ready"
+    line = f"{describe_dead_letters(len(chosen), [letter.consumer for letter in chosen])}: {len(parts.ready)} ready"
     line += "".join(f", {count} {text}" for count, text in others if count)
     line += "".join(f". {reasons[reason]} {text}" for reason, text in _RESENT.items() if reasons[reason])
     return line + (MORE_MATCH if more else ""), {
@@ -145,7 +145,7 @@ def _describe_preview(chosen: Sequence[DeadLetter], parts: Preview, *, more: boo
     }
 
 
-def _follow(database: Database, number: int, total: int, who: Actor, wait_s: float | None) -> None:
+def _follow(database: AdminDatabase, number: int, total: int, who: AuditActor, wait_s: float | None) -> None:
     """Advances a redrive job until all its dead letters are redriven, or with ``wait_s`` until all are handled. Ctrl-C cancels
     the job."""
     admin = database.store.admin

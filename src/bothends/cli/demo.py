@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 if TYPE_CHECKING:
-    from bothends.demo.run import Options
+    from bothends.demo.run import DemoOptions
 
 __all__ = ["demo"]
 
@@ -65,8 +65,8 @@ def demo(
 
         run(port if web else None, seed, partial(print, flush=True))
         return
-    from bothends.demo.producer import Source
-    from bothends.demo.run import Options
+    from bothends.demo.producer import DemoOrderSource
+    from bothends.demo.run import DemoOptions
 
     files = [*([orders] if orders else []), *(more or [])]
     if source in ("wal", "message") and database is None:
@@ -82,8 +82,8 @@ def demo(
     broker = _server_url(broker, "--broker", "kafka")
     _audited(
         as_json,
-        Options(
-            Source([str(file.resolve()) for file in files], seed, events or EVENTS),
+        DemoOptions(
+            DemoOrderSource([str(file.resolve()) for file in files], seed, events or EVENTS),
             faults,
             database,
             broker,
@@ -94,15 +94,15 @@ def demo(
     )
 
 
-def _audited(as_json: bool, options: Options) -> None:
+def _audited(as_json: bool, options: DemoOptions) -> None:
     from bothends.demo.orders import InvalidOrders
-    from bothends.demo.report import Display
+    from bothends.demo.report import DemoProgressDisplay
     from bothends.demo.run import run_demo
     from bothends.errors import BothendsError
 
     # SIGTERM has the effect of Ctrl-C: processes are stopped, schemas and topics removed.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    with Display(as_json=as_json) as report:
+    with DemoProgressDisplay(as_json=as_json) as report:
         try:
             result = run_demo(options, report)
         except InvalidOrders as error:

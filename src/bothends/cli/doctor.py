@@ -11,7 +11,7 @@ import typer
 from bothends.admin.console import console
 from bothends.admin.doctor import examine
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import WrongUse, as_json, copyable, duration, paint, say
+from bothends.cli.output import CliUsageError, as_json, copyable, duration, paint, say
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, size
@@ -81,10 +81,10 @@ def plan(
 ) -> None:
     """Work out the backlog after an outage, and the time to drain it. Exit 1 if the capacity is too low."""
     if not all(0 <= per_second <= _RATE_MAX for per_second in (rate, capacity or 0)):
-        raise WrongUse(f"--rate and --capacity are events per second; give numbers from 0 to {_RATE_MAX:,.0f}")
+        raise CliUsageError(f"--rate and --capacity are events per second; give numbers from 0 to {_RATE_MAX:,.0f}")
     within_s = None if within is None else _seconds("--within", within)
     if within_s == 0:
-        raise WrongUse("--within must be more than 0; give a time such as 15m")
+        raise CliUsageError("--within must be more than 0; give a time such as 15m")
     backlog = waiting + round(rate * _seconds("--outage", outage))
     needed = None if within_s is None else rate + backlog / within_s
     drained_s = None if capacity is None or capacity < rate else drain_s(backlog, rate, capacity)
@@ -103,5 +103,5 @@ def plan(
 
 def _seconds(option: str, text: str) -> float:
     if (seconds := seconds_of(text)) is None:
-        raise WrongUse(f"{option} {text[:40]!r} is not a duration; write a number and its unit, such as {EXAMPLES}")
+        raise CliUsageError(f"{option} {text[:40]!r} is not a duration; write a number and its unit, such as {EXAMPLES}")
     return seconds

@@ -14,11 +14,11 @@ import typer
 
 from bothends.admin.console import actor, console
 from bothends.admin.erasure import removal
-from bothends.admin.erasure.out_of_reach import Place, out_of_reach
-from bothends.admin.erasure.search import NEWEST, KeySearch
-from bothends.admin.erasure.survey import Survey, Target, TaskCall, Unhandled
+from bothends.admin.erasure.out_of_reach import UnerasedDataLocation, out_of_reach
+from bothends.admin.erasure.search import NEWEST, ErasureKeySearch
+from bothends.admin.erasure.survey import ErasureSearchResult, ErasureTarget, TaskCallMentioningKey, UnhandledMessageToErase
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
-from bothends.cli.output import WrongUse, as_json, ask, complain, echo, progress, say, table
+from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, progress, say, table
 from bothends.core.display import amount, parse, shown
 
 __all__ = ["erase"]
@@ -59,11 +59,11 @@ def erase(
     who = actor(by, reason)
     with console(app) as app_console:
         with progress("searching", None) as advance:
-            search = KeySearch(app_console, target, newest, advance)
+            search = ErasureKeySearch(app_console, target, newest, advance)
             survey = search.survey()
         removal.check_possible(survey)
         left = survey
-        given_up: list[Unhandled] = []
+        given_up: list[UnhandledMessageToErase] = []
         problem = _find_obstacle(survey, may_give_up=unhandled)
         proceeds = problem is None and not dry_run
         if not json:
@@ -103,17 +103,17 @@ def erase(
     _exit_unless_erased(problem, calls)
 
 
-def _build_target(keys: Sequence[str], topic: str | None) -> Target:
+def _build_target(keys: Sequence[str], topic: str | None) -> ErasureTarget:
     if not keys:
-        raise WrongUse("no key was given; give --key KEY, or --keys-from FILE")
+        raise CliUsageError("no key was given; give --key KEY, or --keys-from FILE")
     if "" in keys or topic == "":
-        raise WrongUse("--key and --topic cannot be empty; write the empty key as base64:")
+        raise CliUsageError("--key and --topic cannot be empty; write the empty key as base64:")
     if len(keys) > KEYS_MAX:
-        raise WrongUse(f"{len(keys):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
-    return Target(map(parse, keys), topic)
+        raise CliUsageError(f"{len(keys):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
+    return ErasureTarget(map(parse, keys), topic)
 
 
-def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCall]) -> None:
+def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCallMentioningKey]) -> None:
     if problem is not None:
         complain(*problem)
         raise typer.Exit(1)
@@ -132,26 +132,26 @@ def _read_keys(path: Path) -> list[str]:
         with nullcontext(sys.stdin.buffer) if str(path) == "-" else path.open("rb") as file:
             content = file.read(_FILE_MAX + 1)
         if len(content) > _FILE_MAX:
-            raise WrongUse(f"--keys-from: {path} is larger than {_FILE_MAX:,} bytes; split it")
+            raise CliUsageError(f"--keys-from: {path} is larger than {_FILE_MAX:,} bytes; split it")
         text = content.decode("utf-16" if content.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig")
     except OSError as error:
-        raise WrongUse(f"--keys-from: {error}") from error
+        raise CliUsageError(f"--keys-from: {error}") from error
     except UnicodeDecodeError as error:
-        raise WrongUse(f"--keys-from: {path} is not UTF-8 ({error}); save it as UTF-8") from error
+        raise CliUsageError(f"--keys-from: {path} is not UTF-8 ({error}); save it as UTF-8") from error
     # concatenated files have several byte order marks
     lines = [line.strip().lstrip("\ufeff") for line in re.split("\r\n|[\r\n]", text)]
     for number, line in enumerate(lines, 1):
         if "\t" in line or "\0" in line or (len(line) > 1 and line[0] == line[-1] == '"'):
-            raise WrongUse(
+            raise CliUsageError(
                 f"--keys-from: line {number} has quotes, a tab or a NUL character; put one bare key on each line, "
                 "and write a key that has such characters as base64:..."
             )
     if not any(lines):
-        raise WrongUse(f"--keys-from: {path} has no key, so nothing was erased; put one key on each line")
+        raise CliUsageError(f"--keys-from: {path} has no key, so nothing was erased; put one key on each line")
     return [line for line in lines if line]
 
 
-def _find_obstacle(survey: Survey, *, may_give_up: bool) -> tuple[str, str] | None:
+def _find_obstacle(survey: ErasureSearchResult, *, may_give_up: bool) -> tuple[str, str] | None:
     """Returns the error and its fix if unhandled messages prevent the erasure, otherwise None."""
     stuck = [message for message in survey.unhandled if message.stuck]
     if may_give_up and stuck:
@@ -164,13 +164,13 @@ def _find_obstacle(survey: Survey, *, may_give_up: bool) -> tuple[str, str] | No
     return None
 
 
-def _find_remains(left: Survey) -> tuple[str, str] | None:
+def _find_remains(left: ErasureSearchResult) -> tuple[str, str] | None:
     if not left.counts() and not left.unhandled:
         return None
     return "the erasure is not complete: a relay, a worker or the application has come between", "run this command again"
 
 
-def _find_unread_topic(search: KeySearch) -> tuple[str, str] | None:
+def _find_unread_topic(search: ErasureKeySearch) -> tuple[str, str] | None:
     for scanned in search.topics.values():
         if scanned.error is not None:
             return (
@@ -180,24 +180,24 @@ def _find_unread_topic(search: KeySearch) -> tuple[str, str] | None:
     return None
 
 
-def _list_rows(survey: Survey) -> list[dict[str, object]]:
+def _list_rows(survey: ErasureSearchResult) -> list[dict[str, object]]:
     return [
         {"service": service, "table": name, "topic": topic, "count": count}
         for (service, name, topic), count in survey.counts().items()
     ]
 
 
-def _name(target: Target) -> str:
+def _name(target: ErasureTarget) -> str:
     return f"key {shown(next(iter(target.keys)))}" if len(target.keys) == 1 else amount(len(target.keys), "key")
 
 
-def _question(target: Target, survey: Survey) -> str:
+def _question(target: ErasureTarget, survey: ErasureSearchResult) -> str:
     topics = ", ".join(sorted({row.topic for row in survey.rows}))
     giving_up = f", and give up {amount(len(survey.unhandled), 'unhandled message')}" if survey.unhandled else ""
     return f"Erase {_name(target)}{f' in {topics}' if topics else ''} for good{giving_up}?"
 
 
-def _describe_outcome(target: Target, survey: Survey, given_up: int, *, dry_run: bool) -> str:
+def _describe_outcome(target: ErasureTarget, survey: ErasureSearchResult, given_up: int, *, dry_run: bool) -> str:
     named = _name(target) + (f" of {target.topic}" if target.topic else "")
     rows = amount(survey.counts().total(), "row")
     if not survey.counts() and not survey.unhandled:
@@ -208,13 +208,13 @@ def _describe_outcome(target: Target, survey: Survey, given_up: int, *, dry_run:
     return f"{named}: {rows} {'would be erased' if dry_run else 'erased'}{giving_up}"
 
 
-def _show_rows(survey: Survey) -> None:
+def _show_rows(survey: ErasureSearchResult) -> None:
     if rows := _list_rows(survey):
         table(("service", "table", "topic", "count"), rows)
     _show_unhandled("unhandled:", survey.unhandled)
 
 
-def _show_unhandled(title: str, unhandled: Sequence[Unhandled]) -> None:
+def _show_unhandled(title: str, unhandled: Sequence[UnhandledMessageToErase]) -> None:
     if not unhandled:
         return
     say(title)
@@ -229,10 +229,10 @@ def _show_unseen(keys: Sequence[str]) -> None:
         _show_rest(len(keys))
 
 
-def _show_calls(calls: Sequence[TaskCall]) -> None:
+def _show_calls(calls: Sequence[TaskCallMentioningKey]) -> None:
     if calls:
         say("calls of Django tasks that are not erased:")
-        table(TaskCall._fields, [call._asdict() for call in calls[:_NAMED_MAX]])
+        table(TaskCallMentioningKey._fields, [call._asdict() for call in calls[:_NAMED_MAX]])
         _show_rest(len(calls))
 
 
@@ -241,7 +241,7 @@ def _show_rest(count: int) -> None:
         say(f"and {count - _NAMED_MAX} more; --json lists all")
 
 
-def _show_places(places: Sequence[Place]) -> None:
+def _show_places(places: Sequence[UnerasedDataLocation]) -> None:
     say("out of reach:")
     for place in places:
         echo(f"  {place.what}: {place.lasts}" + (f" (until {place.until[:16]}Z)" if place.until else ""))

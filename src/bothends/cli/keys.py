@@ -14,7 +14,7 @@ from bothends.admin.console import actor, console
 from bothends.cli.bodies import check_readable, read_body
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import WrongUse, as_json, ask, duration, fields, for_names, note_cut, say, table
+from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, duration, fields, note_cut, say, table
 from bothends.core.display import parse
 from bothends.events import SEQUENCE_MAX
 from bothends.stores.steps import Steps
@@ -65,12 +65,12 @@ def list_(
         as_json(rows)
     elif outbox_:
         table(
-            for_names(rows, "key", "topic", "state", "attempts", "reason", "next_at", "request", "name"),
+            columns_for_rows(rows, "key", "topic", "state", "attempts", "reason", "next_at", "request", "name"),
             rows,
             empty="no keys wait in the outbox",
         )
     else:
-        columns = for_names(rows, "key", "consumer", "topic", "state", "waiting", "age", "next", "name")
+        columns = columns_for_rows(rows, "key", "consumer", "topic", "state", "waiting", "age", "next", "name")
         table(columns, [_line(row)[: len(columns)] for row in rows], empty="no keys wait")
 
 
@@ -93,7 +93,7 @@ def show_(
 ) -> None:
     """Show one key of a consumer: its first message, and those that wait behind it."""
     if consumer is None:
-        raise WrongUse("the key alone is not enough; give --consumer service.consumer")
+        raise CliUsageError("the key alone is not enough; give --consumer service.consumer")
     with console(app_) as app_console:
         owner, name = app_console.consumer(consumer)
         database = app_console.database(owner)
@@ -104,7 +104,7 @@ def show_(
     state = _SHOWN.get(shown["state"], shown["state"])
     fields({**shown, "state": state, "waiting": shown["parked"], "parked": None, "capped": None})
     table(
-        for_names(shown["waiting"], "position", "id", "name", "attempts", "reason", "parked at", "error"),
+        columns_for_rows(shown["waiting"], "position", "id", "name", "attempts", "reason", "parked at", "error"),
         [{**row, "error": row["error"][:80]} for row in shown["waiting"]],
         empty="nothing is parked",
     )
@@ -125,7 +125,7 @@ def _change(
     body: bytes | None = None,
 ) -> None:
     if (consumer is None) == (not outbox_):
-        raise WrongUse("the key alone is not enough; give --consumer service.consumer, or --outbox")
+        raise CliUsageError("the key alone is not enough; give --consumer service.consumer, or --outbox")
     raw = parse(key)
     who = actor(by, reason)
     with console(app_) as app_console:
@@ -228,7 +228,7 @@ def advance_(
 ) -> None:
     """Give up missing versions of an entity, so that later ones can run. They are ignored if they still arrive."""
     if consumer is None:
-        raise WrongUse("the key alone is not enough; give --consumer service.consumer")
+        raise CliUsageError("the key alone is not enough; give --consumer service.consumer")
     raw = parse(key)
     who = actor(by, reason)
     with console(app_) as app_console:

@@ -12,7 +12,7 @@ from bothends.admin.status_types import LimitStatus, LimitWait
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, duration, say, table
 from bothends.core.display import amount
-from bothends.core.limits import Bounds
+from bothends.core.limits import RateAndConcurrencyBounds
 
 __all__ = ["app", "describe_wait"]
 
@@ -36,8 +36,10 @@ def list_(app_: AppOption = None, service: ServiceOption = None, json: Json = Fa
 
 
 def _line(row: LimitStatus) -> list[str | None]:
-    in_force = Bounds(row["rate"], row["running"]).describe() + (" (set by an operator)" if row["overridden"] else "")
-    declared = Bounds(row["declared_rate"], row["declared_running"]).describe() or "not in this application"
+    in_force = RateAndConcurrencyBounds(row["rate"], row["running"]).describe() + (
+        " (set by an operator)" if row["overridden"] else ""
+    )
+    declared = RateAndConcurrencyBounds(row["declared_rate"], row["declared_running"]).describe() or "not in this application"
     return [row["limit"], in_force, row["by"], declared, ", ".join(row["consumers"])]
 
 
@@ -63,7 +65,7 @@ def set_(
     json: Json = False,
 ) -> None:
     """Replace a limit's numbers, on every worker, within a second or two. They stay through releases, until `limits reset`."""
-    _change(limit, Bounds(rate, running), app_, service, by, reason, yes, json)
+    _change(limit, RateAndConcurrencyBounds(rate, running), app_, service, by, reason, yes, json)
 
 
 @app.command("reset")
@@ -81,7 +83,14 @@ def reset_(
 
 
 def _change(
-    limit: str, bounds: Bounds | None, app_: str | None, service: str | None, by: str | None, reason: str, yes: bool, json: bool
+    limit: str,
+    bounds: RateAndConcurrencyBounds | None,
+    app_: str | None,
+    service: str | None,
+    by: str | None,
+    reason: str,
+    yes: bool,
+    json: bool,
 ) -> None:
     with console(app_) as app_console:
         databases = operations.find_databases(app_console, service, limit, bounds)

@@ -13,7 +13,7 @@ import typer
 from bothends.admin.console import console
 from bothends.admin.metrics import DatabaseMetrics, gauges
 from bothends.admin.status import read
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, note
 from bothends.telemetry import logs
@@ -58,10 +58,10 @@ def metrics(
         print(text(values), end="")
 
 
-def _serve(app: App, service: str | None, port: int) -> None:
+def _serve(app: LoadedApplication, service: str | None, port: int) -> None:
     """Serves the metrics and sends alerts until SIGTERM or SIGINT. The process stays ready while a database is unreachable,
     since it must report that outage."""
-    from bothends.admin.alerts import LOOK_S, Alerts
+    from bothends.admin.alerts import LOOK_S, AlertMonitor
     from bothends.telemetry.port import serving
 
     settings = app.settings[app.chosen(service)[0].name]
@@ -70,7 +70,7 @@ def _serve(app: App, service: str | None, port: int) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stop.set())
     figures = DatabaseMetrics(app, status_hooks(), service)
-    alerts = Alerts(app, status_hooks(), service)
+    alerts = AlertMonitor(app, status_hooks(), service)
     with serving(settings.metrics_host, port, lambda: figures.text() + text(alerts.gauges())):
         while not stop.is_set():
             alerts.look(figures.numbers())

@@ -9,7 +9,7 @@ import typer
 
 from bothends.admin.console import actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import as_json, ask, echo, for_names, say, table, with_app
+from bothends.cli.output import as_json, ask, columns_for_rows, echo, say, table, with_app
 from bothends.core.display import amount
 from bothends.verification import missing_events
 
@@ -35,7 +35,9 @@ def list_(
         return
     nothing = "no event is known to be missing" + ("" if report["verified"] else "; but no manifest has come yet")
     table(
-        for_names(report["events"], "consumer", "topic", "source", "id", "name", "published"), report["events"], empty=nothing
+        columns_for_rows(report["events"], "consumer", "topic", "source", "id", "name", "published"),
+        report["events"],
+        empty=nothing,
     )
     if report["missing"] > len(report["events"]):
         say(f"{len(report['events'])} of {report['missing']}; --limit shows more")

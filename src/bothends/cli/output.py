@@ -1,7 +1,7 @@
 """Prints tables for people, JSON for programs, and errors in two lines, and asks for confirmation before a change.
 
-Every text is escaped with ``inert``, since it may come from a message. Terminal libraries are imported only when they are
-needed, so that a supervisor starts quickly.
+Every text is escaped with ``escape_for_terminal``, since it may come from a message. Terminal libraries are imported only when
+they are needed, so that a supervisor starts quickly.
 """
 
 from __future__ import annotations
@@ -14,15 +14,15 @@ from contextlib import contextmanager, redirect_stdout
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TextIO
 
-from bothends.core.command_texts import Command, rewritten
-from bothends.core.terminal import inert
+from bothends.core.command_texts import MentionedCliCommand, rewritten
+from bothends.core.terminal import escape_for_terminal
 from bothends.errors import ConfigError, hint
 
 if TYPE_CHECKING:
     from rich.console import Console
 
 __all__ = [
-    "WrongUse",
+    "CliUsageError",
     "app_options",
     "as_json",
     "ask",
@@ -31,7 +31,7 @@ __all__ = [
     "duration",
     "echo",
     "fields",
-    "for_names",
+    "columns_for_rows",
     "note",
     "note_cut",
     "only_json",
@@ -49,7 +49,7 @@ _GAP = 2
 _json_stream: ContextVar[TextIO | None] = ContextVar("bothends_json_stream", default=None)
 
 
-class WrongUse(ConfigError):
+class CliUsageError(ConfigError):
     """Raised if the arguments of a command are invalid or contradict each other."""
 
 
@@ -84,14 +84,16 @@ def say(text: str = "") -> None:
 
 def echo(text: str) -> None:
     """Prints data on stdout without interpreting markup, and without rewriting ``bothends`` commands in it."""
-    _console().print(inert(text), markup=False)
+    _console().print(escape_for_terminal(text), markup=False)
 
 
 def paint(text: str, *values: object, error: bool = False) -> None:
     """Prints one line with rich's markup. Each ``{}`` is replaced by a value, whose own text is not read as markup."""
     from rich.markup import escape
 
-    _console(error).print(inert(hint(text).format(*[escape(value) if isinstance(value, str) else value for value in values])))
+    _console(error).print(
+        escape_for_terminal(hint(text).format(*[escape(value) if isinstance(value, str) else value for value in values]))
+    )
 
 
 def width() -> int:
@@ -125,7 +127,7 @@ def copyable(text: str, app: str | None, sources: Collection[str] = ()) -> str:
     in another application.
     """
 
-    def completed(command: Command) -> Command:
+    def completed(command: MentionedCliCommand) -> MentionedCliCommand:
         words = command.words
         foreign = words[:3] == ("outbox", "resend", "--source") and not set(words[3:4]) & set(map(shlex.quote, sources))
         if app is None or foreign or not command.in_backticks or words[0] == "plan" or command.has_option("--app"):
@@ -137,7 +139,7 @@ def copyable(text: str, app: str | None, sources: Collection[str] = ()) -> str:
 
 def note(text: str) -> None:
     """Prints a note on stderr, without ending the command."""
-    _console(error=True).print(f"note: {inert(hint(text))}", markup=False)
+    _console(error=True).print(f"note: {escape_for_terminal(hint(text))}", markup=False)
 
 
 def note_cut(lists: Iterable[Sized], limit: int) -> None:
@@ -151,7 +153,8 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str,
     ``columns`` name. Without a terminal, tabs separate the cells, for cut and awk."""
     cells = [[row[c.replace(" ", "_")] for c in columns] if isinstance(row, Mapping) else row for row in rows]
     lines = [
-        ["yes" if cell is True else "" if cell is None or cell is False else inert(str(cell)) for cell in row] for row in cells
+        ["yes" if cell is True else "" if cell is None or cell is False else escape_for_terminal(str(cell)) for cell in row]
+        for row in cells
     ]
     if not lines:
         say(empty)
@@ -163,7 +166,7 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object] | Mapping[str,
     print_table(columns, lines)
 
 
-def for_names(rows: Iterable[Mapping[str, object]], *columns: str) -> tuple[str, ...]:
+def columns_for_rows(rows: Iterable[Mapping[str, object]], *columns: str) -> tuple[str, ...]:
     """Returns a table's columns, keeping ``name`` only if a row is a Django task. Otherwise ``name`` becomes ``type``, or is
     left out if it is the last column, because scripts rely on the columns."""
     if any(row["name"] != row["type"] for row in rows):
@@ -223,8 +226,8 @@ def ask(question: str, yes: bool) -> None:
     import typer
 
     if not sys.stdin.isatty():
-        raise WrongUse(f"{question} There is no terminal to ask at; give --yes")
-    if not typer.confirm(inert(question), err=True):
+        raise CliUsageError(f"{question} There is no terminal to ask at; give --yes")
+    if not typer.confirm(escape_for_terminal(question), err=True):
         raise typer.Exit(1)
 
 

@@ -12,7 +12,7 @@ import typer
 from bothends.cli.options import AppArgument, AppOption, ServiceOption, duration_option
 from bothends.config.resolving import app_name, resolve
 from bothends.runtime.child_link import CANNOT, WORKS, SpareProcess, spawn
-from bothends.runtime.supervisor import Supervisor, Task
+from bothends.runtime.supervisor import ChildProcessAssignment, Supervisor
 from bothends.telemetry import logs
 
 __all__ = ["relay", "run", "work"]
@@ -182,10 +182,10 @@ def _supervise(
         "metrics": settings.metrics_port is not None,
         "stuck_s": settings.stuck_s,
     }
-    assignments = [Task("relay", {**common, "role": "relay"})] if relays else []
+    assignments = [ChildProcessAssignment("relay", {**common, "role": "relay"})] if relays else []
     for n in range(workers):
         assignments.append(
-            Task(
+            ChildProcessAssignment(
                 f"work-{n}",
                 {
                     **common,
@@ -214,7 +214,11 @@ def _supervise(
 
 
 def _prepare(
-    early: list[SpareProcess], assignments: list[Task], name: str, flags: dict[str, Any], check: dict[str, Any]
+    early: list[SpareProcess],
+    assignments: list[ChildProcessAssignment],
+    name: str,
+    flags: dict[str, Any],
+    check: dict[str, Any],
 ) -> bool:
     """Makes the first child processes import the application, and returns whether it has any work for workers.
 

@@ -14,7 +14,7 @@ from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, Servi
 from bothends.cli.output import as_json, ask, say
 from bothends.repairs import purge as operations
 from bothends.repairs.audit import audit
-from bothends.repairs.retentions import retentions_beside
+from bothends.repairs.retentions import retentions_sharing_tables
 
 __all__ = ["purge"]
 
@@ -30,12 +30,12 @@ def purge(
     history: Annotated[bool, typer.Option(help="Closed dead letters, settled effects and audit rows too.")] = True,
 ) -> None:
     """Remove inbox rows older than their retention, and old history. Workers do the same by themselves."""
-    total = operations.Purged()
+    total = operations.PurgeStatistics()
     kept = dict[str, float | None]()
     with console(app or app_option) as app_console:
         ask("Remove what is older than its retention?", yes)
         for declared in app_console.app.chosen(service):
-            database, purged = app_console.database(declared), operations.Purged()
+            database, purged = app_console.database(declared), operations.PurgeStatistics()
             keeps = {
                 app_console.app.full_name(consumer): operations.keep_of(
                     consumer, app_console.broker(declared) if consumer.topics else None
@@ -47,7 +47,7 @@ def purge(
                 database.store.admin,
                 keeps,
                 app_console.app.settings[declared.name],
-                retentions=retentions_beside(app_console.app, declared),
+                retentions=retentions_sharing_tables(app_console.app, declared),
                 purged=purged,
                 history=history,
             )

@@ -11,7 +11,7 @@ from bothends.admin.requests import requests
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, fields, note_cut, table
-from bothends.repairs.errors import NotThere
+from bothends.repairs.errors import OperatorTargetNotFound
 
 __all__ = ["app"]
 
@@ -39,7 +39,9 @@ def show(
     """Show one request and its reply, also if its caller has given up or died."""
     rows = _read(app_, service, id, 1)
     if not rows:
-        raise NotThere(f"there is no request {id}: it was never sent, or was purged; `bothends requests list` shows the latest")
+        raise OperatorTargetNotFound(
+            f"there is no request {id}: it was never sent, or was purged; `bothends requests list` shows the latest"
+        )
     if json:
         as_json(rows)
         return

@@ -13,8 +13,8 @@ from bothends.cli.check import exit_status
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.core.display import amount
-from bothends.repairs.errors import NotThere, Refused
-from bothends.sagas.instances import Instances, chosen
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.sagas.instances import SagaInstanceAdmin, chosen
 from bothends.service.sagas.definition import AbortRequested
 
 __all__ = ["app"]
@@ -55,7 +55,7 @@ def list_(
 def show(saga: Name, key: Key, app_: AppOption = None, json: Json = False) -> None:
     """Show one instance with its state, steps and timeline."""
     with console(app_) as app_console:
-        instance = Instances(app_console, saga).details(key)
+        instance = SagaInstanceAdmin(app_console, saga).details(key)
     if json:
         output.as_json(instance)
         return
@@ -81,14 +81,14 @@ def abort(
     """Abort instances, and undo their steps. One that has not started is dropped with its events. Exit 1 if one is refused."""
     rows: list[dict[str, str | None]] = []
     with console(app_) as app_console:
-        instances = Instances(app_console, saga)
+        instances = SagaInstanceAdmin(app_console, saga)
         if AbortRequested not in instances.definition.handlers:
             output.note("the saga has no handler for AbortRequested, so no event tells others of the abort")
         output.ask(f"Abort {amount(len(keys), 'instance')} of {instances.name}?", yes)
         for key in keys:
             try:
                 rows.append({"key": key, "status": instances.abort(key, actor(by, reason)), "refused": None})
-            except (NotThere, Refused) as error:
+            except (OperatorTargetNotFound, OperatorCommandRefused) as error:
                 rows.append({"key": key, "status": None, "refused": str(error)})
     if json:
         output.as_json(rows)
@@ -111,7 +111,7 @@ def resolve(
 ) -> None:
     """Say what became of a command that will never be answered. Its step is given up, and undone if it is done."""
     with console(app_) as app_console:
-        instances = Instances(app_console, saga)
+        instances = SagaInstanceAdmin(app_console, saga)
         output.note("this does not stop the command; discard its dead letter first, or it can still have its effect")
         output.ask(f"Record that {step!r} of {key!r} is {'done' if done else 'not done'}?", yes)
         status = instances.resolve(key, step, actor(by, reason), is_done=done)

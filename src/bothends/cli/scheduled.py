@@ -8,15 +8,15 @@ from typing import Annotated
 import typer
 
 from bothends.admin import scheduled, steering
-from bothends.admin.console import Console, Database, actor, console
-from bothends.admin.scheduled import Found, Page, Places, Scheduled, Search
+from bothends.admin.console import AdminDatabase, AdminSession, actor, console
+from bothends.admin.scheduled import Page, Places, Scheduled, ScheduledEventFilter, ScheduledEventMatch
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
-from bothends.cli.output import WrongUse, as_json, ask, copyable, duration, echo, fields, note, progress, table
+from bothends.cli.output import CliUsageError, as_json, ask, copyable, duration, echo, fields, note, progress, table
 from bothends.core.display import as_text, indented, parse, shown
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import NotThere
-from bothends.stores.operations.scheduled_rows import Entry
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorTargetNotFound
+from bothends.stores.operations.scheduled_rows import ScheduledEventRow
 
 __all__ = ["app"]
 
@@ -45,7 +45,7 @@ def list_(
     json: Json = False,
 ) -> None:
     """List timers and delayed events, the first one due first."""
-    search = Search(since, until, None if key is None else parse(key), _storable(name))
+    search = ScheduledEventFilter(since, until, None if key is None else parse(key), _storable(name))
     with console(app_) as app_console, progress("searching", None) as advance:
         where = _places(app_console, service, source)
         page = scheduled.page(where, search, limit, after)
@@ -93,7 +93,7 @@ def show(
     with console(app_) as app_console:
         event = _find(_places(app_console, service, source), event_id, timer)
         if event is None:
-            raise NotThere(f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows what is")
+            raise OperatorTargetNotFound(f"{timer or event_id!r} is not scheduled; `bothends scheduled list` shows what is")
         [row] = scheduled.described([event])
         body, headers = scheduled.content_of(event)
     pairs = [[name, as_text(value) or shown(value)] for name, value in headers]
@@ -152,25 +152,30 @@ def run(
     _report(event, event_id, timer, outcome, app_, json=json)
 
 
-def _places(app_console: Console, service: str | None, source: str | None) -> Places:
+def _places(app_console: AdminSession, service: str | None, source: str | None) -> Places:
     return scheduled.places(app_console, app_console.databases(service), service, _storable(source))
 
 
 def _storable(text: str | None) -> str | None:
     if text is not None and text != text.encode(errors="replace").decode():
-        raise WrongUse(f"{text!r} is not UTF-8, so nothing has that name; copy it from `bothends scheduled list`")
+        raise CliUsageError(f"{text!r} is not UTF-8, so nothing has that name; copy it from `bothends scheduled list`")
     return text
 
 
-def _find(where: Places, event_id: str | None, timer: str | None) -> Found | None:
+def _find(where: Places, event_id: str | None, timer: str | None) -> ScheduledEventMatch | None:
     if (event_id is None) == (timer is None):
-        raise WrongUse("give one event's ID, or --timer NAME")
+        raise CliUsageError("give one event's ID, or --timer NAME")
     return scheduled.find(where, _storable(event_id), _storable(timer))
 
 
 def _steer(
-    event: Found | None, question: str, act: Callable[[Database, Entry, Actor], steering.Outcome], who: Actor, *, yes: bool
-) -> steering.Outcome:
+    event: ScheduledEventMatch | None,
+    question: str,
+    act: Callable[[AdminDatabase, ScheduledEventRow, AuditActor], steering.ScheduledEventActionResult],
+    who: AuditActor,
+    *,
+    yes: bool,
+) -> steering.ScheduledEventActionResult:
     if event is None:
         return steering.NOT_SCHEDULED
     [row] = scheduled.described([event])
@@ -180,7 +185,13 @@ def _steer(
 
 
 def _report(
-    event: Found | None, event_id: str | None, timer: str | None, outcome: steering.Outcome, app_: str | None, *, json: bool
+    event: ScheduledEventMatch | None,
+    event_id: str | None,
+    timer: str | None,
+    outcome: steering.ScheduledEventActionResult,
+    app_: str | None,
+    *,
+    json: bool,
 ) -> None:
     if event is not None:
         event_id = event.entry.id

@@ -9,7 +9,7 @@ import typer
 from bothends.admin import schema as operations
 from bothends.app import load
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
-from bothends.cli.output import WrongUse, as_json, ask, note, progress, say, table
+from bothends.cli.output import CliUsageError, as_json, ask, note, progress, say, table
 from bothends.config.resolving import app_name
 from bothends.config.urls import mask
 from bothends.stores import schema
@@ -115,6 +115,6 @@ def _roles(text: str) -> list[tuple[str, str]]:
     for part in filter(None, text.split(",")):
         what, _, role = part.partition("=")
         if what not in ("app", "relay", "work") or not role:
-            raise WrongUse("--grants takes app=ROLE, relay=ROLE and work=ROLE, with commas")
+            raise CliUsageError("--grants takes app=ROLE, relay=ROLE and work=ROLE, with commas")
         roles.append((role, what))
     return roles

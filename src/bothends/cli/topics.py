@@ -9,7 +9,7 @@ import typer
 
 from bothends.admin import broker_recovery
 from bothends.admin import topics as operations
-from bothends.admin.console import Console, actor, console
+from bothends.admin.console import AdminSession, actor, console
 from bothends.admin.queues import UNREAD_FIX, check_no_relay, consumer_queues, manifest_queues, resources, unread
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, copyable, note, say, table
@@ -84,7 +84,7 @@ def check_(
     raise typer.Exit(0 if all(r["state"] == "ok" or not r["needed"] for r in rows) else 1)
 
 
-def _unread_rows(app_console: Console, service: str | None) -> list[dict[str, Any]]:
+def _unread_rows(app_console: AdminSession, service: str | None) -> list[dict[str, Any]]:
     """Returns the rows of ``topics check`` for queues that their consumer no longer reads. They do not fail the check, because
     it may run before a deployment, while the running release still reads these queues."""
     groups = {queue.group: queue.consumer for queue in consumer_queues(app_console, service)}
@@ -120,7 +120,7 @@ def create_(
         say(f"created: {', '.join(created) or 'none'}; there already: {', '.join(existing) or 'none'}")
 
 
-def _create(app_console: Console, service: str | None) -> tuple[list[str], list[str]]:
+def _create(app_console: AdminSession, service: str | None) -> tuple[list[str], list[str]]:
     """Creates the application's missing topics and queues. Returns the names of those created, and of those that already
     existed."""
     created: list[str] = []
@@ -252,7 +252,7 @@ def map_(
         table(("event", "topic", "added by", "handled by"), rows, empty="no event was added yet, and no consumer has a handler")
 
 
-def _flowchart(flows: Sequence[operations.Flow]) -> str:
+def _flowchart(flows: Sequence[operations.EventProducersAndConsumers]) -> str:
     numbers: dict[tuple[str, str], str] = {}
     lines = ["flowchart LR"]
 

@@ -9,7 +9,7 @@ import typer
 from bothends.admin.console import console
 from bothends.admin.trace import of_event, of_key
 from bothends.cli.options import AppOption, Json, ServiceOption
-from bothends.cli.output import WrongUse, as_json, copyable, echo, note, progress, say
+from bothends.cli.output import CliUsageError, as_json, copyable, echo, note, progress, say
 from bothends.core.display import parse
 from bothends.deprecated import json_fields
 
@@ -30,7 +30,7 @@ def trace(
     """Show the life of one event, in order of time: outbox, inboxes, retries, dead letters, effects, and the events that it
     caused."""
     if (event_id is None) == (key is None):
-        raise WrongUse("trace takes one event's ID, or --key KEY")
+        raise CliUsageError("trace takes one event's ID, or --key KEY")
     with console(app) as app_console:
         if event_id is not None:
             rows = of_event(app_console, service, event_id)

@@ -11,10 +11,10 @@ import bothends
 from bothends.brokers.embedded import FORMAT
 from bothends.stores.migration_files import newest
 
-__all__ = ["described"]
+__all__ = ["version_text"]
 
 
-def described() -> str:
+def version_text() -> str:
     """Returns the version, the commit if it is known, and the formats that this code writes."""
     parts = [f"commit {commit[:12]}"] if (commit := _commit()) else []
     parts += [f"tables {newest()}", f"embedded log {FORMAT}"]

@@ -17,21 +17,21 @@ import msgspec
 from fastavro.read import LOGICAL_READERS
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
-from bothends.codecs.binary import Parsed
-from bothends.codecs.decoded import Need, UnreadableValue, as_parsed, exactly
+from bothends.codecs.binary import ParsedBody
+from bothends.codecs.decoded import Need, UnreadableValue, as_parsed, encode_exactly
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
 from bothends.core.error_texts import describe_error
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
 
-__all__ = ["Avro", "fingerprint_of"]
+__all__ = ["AvroFormat", "fingerprint_of"]
 
 _PRIMITIVES = {"string": "string", "integer": "long", "number": "double", "boolean": "boolean", "null": "null"}
 _NAME = re.compile(r"[A-Za-z_]\w*", re.ASCII)
 
 
-class Avro:
+class AvroFormat:
     """The Avro encoding of one event class, for a schema registry."""
 
     kind, content_type = "AVRO", "application/x-confluent-avro"
@@ -53,12 +53,12 @@ class Avro:
     def needs_schema(self, payload: bytes, *, ours: bool) -> Need:
         return "yes"
 
-    def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed:
+    def to_json(self, payload: bytes, written_with: bytes) -> bytes | ParsedBody:
         try:
             value = _read(payload, _parsed(written_with), "strict")
         except (ValueError, ArithmeticError):  # perhaps in a field that the event does not have
             return as_parsed(_read(payload, _tolerant(written_with), "surrogateescape"))
-        return exactly(value, floats=b'"double"' in written_with or b'"float"' in written_with)
+        return encode_exactly(value, floats=b'"double"' in written_with or b'"float"' in written_with)
 
 
 def _read(payload: bytes, schema: Any, unicode_errors: str) -> Any:

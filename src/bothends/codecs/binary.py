@@ -23,7 +23,7 @@ from bothends.errors import Undecodable
 from bothends.events import is_pydantic
 from bothends.message import Headers
 
-__all__ = ["Parsed", "mark_of", "marked", "read"]
+__all__ = ["ParsedBody", "mark_of", "marked", "read"]
 
 _HEADER = "bothends-bytes"
 _HEADER_MAX = 10_000
@@ -40,7 +40,7 @@ _Path = tuple[str | None, ...]
 _marks = msgspec.json.Decoder(dict[str, str]).decode
 
 
-class Parsed(NamedTuple):
+class ParsedBody(NamedTuple):
     """A body that is already parsed, because it has values that JSON cannot represent. ``Codec.convert`` accepts these
     values."""
 
@@ -63,17 +63,17 @@ def marked(headers: Headers, mark: bytes | None) -> list[tuple[str, bytes]]:
     return others if mark is None else [*others, (_HEADER, mark)]
 
 
-def read(body: bytes | Parsed, headers: Headers, cls: Any) -> Any:
+def read(body: bytes | ParsedBody, headers: Headers, cls: Any) -> Any:
     """Decodes ``body`` as an event of class ``cls``, converting bytes fields that the writer encoded differently. Raises
     Undecodable."""
     codec = codec_for(cls)
     places = _bytes_fields(cls)
     if places and (mark := dict(headers).get(_HEADER)) is not None:
         body = _converted(body, mark, places)
-    return codec.convert(body.values) if isinstance(body, Parsed) else codec.decode(body)
+    return codec.convert(body.values) if isinstance(body, ParsedBody) else codec.decode(body)
 
 
-def _converted(body: bytes | Parsed, mark: bytes, places: dict[_Path, str]) -> bytes | Parsed:
+def _converted(body: bytes | ParsedBody, mark: bytes, places: dict[_Path, str]) -> bytes | ParsedBody:
     """Re-encodes a body's bytes fields from the writer's encodings, given in ``mark``, to the reader's, given in ``places``.
     Returns JSON wherever it can, since a pydantic model reads some of its other fields differently from parsed values."""
     try:
@@ -87,12 +87,12 @@ def _converted(body: bytes | Parsed, mark: bytes, places: dict[_Path, str]) -> b
                 values = _rewritten(values, path, form, bytes if parsed else _WRITERS[places[path]])
             return values
 
-        if isinstance(body, Parsed):
-            return Parsed(rewritten(body.values, parsed=True))
+        if isinstance(body, ParsedBody):
+            return ParsedBody(rewritten(body.values, parsed=True))
         try:
             return msgspec.json.encode(rewritten(_verbatim(body.removeprefix(BOM_UTF8)), parsed=False))
         except UnicodeDecodeError:  # binary data, for a model that reads text
-            return Parsed(rewritten(_exact(body.removeprefix(BOM_UTF8)), parsed=True))
+            return ParsedBody(rewritten(_exact(body.removeprefix(BOM_UTF8)), parsed=True))
     except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError) as error:
         raise Undecodable(f"the body is not what its header {_HEADER} says: {error}") from error
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from bothends.codecs.binary import read
 from bothends.codecs.confluent import as_json
-from bothends.codecs.json import codec_for, decode, encode, roughly
+from bothends.codecs.json import codec_for, decode, encode, encode_for_redaction
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error
 from bothends.core.redaction import VERSION_HEADER
@@ -22,7 +22,7 @@ from bothends.events import EventType, Tombstone
 from bothends.message import Message
 from bothends.versions import chain
 
-__all__ = ["DROPPED", "event_of", "readings", "side_by_side"]
+__all__ = ["DROPPED", "event_of", "readings", "encode_all_versions"]
 
 DROPPED: Final = object()
 """Stands for an event that an upcaster has dropped. None would be a tombstone."""
@@ -32,7 +32,7 @@ _BODY_HASH = "bothends-body-hash"
 """The header that ties the newer versions to the body. After an operator has edited the body, those versions are ignored."""
 
 
-def side_by_side(event: object, declared: EventType) -> tuple[object, int, list[tuple[str, bytes]]]:
+def encode_all_versions(event: object, declared: EventType) -> tuple[object, int, list[tuple[str, bytes]]]:
     """Returns the oldest published version of ``event``, its number, and the headers with the newer versions."""
     *newer, oldest = chain(declared, "down")
     headers: list[tuple[str, bytes]] = []
@@ -113,7 +113,7 @@ def readings(message: Message, wanted: EventType) -> Iterator[tuple[str, bytes]]
         if version.codec is not None or "up" in version.casts:
             with suppress(Undecodable, InvalidEvent):  # then only patterns and functions can find the values
                 if (message.version or 1) <= version.version and (event := event_of(message, version)) is not DROPPED:
-                    yield f"{VERSION_HEADER}{version.version}", roughly(event)
+                    yield f"{VERSION_HEADER}{version.version}", encode_for_redaction(event)
 
 
 def _hash(body: bytes) -> bytes:

@@ -31,7 +31,7 @@ from msgspec import inspect as mi
 from bothends.errors import ConfigError
 from bothends.events import is_pydantic
 
-__all__ = ["Checks", "Mismatch", "as_base", "check_plain", "checker_for", "find_unencodable"]
+__all__ = ["CompiledTypeCheck", "AnnotationMismatch", "as_base", "check_plain", "checker_for", "find_unencodable"]
 
 Check = Callable[[Any], None]
 _DEPTH_MAX = 100
@@ -40,20 +40,20 @@ _FLOAT_EXACT = 2**53
 _OFFSET = "a UTC offset with seconds, which RFC 3339 cannot write; convert it with astimezone(timezone.utc)"
 
 
-class Mismatch(Exception):
+class AnnotationMismatch(Exception):
     """A value does not match its type annotation. ``path`` says where, from the outside in (``.lines[2].price``)."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(problem)
         self.path = ""
 
-    def inside(self, step: str) -> Mismatch:
+    def inside(self, step: str) -> AnnotationMismatch:
         self.path = step + self.path
         return self
 
 
-def _wrong(value: Any, wanted: str) -> Mismatch:
-    return Mismatch(f"{wanted} is declared, got {type(value).__name__}")
+def _wrong(value: Any, wanted: str) -> AnnotationMismatch:
+    return AnnotationMismatch(f"{wanted} is declared, got {type(value).__name__}")
 
 
 def _exactly(cls: type, wanted: str) -> Check:
@@ -76,24 +76,24 @@ def _check_int(value: Any) -> None:
     if not isinstance(value, int) or isinstance(value, (bool, Enum)):
         raise _wrong(value, "int")
     if not _INT_MIN <= value <= _INT_MAX:
-        raise Mismatch("an integer of more than 64 bits; declare Decimal or str")
+        raise AnnotationMismatch("an integer of more than 64 bits; declare Decimal or str")
 
 
 def _check_float(value: Any) -> None:
     if type(value) is int:
         if abs(value) > _FLOAT_EXACT:
-            raise Mismatch("an int that a float cannot hold exactly")
+            raise AnnotationMismatch("an int that a float cannot hold exactly")
     elif not isinstance(value, float):
         raise _wrong(value, "float")
     elif not math.isfinite(value):
-        raise Mismatch("NaN and infinity are no JSON")
+        raise AnnotationMismatch("NaN and infinity are no JSON")
 
 
 def _check_decimal(value: Any) -> None:
     if not isinstance(value, Decimal):
         raise _wrong(value, "Decimal")
     if not value.is_finite():
-        raise Mismatch("NaN and infinity are no JSON")
+        raise AnnotationMismatch("NaN and infinity are no JSON")
 
 
 def _check_datetime(value: Any) -> None:
@@ -101,9 +101,9 @@ def _check_datetime(value: Any) -> None:
         raise _wrong(value, "datetime")
     offset = value.utcoffset()
     if offset is None:
-        raise Mismatch("a datetime without a time zone; use datetime.now(timezone.utc)")
+        raise AnnotationMismatch("a datetime without a time zone; use datetime.now(timezone.utc)")
     if offset.seconds % 60 or offset.microseconds:
-        raise Mismatch(_OFFSET)
+        raise AnnotationMismatch(_OFFSET)
 
 
 def _check_time(value: Any) -> None:
@@ -111,9 +111,9 @@ def _check_time(value: Any) -> None:
         raise _wrong(value, "time")
     offset = value.utcoffset()
     if value.tzinfo is not None and offset is None:
-        raise Mismatch("a time whose zone has no offset without a date; use a fixed offset or none")
+        raise AnnotationMismatch("a time whose zone has no offset without a date; use a fixed offset or none")
     if offset is not None and (offset.seconds % 60 or offset.microseconds):
-        raise Mismatch(_OFFSET)
+        raise AnnotationMismatch(_OFFSET)
 
 
 def check_plain(value: Any, depth: int = 0) -> None:
@@ -132,7 +132,7 @@ def check_plain(value: Any, depth: int = 0) -> None:
     elif (base := _base_kind(value)) is not None:
         _PLAIN[base](value)
     else:
-        raise Mismatch(f"{cls.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
+        raise AnnotationMismatch(f"{cls.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
 
 
 def _check_json_only(value: Any, depth: int = 0) -> None:
@@ -145,19 +145,19 @@ def _check_json_only(value: Any, depth: int = 0) -> None:
     elif cls is dict or cls is list:
         _each(value, _check_json_only, depth)
     else:
-        raise Mismatch(f"{cls.__name__} under Any would arrive as something else; declare its type")
+        raise AnnotationMismatch(f"{cls.__name__} under Any would arrive as something else; declare its type")
 
 
 def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
     if depth >= _DEPTH_MAX:
-        raise Mismatch(f"nested more than {_DEPTH_MAX} deep, or contains itself")
+        raise AnnotationMismatch(f"nested more than {_DEPTH_MAX} deep, or contains itself")
     named = isinstance(value, dict)
     for name, item in value.items() if named else enumerate(value):
         if named and type(name) is not str:
-            raise Mismatch(f"the name {name!r:.40} is of type {type(name).__name__}, JSON's names are text")
+            raise AnnotationMismatch(f"the name {name!r:.40} is of type {type(name).__name__}, JSON's names are text")
         try:
             check(item, depth + 1)
-        except Mismatch as problem:
+        except AnnotationMismatch as problem:
             raise problem.inside(f".{name}" if named else f"[{name}]") from None
 
 
@@ -233,7 +233,7 @@ def _texts(value: Any, path: str) -> Iterator[tuple[str, str]]:
             yield from _texts(getattr(value, f.name, None), f"{path}.{f.name}")
 
 
-class Checks(NamedTuple):
+class CompiledTypeCheck(NamedTuple):
     """The compiled check for one type, and what the encoder must do in addition for that type."""
 
     check: Check
@@ -244,12 +244,12 @@ class Checks(NamedTuple):
     content hash. False if a dict has keys that are not text: msgspec cannot sort those, so such a body stays unsorted."""
 
 
-def checker_for(kind: Any) -> Checks:
+def checker_for(kind: Any) -> CompiledTypeCheck:
     """Compiles the function that checks values against the type ``kind``. Raises ConfigError, naming the field, for a type that
     msgspec does not support."""
-    compiler = _Compiler()
+    compiler = _TypeCheckCompiler()
     check = compiler.compile(mi.type_info(kind), "")
-    return Checks(check, compiler.constrained, compiler.sets and not compiler.odd_names)
+    return CompiledTypeCheck(check, compiler.constrained, compiler.sets and not compiler.odd_names)
 
 
 _SCALARS: dict[type, tuple[type, bool, Check]] = {
@@ -271,7 +271,7 @@ _SCALARS: dict[type, tuple[type, bool, Check]] = {
 }
 
 
-class _Compiler:
+class _TypeCheckCompiler:
     """Compiles msgspec's description of a type into functions that check values. A recursive type is compiled only once."""
 
     def __init__(self) -> None:
@@ -332,7 +332,9 @@ class _Compiler:
         def check(name: Any) -> None:
             declared(name)
             if isinstance(name, bool | tuple | None):
-                raise Mismatch(f"JSON's names are text, so this {type(name).__name__} could not be read; use text or a number")
+                raise AnnotationMismatch(
+                    f"JSON's names are text, so this {type(name).__name__} could not be read; use text or a number"
+                )
 
         return check
 
@@ -343,11 +345,11 @@ class _Compiler:
         def check(value: Any) -> None:
             if value is None and nullable:
                 return
-            nearest: Mismatch | None = None
+            nearest: AnnotationMismatch | None = None
             for member in checks:
                 try:
                     return member(value)
-                except Mismatch as problem:
+                except AnnotationMismatch as problem:
                     if nearest is None or len(problem.path) > len(nearest.path):
                         nearest = problem
             if nearest is not None:
@@ -375,12 +377,12 @@ class _Compiler:
             if type(value) is not dict:
                 raise _wrong(value, "dict")
             for name in value.keys() - plan.keys():
-                raise Mismatch("this name is not declared and would be lost").inside(f".{name}")
+                raise AnnotationMismatch("this name is not declared and would be lost").inside(f".{name}")
             for name, (required, test) in plan.items():
                 if name in value:
                     _at(f".{name}", test, value[name])
                 elif required:
-                    raise Mismatch("is missing").inside(f".{name}")
+                    raise AnnotationMismatch("is missing").inside(f".{name}")
 
         return check
 
@@ -394,7 +396,7 @@ def _unsupported(info: mi.Type, path: str) -> str:
 def _at(step: str, check: Check, value: Any) -> None:
     try:
         check(value)
-    except Mismatch as problem:
+    except AnnotationMismatch as problem:
         raise problem.inside(step) from None
 
 
@@ -418,10 +420,10 @@ def _fields(cls: type, plan: list[tuple[str, type | None, Check]]) -> Check:
                 item = getattr(value, name)
                 if type(item) is not simple and item is not msgspec.UNSET:
                     test(item)
-        except Mismatch as problem:
+        except AnnotationMismatch as problem:
             raise problem.inside(f".{name}") from None
         except AttributeError:
-            raise Mismatch("is not set").inside(f".{name}") from None
+            raise AnnotationMismatch("is not set").inside(f".{name}") from None
 
     return check
 
@@ -431,7 +433,7 @@ def _literal(values: tuple[Any, ...]) -> Check:
 
     def check(value: Any) -> None:
         if not isinstance(value, str | int | None) or (type(value), value) not in allowed:
-            raise Mismatch(f"is none of {', '.join(map(repr, values))}")
+            raise AnnotationMismatch(f"is none of {', '.join(map(repr, values))}")
 
     return check
 
@@ -444,7 +446,7 @@ def _items(classes: tuple[Any, ...], wanted: str, item_check: Check) -> Check:
         try:
             for position, item in enumerate(value):  # noqa: B007 - names the place of a mismatch
                 item_check(item)
-        except Mismatch as problem:
+        except AnnotationMismatch as problem:
             raise problem.inside(f"[{position}]") from None
 
     return check
@@ -455,7 +457,7 @@ def _positions(cls: Any, checks: list[Check]) -> Check:
         if type(value) is not cls:
             raise _wrong(value, cls.__qualname__)
         if len(value) != len(checks):
-            raise Mismatch(f"has {len(value)} items, {len(checks)} are declared")
+            raise AnnotationMismatch(f"has {len(value)} items, {len(checks)} are declared")
         for position, (item, test) in enumerate(zip(value, checks, strict=True)):
             _at(f"[{position}]", test, item)
 

@@ -16,7 +16,7 @@ from uuid import UUID
 
 import msgspec
 
-from bothends.codecs.binary import Parsed
+from bothends.codecs.binary import ParsedBody
 from bothends.codecs.decoded import Need
 from bothends.codecs.json import codec_for
 from bothends.codecs.schemas import json_schema
@@ -56,7 +56,7 @@ class SchemaNeeded(Undecodable):
         self.optional = optional
 
 
-class Format(Protocol):
+class SchemaRegistryFormat(Protocol):
     """Encodes one event class in a schema registry's format: Avro, Protobuf or JSON Schema. ``kind`` and ``text`` are sent to
     the registry, and ``contract`` is written to the contract file."""
 
@@ -69,10 +69,10 @@ class Format(Protocol):
 
     def from_json(self, body: bytes) -> bytes: ...
     def needs_schema(self, payload: bytes, *, ours: bool) -> Need: ...
-    def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed: ...
+    def to_json(self, payload: bytes, written_with: bytes) -> bytes | ParsedBody: ...
 
 
-class _JsonSchema:
+class _JsonSchemaFormat:
     """The JSON Schema format for a schema registry. It registers a closed schema, which allows no other fields, because in
     their usual mode, BACKWARD, registries refuse to add an optional field to an open schema."""
 
@@ -115,20 +115,20 @@ def _objects(schema: Schema) -> Iterator[Schema]:
 
 
 @lru_cache(maxsize=4096)
-def format_of(event: EventType) -> Format:
+def format_of(event: EventType) -> SchemaRegistryFormat:
     """Returns the registry format (Avro, Protobuf or JSON Schema) that ``event`` declares. Raises ConfigError if that format
     cannot carry the class, and MissingExtra if its library is not installed."""
     if event.codec == "json-schema":
-        return _JsonSchema(event)
+        return _JsonSchemaFormat(event)
     if event.codec != "avro":
-        from bothends.codecs.protobuf import Protobuf
+        from bothends.codecs.protobuf import ProtobufFormat
 
-        return Protobuf(event)
+        return ProtobufFormat(event)
     try:
-        from bothends.codecs.avro import Avro
+        from bothends.codecs.avro import AvroFormat
     except ImportError as error:
         raise MissingExtra("codec='avro'", "avro") from error
-    return Avro(event)
+    return AvroFormat(event)
 
 
 def subject_of(event: EventType, topic: str) -> str:
@@ -147,7 +147,7 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
     try:
         payload = format.from_json(body)
         back = format.to_json(payload, schema)
-        if isinstance(back, Parsed):
+        if isinstance(back, ParsedBody):
             raise ValueError("a number would become infinite")
         sent, got = (
             (body, back) if body == back else (canonical(codec.encode(codec.decode(json_body))) for json_body in (body, back))
@@ -164,7 +164,7 @@ def framed(body: bytes, event: EventType, topic: str) -> tuple[bytes, str, Heade
     return NO_ID + payload, format.content_type, [*fingerprint_headers, (SCHEMA, schema), (SUBJECT, subject)]
 
 
-def as_json(body: bytes, headers: Headers, content_type: str | None, event: EventType) -> bytes | Parsed:
+def as_json(body: bytes, headers: Headers, content_type: str | None, event: EventType) -> bytes | ParsedBody:
     """Converts a body in Confluent's wire format to JSON. A body without a schema id is JSON already, as after ``dead edit``.
     Raises Undecodable."""
     format = format_of(event)

@@ -7,9 +7,9 @@ from typing import Any, Literal
 
 import msgspec
 
-from bothends.codecs.binary import Parsed
+from bothends.codecs.binary import ParsedBody
 
-__all__ = ["Need", "UnreadableValue", "as_parsed", "exactly"]
+__all__ = ["Need", "UnreadableValue", "as_parsed", "encode_exactly"]
 
 Need = Literal["no", "optional", "yes"]
 """Whether decoding a body requires the schema that it was written with."""
@@ -20,15 +20,15 @@ class UnreadableValue:
     only a consumer that reads that field, with the field's name."""
 
 
-def exactly(values: Any, *, floats: bool) -> bytes | Parsed:
+def encode_exactly(values: Any, *, floats: bool) -> bytes | ParsedBody:
     """Encodes decoded values as JSON, or returns them as a ``ParsedBody`` if JSON would turn NaN or infinity into null.
     ``floats`` says whether the schema has any floats."""
     body = msgspec.json.encode(values)
     return as_parsed(values) if floats and b"null" in body and not _finite(values) else body
 
 
-def as_parsed(values: Any) -> Parsed:
-    return Parsed(_plain(values))
+def as_parsed(values: Any) -> ParsedBody:
+    return ParsedBody(_plain(values))
 
 
 def _finite(value: Any) -> bool:

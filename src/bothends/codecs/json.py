@@ -17,13 +17,13 @@ from typing import Any, Protocol
 
 import msgspec
 
-from bothends.codecs.checks import Checks, Mismatch, as_base, check_plain, checker_for, find_unencodable
+from bothends.codecs.checks import AnnotationMismatch, CompiledTypeCheck, as_base, check_plain, checker_for, find_unencodable
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 from bothends.events import EventType, is_pydantic
 
-__all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain", "roughly"]
+__all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain", "encode_for_redaction"]
 
 
 class Codec(Protocol):
@@ -57,7 +57,7 @@ def encode(value: object) -> bytes:
     return codec_for(cls).encode(value)
 
 
-def roughly(event: object) -> bytes:
+def encode_for_redaction(event: object) -> bytes:
     """Encodes an event as JSON for redaction to search, even if it has a value that ``encode`` refuses, such as NaN. Raises
     InvalidEvent if that fails too."""
 
@@ -98,9 +98,9 @@ def codec_for(kind: Any) -> Codec:
     if isinstance(kind, type) and issubclass(kind, bytes) and kind is not bytes:
         return _RawCodec(kind)
     if isinstance(kind, type) and is_pydantic(kind):
-        from bothends.codecs.models import ModelCodec
+        from bothends.codecs.models import PydanticModelCodec
 
-        return ModelCodec(kind)
+        return PydanticModelCodec(kind)
     name = getattr(kind, "__qualname__", str(kind))
     try:
         return _JsonCodec(name, msgspec.json.Decoder(kind), checker_for(kind))
@@ -129,7 +129,7 @@ class _RawCodec:
 
 
 class _JsonCodec:
-    def __init__(self, name: str, decoder: msgspec.json.Decoder[Any], checks: Checks) -> None:
+    def __init__(self, name: str, decoder: msgspec.json.Decoder[Any], checks: CompiledTypeCheck) -> None:
         self._name = name
         self._check = checks.check
         self._must_read_back = checks.constrained
@@ -146,7 +146,7 @@ class _JsonCodec:
                 body = self._encode(self._with_sets_as_lists(value))
             if self._must_read_back:
                 self._decode(body)
-        except Mismatch as problem:
+        except AnnotationMismatch as problem:
             raise InvalidEvent(f"{self._name}{problem.path}: {problem}") from None
         except UnicodeEncodeError:
             raise InvalidEvent(f"{self._name}{find_unencodable(value)}: a lone surrogate is no text; clean it first") from None
@@ -196,6 +196,6 @@ class _JsonCodec:
         return Undecodable(f"{self._name}: {quote_error(error)}", reason="schema")
 
 
-encode_plain = _JsonCodec("body", msgspec.json.Decoder(), Checks(check_plain, constrained=False, sort=False)).encode
+encode_plain = _JsonCodec("body", msgspec.json.Decoder(), CompiledTypeCheck(check_plain, constrained=False, sort=False)).encode
 """Encodes a value without a declared type (dicts, lists, scalars) as JSON. Raises InvalidEvent, naming the path of a bad
 value."""

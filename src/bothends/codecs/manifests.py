@@ -21,7 +21,7 @@ __all__ = [
     "IDS_MAX",
     "SUFFIX",
     "TYPE",
-    "Manifest",
+    "PublishedEventsManifest",
     "Page",
     "count_of",
     "decode",
@@ -45,7 +45,7 @@ Page = tuple[_Time, dict[str, list[str]]]
 """When events were published, and their ids by type."""
 
 
-class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
+class PublishedEventsManifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """A numbered list of the events that an outbox has published to one topic, by which consumers detect lost events. Times are
     Unix seconds, by the clock of the producer's database."""
 
@@ -72,11 +72,11 @@ class Manifest(msgspec.Struct, frozen=True, omit_defaults=True):
     """When keeping published events was last turned on again. No manifest lists what was published while it was off."""
 
 
-_manifest, _pages = msgspec.json.Decoder(Manifest), msgspec.json.Decoder(list[Page])
+_manifest, _pages = msgspec.json.Decoder(PublishedEventsManifest), msgspec.json.Decoder(list[Page])
 _stored_pages = msgspec.json.Decoder(list[tuple[float, dict[str, list[str]]]])
 
 
-def decode(body: bytes | None) -> tuple[Manifest, list[Page]]:
+def decode(body: bytes | None) -> tuple[PublishedEventsManifest, list[Page]]:
     """Decodes a manifest and its pages. Raises ValueError if ``body`` is not a manifest. An invalid event id does not
     invalidate the manifest; that event just stays missing."""
     if body is None or len(body) > 10 * BYTES_MAX:

@@ -13,7 +13,7 @@ from uuid import UUID
 import msgspec
 
 from bothends.codecs.binary import mark_of, marked
-from bothends.codecs.casts import side_by_side
+from bothends.codecs.casts import encode_all_versions
 from bothends.codecs.cloudevents import ATTRIBUTE_MAX, is_text
 from bothends.codecs.confluent import framed
 from bothends.codecs.json import encode
@@ -35,10 +35,19 @@ from bothends.events import (
 from bothends.ids import uuid7
 from bothends.message import Headers
 
-__all__ = ["LIMITS", "Envelope", "Limits", "OutboxRow", "check_text", "outbox_row", "reply_row", "sequence_of"]
+__all__ = [
+    "LIMITS",
+    "BodyEnvelopeFormat",
+    "EventSizeLimits",
+    "OutboxRow",
+    "check_text",
+    "outbox_row",
+    "reply_row",
+    "sequence_of",
+]
 
 
-class Limits(NamedTuple):
+class EventSizeLimits(NamedTuple):
     """The size limits of one event that apply with every broker. Sizes are in bytes of UTF-8, and lengths in characters."""
 
     event_bytes: int = 900_000
@@ -56,7 +65,7 @@ class Limits(NamedTuple):
     """How far ahead an event may be due: a hundred years. Later dates are beyond what databases and clocks agree on."""
 
 
-LIMITS: Final = Limits()
+LIMITS: Final = EventSizeLimits()
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _BYTES = (bytes, bytearray, memoryview)
@@ -90,7 +99,7 @@ class OutboxRow(msgspec.Struct, frozen=True):
     """Whether the caller chose the id, so that an event with this id may exist already."""
 
 
-class Envelope(Protocol):
+class BodyEnvelopeFormat(Protocol):
     """A service's custom format that wraps each event's body, such as ``ForeignJson``."""
 
     def written(self, data: bytes, *, id: str, type: str, source: str, time: str, version: int) -> bytes: ...
@@ -101,7 +110,7 @@ def outbox_row(
     source: str,
     default_topic: str,
     repeated_headers: bool = True,
-    format: Envelope | None = None,
+    format: BodyEnvelopeFormat | None = None,
     *,
     key: str | Unset | None = UNSET,
     type: str | None = None,
@@ -136,7 +145,7 @@ def outbox_row(
     row_headers = _headers(headers, repeated_headers) if headers else []
     if declared is not None and "down" in declared.casts and version is None:
         # From here on, ``event`` is the oldest published version, which becomes the body. Newer versions travel in headers.
-        event, version, version_headers = side_by_side(event, declared)
+        event, version, version_headers = encode_all_versions(event, declared)
         row_headers += version_headers
     body, content_type = _body(event, content_type)
     cls: Any = event.__class__

@@ -13,20 +13,20 @@ import msgspec
 from google.protobuf import json_format
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
-from bothends.codecs.binary import Parsed
-from bothends.codecs.decoded import Need, exactly
+from bothends.codecs.binary import ParsedBody
+from bothends.codecs.decoded import Need, encode_exactly
 from bothends.codecs.schemas import json_schema
 from bothends.core.compatibility import Schema, alternatives
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
 
-__all__ = ["Protobuf"]
+__all__ = ["ProtobufFormat"]
 
 _WELL_KNOWN = "google/protobuf/"
 _TOKEN = re.compile(r"""//[^\n]*|/\*.*?(?:\*/|\Z)|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?|([\w.]+|[{}])""", re.DOTALL)
 
 
-class Protobuf:
+class ProtobufFormat:
     """The Protobuf encoding of one event class, for a schema registry."""
 
     kind, content_type = "PROTOBUF", "application/x-confluent-protobuf"
@@ -66,7 +66,7 @@ class Protobuf:
             return "no"
         return "yes" if path[0] < self._messages else "optional"
 
-    def to_json(self, payload: bytes, written_with: bytes) -> bytes | Parsed:
+    def to_json(self, payload: bytes, written_with: bytes) -> bytes | ParsedBody:
         source = io.BytesIO(payload)
         path = _read_path(source)
         wanted = self._message.DESCRIPTOR.name
@@ -75,7 +75,7 @@ class Protobuf:
                 f"the body is the Protobuf message {name or path[:10]}, not {wanted}; give each message its own event type",
                 reason="schema",
             )
-        return exactly(_fields(self._message.FromString(source.read()), self.contract), floats=self._floats)
+        return encode_exactly(_fields(self._message.FromString(source.read()), self.contract), floats=self._floats)
 
 
 def _read_path(source: io.BytesIO) -> list[int]:

@@ -21,8 +21,8 @@ __all__ = [
     "WAITING",
     "WITHDRAWN",
     "WITHDRAW_AFTER",
-    "Failed",
-    "Reply",
+    "FailureReply",
+    "EncodedReply",
     "dead_letter_failure",
     "failure",
     "is_reply_queue",
@@ -50,7 +50,7 @@ DISCARDED_LETTER = "an operator has discarded the request"
 
 
 @event(FAILED)
-class Failed(msgspec.Struct):
+class FailureReply(msgspec.Struct):
     """The reply to a request that has no answer, and will get none."""
 
     reason: str
@@ -64,12 +64,12 @@ class Failed(msgspec.Struct):
         return self.error in (_HIDDEN_ERROR, DISCARDED_LETTER) or self.error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER
 
 
-WITHDRAWN = Failed("dropped", "its deadline had passed before it began, so it was withdrawn and not carried out")
+WITHDRAWN = FailureReply("dropped", "its deadline had passed before it began, so it was withdrawn and not carried out")
 """The reply to a withdrawn step. Sagas recognise its text, which must not change. For a saga of 0.3.0, this reason also
 means that the step will never be carried out."""
 
 
-class Reply(NamedTuple):
+class EncodedReply(NamedTuple):
     """The encoded reply to a request, as it is stored."""
 
     type: str
@@ -78,11 +78,11 @@ class Reply(NamedTuple):
     content_type: str | None = None
 
 
-def failure(reason: str, error: str) -> Reply:
-    return Reply(FAILED, 1, msgspec.json.encode(Failed(reason, error)), "application/json")
+def failure(reason: str, error: str) -> EncodedReply:
+    return EncodedReply(FAILED, 1, msgspec.json.encode(FailureReply(reason, error)), "application/json")
 
 
-def dead_letter_failure(reason: str, error: str) -> Reply:
+def dead_letter_failure(reason: str, error: str) -> EncodedReply:
     return failure(reason, error if error.partition(":")[0] in _ERRORS_SHOWN_TO_CALLER else _HIDDEN_ERROR)
 
 

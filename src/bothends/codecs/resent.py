@@ -17,7 +17,7 @@ __all__ = [
     "NAMES",
     "RECOVERY",
     "RESTORE",
-    "Resent",
+    "ResentEventHeader",
     "bytes_of",
     "encode",
     "find",
@@ -40,7 +40,7 @@ _Time = Annotated[float, msgspec.Meta(le=TIME_MAX)]
 _Id = Annotated[str, msgspec.Meta(pattern=r"\A[^\x00]*\Z")]
 
 
-class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
+class ResentEventHeader(msgspec.Struct, frozen=True, omit_defaults=True):
     """The header of a resent event, from which a consumer decides whether running the event would break its key's order.
 
     An event must not run if the inbox has a later event of its key. A few later ids are listed in ``later``. If there are many,
@@ -69,15 +69,15 @@ class Resent(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether the key has too many later events to check them all in the inbox."""
 
 
-_UNREADABLE = Resent("", first=0.0, sent=0.0, overtaken=True)
-_decoder = msgspec.json.Decoder(Resent)
+_UNREADABLE = ResentEventHeader("", first=0.0, sent=0.0, overtaken=True)
+_decoder = msgspec.json.Decoder(ResentEventHeader)
 
 
-def encode(resent: Resent) -> tuple[str, bytes]:
+def encode(resent: ResentEventHeader) -> tuple[str, bytes]:
     return NAMES[resent.resend == RESTORE], msgspec.json.encode(resent)
 
 
-def find(headers: Headers) -> Resent | None:
+def find(headers: Headers) -> ResentEventHeader | None:
     """Returns the decoded ``bothends-resent`` header, or None if there is none. An unreadable header is returned as
     ``overtaken``, since it cannot prove that the event is still in order."""
     for name, value in headers:

@@ -7,11 +7,11 @@ from urllib.parse import parse_qsl
 
 from bothends.codecs.confluent import SCHEMA, SUBJECT
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.config.schemes import SCHEMES, SizeLimit
+from bothends.config.schemes import SCHEMES, BrokerSizeLimit
 from bothends.config.urls import parts_of
 from bothends.errors import ConfigError, InvalidEvent
 
-__all__ = ["REPLY_BYTES", "SMALL", "BrokerLimit"]
+__all__ = ["REPLY_BYTES", "SMALL", "BrokerSizeLimitChecker"]
 
 SMALL = 8_000
 """An event with at most so many bytes of body and own headers fits every broker, whatever its key and attributes."""
@@ -23,14 +23,14 @@ request's reply address."""
 _CONTROLS = bytes(set(range(32)) - set(b"\t\n\r"))
 
 
-class BrokerLimit:
+class BrokerSizeLimitChecker:
     """Checks events against the message size limit of a service's broker. ``url`` is called once, for the first event that is
     not small."""
 
     def __init__(self, url: Callable[[], str | None]) -> None:
         self._url = url
         self._known = False
-        self._limit: SizeLimit | None = None
+        self._limit: BrokerSizeLimit | None = None
 
     def check(self, row: OutboxRow, more: int = 0) -> None:
         """Raises InvalidEvent if the broker would refuse this event with ``more`` bytes of headers."""
@@ -58,7 +58,7 @@ class BrokerLimit:
             )
 
 
-def _limit_of(url: str | None) -> SizeLimit | None:
+def _limit_of(url: str | None) -> BrokerSizeLimit | None:
     if url is None or (limit := SCHEMES[url.partition("://")[0]].size) is None:
         return None
     option_value = dict(parse_qsl(parts_of(url)[3])).get(limit.option)
@@ -69,7 +69,7 @@ def _limit_of(url: str | None) -> SizeLimit | None:
     return limit._replace(bytes=int(option_value))
 
 
-def _head_bytes(row: OutboxRow, limit: SizeLimit) -> int:
+def _head_bytes(row: OutboxRow, limit: BrokerSizeLimit) -> int:
     """Returns an upper estimate of the bytes that an event needs besides its body. A relay sends the key twice and no schema,
     and these brokers may need base64 for a header."""
     texts = [row.id, row.source, row.type, row.content_type or "", *row.attributes.values()]

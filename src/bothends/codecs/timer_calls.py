@@ -7,11 +7,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple, TypedDict
 
 from bothends.codecs.outbox_rows import LIMITS
-from bothends.core.timers import Moment, TimerTimes
+from bothends.core.timers import RelativeOrAbsoluteTime, RequestedTimerTimes
 from bothends.errors import InvalidEvent
 from bothends.events import Unset
 
-__all__ = ["NAME_MAX", "TimerCall", "TimerOptions", "check_name", "timer_call"]
+__all__ = ["NAME_MAX", "SetTimerArguments", "TimerOptions", "check_name", "timer_call"]
 
 NAME_MAX = 255
 _EPOCH = datetime.fromtimestamp(0, UTC)
@@ -36,12 +36,12 @@ class TimerOptions(TypedDict, total=False):
     headers: Sequence[tuple[str, bytes]]
 
 
-class TimerCall(NamedTuple):
+class SetTimerArguments(NamedTuple):
     """The arguments of one ``timers.set`` call. Everything is validated except the event and the values of its options."""
 
     event: object
     name: str
-    times: TimerTimes
+    times: RequestedTimerTimes
     options: dict[str, Any]
 
 
@@ -52,7 +52,7 @@ def timer_call(
     at: datetime | None,
     at_latest: timedelta | datetime | None,
     options: Mapping[str, object],
-) -> TimerCall:
+) -> SetTimerArguments:
     """Validates the arguments of ``timers.set``. Raises InvalidEvent for a wrong name or time, and TypeError for an unknown
     option."""
     if unknown := sorted(options.keys() - TimerOptions.__annotations__.keys()):
@@ -63,12 +63,12 @@ def timer_call(
         raise InvalidEvent(f"the timer {name!r} needs either after= (a timedelta) or at= (a datetime), and not both")
     wanted = _from_now("after", after) if at is None else _at("at", at)
     if at_latest is None:
-        latest = Moment()
+        latest = RelativeOrAbsoluteTime()
     elif isinstance(at_latest, datetime):
         latest = _at("at_latest", at_latest)
     else:
         latest = _from_now("at_latest", at_latest)
-    return TimerCall(event, name, TimerTimes(wanted, latest), dict(options))
+    return SetTimerArguments(event, name, RequestedTimerTimes(wanted, latest), dict(options))
 
 
 def check_name(name: object) -> None:
@@ -81,19 +81,19 @@ def check_name(name: object) -> None:
         raise InvalidEvent("a timer's name holds a NUL or a lone surrogate, which is no text")
 
 
-def _from_now(field: str, duration: object) -> Moment:
+def _from_now(field: str, duration: object) -> RelativeOrAbsoluteTime:
     if not isinstance(duration, timedelta):
         raise InvalidEvent(f"{field} is a timedelta, such as timedelta(minutes=5); got {type(duration).__qualname__}")
     if duration > LIMITS.delay:
         raise InvalidEvent(f"{field} is {duration.days} days, the limit is {LIMITS.delay.days}")
-    return Moment(after_s=max(0.0, duration.total_seconds()))
+    return RelativeOrAbsoluteTime(after_s=max(0.0, duration.total_seconds()))
 
 
-def _at(field: str, time: object) -> Moment:
+def _at(field: str, time: object) -> RelativeOrAbsoluteTime:
     if not isinstance(time, datetime):
         raise InvalidEvent(f"{field} is a datetime, got {type(time).__qualname__}")
     if time.utcoffset() is None:
         raise InvalidEvent(f"{field} has no time zone; use datetime.now(timezone.utc) + ...")
     if time - datetime.now(UTC) > LIMITS.delay:
         raise InvalidEvent(f"{field} {time.isoformat()} is beyond the limit of {LIMITS.delay.days} days ahead")
-    return Moment(at_s=(time - _EPOCH).total_seconds())
+    return RelativeOrAbsoluteTime(at_s=(time - _EPOCH).total_seconds())

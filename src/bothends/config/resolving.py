@@ -13,12 +13,12 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Protocol, cast
 
-from bothends.config.settings import DECLARED, Declared, Settings, Source
+from bothends.config.settings import DECLARED, SettingDeclaration, Settings, Source
 from bothends.config.urls import mask, normal_broker, normal_database, normal_registry
 from bothends.errors import ConfigError
 
 __all__ = [
-    "Configured",
+    "ConfigurableService",
     "app_name",
     "broker_url",
     "need_broker",
@@ -37,7 +37,7 @@ _FILE_MAX = 64 * 1024
 _NORMAL = {"database_url": normal_database, "broker_url": normal_broker, "registry_url": normal_registry}
 
 
-class Configured(Protocol):
+class ConfigurableService(Protocol):
     """The part of a ``Service`` that settings are resolved from: its name, and as attributes the settings given in code (see
     ``DECLARED``)."""
 
@@ -45,7 +45,7 @@ class Configured(Protocol):
     def name(self) -> str: ...
 
 
-def resolve(service: Configured, flags: Mapping[str, object] | None = None) -> Settings:
+def resolve(service: ConfigurableService, flags: Mapping[str, object] | None = None) -> Settings:
     """Finds the value of each setting of one service. ``flags`` holds the command-line options (None: not given).
 
     Raises ConfigError for a value out of range, a variable given twice (plain and ``_FILE``), a file that cannot be read, and
@@ -72,7 +72,7 @@ def resolve(service: Configured, flags: Mapping[str, object] | None = None) -> S
     return Settings(service=service.name, origins=origins, **values)
 
 
-def resolve_all(services: Sequence[Configured], flags: Mapping[str, object] | None = None) -> dict[str, Settings]:
+def resolve_all(services: Sequence[ConfigurableService], flags: Mapping[str, object] | None = None) -> dict[str, Settings]:
     """Finds the settings of all services of an application, by service name.
 
     Raises ConfigError if a general variable such as ``BOTHENDS_DATABASE_URL`` would replace URLs that differ between the
@@ -111,7 +111,7 @@ def broker_url(service: str, in_code: str | None) -> str | None:
 
 
 def _find(
-    setting: Declared,
+    setting: SettingDeclaration,
     service: str,
     in_code: object,
     flags: Mapping[str, object],
@@ -215,7 +215,7 @@ def _heading(toml: Mapping[str, Any], table: str) -> str:
     return f"[{'tool.bothends.' if file == 'pyproject.toml' else ''}{table}] in {file}"
 
 
-def unused_tables(services: Iterable[Configured]) -> list[str]:
+def unused_tables(services: Iterable[ConfigurableService]) -> list[str]:
     """Returns the TOML tables that match none of ``services``, such as ``[ordres] in bothends.toml``."""
     toml = read_toml()
     names = {service.name for service in services}
@@ -227,7 +227,7 @@ def _suggest_setting(name: str) -> str:
     return f"; is it {close[0]!r}?" if close else "; `bothends config` lists them"
 
 
-def unknown_variables(services: Sequence[Configured]) -> list[str]:
+def unknown_variables(services: Sequence[ConfigurableService]) -> list[str]:
     """Returns the environment variables that begin with ``BOTHENDS_`` but set nothing, and then the ``unused_tables``:
     usually misspelt names."""
     known = {"BOTHENDS_APP"} | {f"BOTHENDS_{name.upper()}" for name in DECLARED}

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["SCHEMES", "STORES", "Scheme", "SizeLimit", "StoreScheme"]
+__all__ = ["SCHEMES", "STORES", "BrokerUrlScheme", "BrokerSizeLimit", "DatabaseUrlScheme"]
 
 
-class StoreScheme(NamedTuple):
+class DatabaseUrlScheme(NamedTuple):
     """Describes the store adapter for one database URL scheme."""
 
     store: str
@@ -22,15 +22,15 @@ class StoreScheme(NamedTuple):
 
 
 STORES = {
-    "postgresql": StoreScheme(
+    "postgresql": DatabaseUrlScheme(
         "PostgresqlStore", "postgresql://...", "postgresql+psycopg://", "postgresql+psycopg://", aliases=("postgres",)
     ),
-    "sqlite": StoreScheme("SqliteStore", "sqlite:///path", "sqlite://", "sqlite+aiosqlite://"),
+    "sqlite": DatabaseUrlScheme("SqliteStore", "sqlite:///path", "sqlite://", "sqlite+aiosqlite://"),
 }
 """The store schemes, by ``Dialect.name``."""
 
 
-class SizeLimit(NamedTuple):
+class BrokerSizeLimit(NamedTuple):
     """A broker's size limits for one event, where they are lower than what ``add`` allows for every broker."""
 
     name: str
@@ -45,7 +45,7 @@ class SizeLimit(NamedTuple):
     """The option of the URL that replaces ``bytes``."""
 
 
-class Scheme(NamedTuple):
+class BrokerUrlScheme(NamedTuple):
     """Describes the broker adapter for one broker URL scheme."""
 
     module: str
@@ -56,33 +56,38 @@ class Scheme(NamedTuple):
     extra: str = ""
     port: int | None = None
     """The default port for a URL that names none. If None, the demo cannot put its proxy in front of such a URL."""
-    size: SizeLimit | None = None
+    size: BrokerSizeLimit | None = None
 
 
-_MQTT = SizeLimit("MQTT", 1_048_576, head_bytes=65_535)
+_MQTT = BrokerSizeLimit("MQTT", 1_048_576, head_bytes=65_535)
 
 SCHEMES = {
-    "kafka": Scheme("kafka", "KafkaBroker", "confluent_kafka", "kafka", 9092),
-    "amqp": Scheme("rabbitmq", "RabbitBroker", "pika", "rabbitmq", 5672),
-    "amqps": Scheme("rabbitmq", "RabbitBroker", "pika", "rabbitmq"),
-    "redis": Scheme("redis", "RedisBroker", "redis", "redis", 6379),
-    "rediss": Scheme("redis", "RedisBroker", "redis", "redis"),
-    "sqs": Scheme("sqs", "SqsBroker", "boto3", "sqs", 443, SizeLimit("Amazon SNS", 262_144, text_only=True)),
-    "pubsub": Scheme(
-        "pubsub", "PubSubBroker", "google.cloud.pubsub_v1", "pubsub", 443, SizeLimit("Pub/Sub", 9_900_000, head_bytes=48_000)
+    "kafka": BrokerUrlScheme("kafka", "KafkaBroker", "confluent_kafka", "kafka", 9092),
+    "amqp": BrokerUrlScheme("rabbitmq", "RabbitBroker", "pika", "rabbitmq", 5672),
+    "amqps": BrokerUrlScheme("rabbitmq", "RabbitBroker", "pika", "rabbitmq"),
+    "redis": BrokerUrlScheme("redis", "RedisBroker", "redis", "redis", 6379),
+    "rediss": BrokerUrlScheme("redis", "RedisBroker", "redis", "redis"),
+    "sqs": BrokerUrlScheme("sqs", "SqsBroker", "boto3", "sqs", 443, BrokerSizeLimit("Amazon SNS", 262_144, text_only=True)),
+    "pubsub": BrokerUrlScheme(
+        "pubsub",
+        "PubSubBroker",
+        "google.cloud.pubsub_v1",
+        "pubsub",
+        443,
+        BrokerSizeLimit("Pub/Sub", 9_900_000, head_bytes=48_000),
     ),
-    "servicebus": Scheme(
+    "servicebus": BrokerUrlScheme(
         "servicebus",
         "ServiceBusBroker",
         "azure.servicebus",
         "servicebus",
         5671,
-        SizeLimit("Azure Service Bus", 256_000, head_bytes=30_000, option="message_bytes"),
+        BrokerSizeLimit("Azure Service Bus", 256_000, head_bytes=30_000, option="message_bytes"),
     ),
-    "mqtt": Scheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", 1883, _MQTT),
-    "mqtts": Scheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", size=_MQTT),
-    "postgresql": Scheme("database", "DatabaseBroker", "psycopg", "postgresql", 5432),
-    "embedded": Scheme("embedded", "EmbeddedBroker"),
-    "memory": Scheme("memory", "MemoryBroker"),
-    "memqueue": Scheme("queue.memory", "MemoryQueueBroker"),
+    "mqtt": BrokerUrlScheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", 1883, _MQTT),
+    "mqtts": BrokerUrlScheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", size=_MQTT),
+    "postgresql": BrokerUrlScheme("database", "DatabaseBroker", "psycopg", "postgresql", 5432),
+    "embedded": BrokerUrlScheme("embedded", "EmbeddedBroker"),
+    "memory": BrokerUrlScheme("memory", "MemoryBroker"),
+    "memqueue": BrokerUrlScheme("queue.memory", "MemoryQueueBroker"),
 }

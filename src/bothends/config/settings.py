@@ -15,7 +15,7 @@ import msgspec
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.errors import ConfigError
 
-__all__ = ["DECLARED", "Declared", "Settings", "Source", "reference"]
+__all__ = ["DECLARED", "SettingDeclaration", "Settings", "Source", "reference"]
 
 Source = Literal["auto", "poll", "wal", "message"]
 """Where relays read events from: the outbox table or the write-ahead log."""
@@ -27,7 +27,7 @@ _UNIT_S = {"seconds": 1, "days": 86_400}
 
 
 @dataclass(frozen=True, slots=True)
-class Declared:
+class SettingDeclaration:
     """The declaration of one setting: its name, type, default and allowed values. ``low`` and ``high`` are inclusive, and for
     text they limit the length."""
 
@@ -352,15 +352,15 @@ class Settings:
     origins: dict[str, str] = field(default_factory=dict)
 
 
-def _declared() -> dict[str, Declared]:
+def _declared() -> dict[str, SettingDeclaration]:
     rows = {}
     for f in fields(Settings):
         if "doc" in f.metadata:
-            rows[f.name] = Declared(name=f.name, default=f.default, **f.metadata)
+            rows[f.name] = SettingDeclaration(name=f.name, default=f.default, **f.metadata)
     return rows
 
 
-DECLARED: dict[str, Declared] = _declared()
+DECLARED: dict[str, SettingDeclaration] = _declared()
 
 
 def reference() -> str:

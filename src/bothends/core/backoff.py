@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["PAUSE_MAX_S", "Backoff", "Breaker"]
+__all__ = ["PAUSE_MAX_S", "Backoff", "BrokerCircuitBreaker"]
 
 
 class Backoff(NamedTuple):
@@ -30,7 +30,7 @@ _PAUSES = Backoff(0.1, PAUSE_MAX_S)
 
 
 @dataclass(slots=True)
-class Breaker:
+class BrokerCircuitBreaker:
     """A circuit breaker for one broker or topic. It opens at the first failure. One probe is then sent after each backoff
     pause, until a probe is answered. Times are seconds of a monotonic clock, and ``jitter`` is a random number in [0, 1)."""
 

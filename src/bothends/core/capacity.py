@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-__all__ = ["Room", "drain_s", "rate_per_s"]
+__all__ = ["ParkingCapacity", "drain_s", "rate_per_s"]
 
 _RESUME_BELOW_SHARE = 0.9
 _WAITING_FACTOR = 10
 
 
-class Room(NamedTuple):
+class ParkingCapacity(NamedTuple):
     """The most messages and bytes that may be parked for one consumer. The consumer is paused when it reaches either limit."""
 
     messages: int = 100_000
     bytes: int = 1_000 * 1024**2
 
-    def for_waiting(self) -> Room:
+    def for_waiting(self) -> ParkingCapacity:
         """Returns the separate, larger capacity for parked messages that wait without using a retry. Those messages do not
         count against the ordinary capacity."""
-        return Room(self.messages * _WAITING_FACTOR, self.bytes * _WAITING_FACTOR)
+        return ParkingCapacity(self.messages * _WAITING_FACTOR, self.bytes * _WAITING_FACTOR)
 
     def is_full(self, messages: int, size: int, *, was_full: bool) -> bool:
         """Returns whether the parked messages have reached the limit on count or size. If the capacity ``was_full``, it stays

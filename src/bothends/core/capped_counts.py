@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-__all__ = ["AtLeast", "at_least", "capped_names", "with_capped"]
+__all__ = ["CappedCount", "at_least", "capped_names", "with_capped"]
 
 
-class AtLeast(int):
+class CappedCount(int):
     """A count that stopped at a limit, so the real value may be higher. It is printed with a trailing ``+``, and so is any sum
     that includes it. In JSON it is a plain number."""
 
     __slots__ = ()
 
-    def __add__(self, other: object) -> AtLeast:
-        return AtLeast(int(self) + other) if isinstance(other, int) else NotImplemented
+    def __add__(self, other: object) -> CappedCount:
+        return CappedCount(int(self) + other) if isinstance(other, int) else NotImplemented
 
     __radd__ = __add__
 
@@ -28,12 +28,12 @@ class AtLeast(int):
 
 def at_least(count: int, stopped: bool) -> int:
     """Returns ``count``, as a ``CappedCount`` (a lower bound) if counting ``stopped`` before the end."""
-    return AtLeast(count) if stopped else count
+    return CappedCount(count) if stopped else count
 
 
 def capped_names(row: Mapping[str, object]) -> list[str]:
     """Returns the names of the fields in ``row`` whose counts stopped at a limit, and so are only lower bounds."""
-    return [name for name, value in row.items() if isinstance(value, AtLeast)]
+    return [name for name, value in row.items() if isinstance(value, CappedCount)]
 
 
 def with_capped(row: dict[str, Any]) -> dict[str, Any]:

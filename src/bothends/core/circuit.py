@@ -15,7 +15,7 @@ import re
 from typing import NamedTuple
 
 from bothends.core.backoff import Backoff
-from bothends.core.limits import Use
+from bothends.core.limits import AppliedLimit
 
 __all__ = [
     "HOLD_S",
@@ -23,9 +23,9 @@ __all__ = [
     "PACE_MAX",
     "RETRY_AFTER_MAX_S",
     "TRIP_KEYS",
-    "Circuit",
+    "HandlerCircuitBreaker",
     "CircuitState",
-    "FailedCall",
+    "OutageFailedRun",
     "after_failure",
     "after_step",
     "after_success",
@@ -51,7 +51,7 @@ _STEP_S = 1.0
 _WITH_VALUE = re.compile(r"(.*?) #([0-9a-f]{32}):(.*)")
 
 
-def circuit_name(handler: str, use: Use | None) -> str:
+def circuit_name(handler: str, use: AppliedLimit | None) -> str:
     """Returns the name of a handler's circuit, or of its circuit for one value of ``by``."""
     return handler if use is None else f"{handler} #{use.digest}:{use.label}"
 
@@ -71,7 +71,7 @@ class CircuitState(enum.Enum):
     RESUMING = "resuming"
 
 
-class FailedCall(NamedTuple):
+class OutageFailedRun(NamedTuple):
     """A run that has failed because another system is unavailable."""
 
     key: str
@@ -82,7 +82,7 @@ class FailedCall(NamedTuple):
     """Whether the run left an unknown outcome for a person to resolve. Any further call may do the same."""
 
 
-class Circuit(NamedTuple):
+class HandlerCircuitBreaker(NamedTuple):
     """The state of one handler's circuit breaker. It exists only from a failure until shortly after the last failed message has
     been retried."""
 
@@ -107,7 +107,7 @@ class Circuit(NamedTuple):
     """The number of keys in the latest step while resuming."""
 
     @classmethod
-    def new(cls, now_s: float) -> Circuit:
+    def new(cls, now_s: float) -> HandlerCircuitBreaker:
         return cls(now_s, now_s, now_s)
 
     @property
@@ -128,11 +128,13 @@ class Circuit(NamedTuple):
         has_value = split_circuit_name(name)[1] is not None
         return self.is_open and (has_value or self.is_costly or now_s < self.held_since_s + HOLD_S)
 
-    def closed(self, now_s: float) -> Circuit:
+    def closed(self, now_s: float) -> HandlerCircuitBreaker:
         return self._replace(state=CircuitState.CLOSED, next_s=now_s, probes=0, probe="", pace=0)
 
 
-def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, delay_s: float, has_untried: bool) -> Circuit:
+def after_failure(
+    circuit: HandlerCircuitBreaker, failed: OutageFailedRun, now_s: float, *, delay_s: float, has_untried: bool
+) -> HandlerCircuitBreaker:
     """Returns the circuit's state after a failed run, whose message is retried in ``delay_s`` seconds. ``has_untried`` says
     whether messages that the circuit held back earlier still wait for their first run."""
     was_probe = circuit.is_open and circuit.probe == failed.key
@@ -159,7 +161,9 @@ def after_failure(circuit: Circuit, failed: FailedCall, now_s: float, *, delay_s
     )
 
 
-def after_success(circuit: Circuit, now_s: float, *, began_open: bool, was_answered: bool) -> Circuit:
+def after_success(
+    circuit: HandlerCircuitBreaker, now_s: float, *, began_open: bool, was_answered: bool
+) -> HandlerCircuitBreaker:
     """Returns the circuit's state after a successful run. ``began_open`` says whether the circuit was open when the run began,
     and ``was_answered`` whether one of the run's ``ctx.once`` calls got an answer."""
     if circuit.is_open and not began_open:
@@ -172,13 +176,13 @@ def after_success(circuit: Circuit, now_s: float, *, began_open: bool, was_answe
     return circuit._replace(state=CircuitState.RESUMING, next_s=now_s, is_costly=False, keys=(), probes=0, probe="", pace=1)
 
 
-def with_probe(circuit: Circuit, key: str, now_s: float) -> Circuit:
+def with_probe(circuit: HandlerCircuitBreaker, key: str, now_s: float) -> HandlerCircuitBreaker:
     """Returns the open circuit with ``key`` as its probe, the only key that may run. If that run ends with an unrelated error,
     the next probe follows soon."""
     return circuit._replace(probe=key, next_s=now_s + _STEP_S)
 
 
-def after_step(circuit: Circuit, now_s: float) -> Circuit:
+def after_step(circuit: HandlerCircuitBreaker, now_s: float) -> HandlerCircuitBreaker:
     """Returns a resuming circuit after its next step, which doubles ``pace``, the number of keys that may be woken now. Closes
     the circuit once ``pace`` would exceed ``PACE_MAX``."""
     pace = 2 * max(circuit.pace, 1)

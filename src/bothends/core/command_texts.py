@@ -12,7 +12,7 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import NamedTuple
 
-__all__ = ["Command", "argument", "code_apart", "rewritten", "what_and_fix"]
+__all__ = ["MentionedCliCommand", "argument", "code_apart", "rewritten", "what_and_fix"]
 
 _VERBS = (
     "--help|check|config|consumers|contracts|dead|doctor|erase|health|keys|limits|metrics|missing|outbox|plan|purge|relay"
@@ -33,7 +33,7 @@ _PIECE = re.compile(
 """Matches a command in backticks, a command in prose, a quoted value, or a backtick or semicolon outside of these."""
 
 
-class Command(NamedTuple):
+class MentionedCliCommand(NamedTuple):
     """A bothends command line that is mentioned in a message for people."""
 
     program: str
@@ -49,7 +49,7 @@ class Command(NamedTuple):
     def has_option(self, name: str) -> bool:
         return any(word == name and before not in _TAKE_ANY_TEXT for before, word in pairwise(("", *self.words)))
 
-    def with_option(self, name: str, value: str) -> Command:
+    def with_option(self, name: str, value: str) -> MentionedCliCommand:
         end = len(self.words) - 2 if self.words[-2:-1] == ("--",) else len(self.words)
         return self._replace(words=(*self.words[:end], name, shlex.quote(value), *self.words[end:]))
 
@@ -60,14 +60,14 @@ def argument(value: str) -> str:
     return ("-- " if value.startswith("-") else "") + shlex.quote(value)
 
 
-def rewritten(text: str, change: Callable[[Command], Command]) -> str:
+def rewritten(text: str, change: Callable[[MentionedCliCommand], MentionedCliCommand]) -> str:
     """Returns the text with ``change`` applied to each command of bothends."""
 
     def replace(piece: re.Match[str]) -> str:
         if (program := piece["code"] or piece["prose"]) is None:
             return piece[0]
         words = re.findall(_WORD, piece["code_words"] or piece["prose_words"])
-        return str(change(Command(program, tuple(words), in_backticks=piece["code"] is not None)))
+        return str(change(MentionedCliCommand(program, tuple(words), in_backticks=piece["code"] is not None)))
 
     return _PIECE.sub(replace, text) if "bothends " in text else text
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-__all__ = ["Compat", "Schema", "alternatives", "breaks"]
+__all__ = ["SchemaCompatibilityMode", "Schema", "alternatives", "breaks"]
 
 Schema = dict[str, Any]
 
@@ -20,7 +20,7 @@ _COMPARED = frozenset({"type", "enum", "properties", "required", "items", "addit
 _TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", type(None): "null"}
 
 
-class Compat(enum.StrEnum):
+class SchemaCompatibilityMode(enum.StrEnum):
     """Which direction of a schema change must stay readable: backward, forward or both."""
 
     BACKWARD = "backward"
@@ -28,14 +28,14 @@ class Compat(enum.StrEnum):
     FULL = "full"
 
 
-def breaks(old: Schema, new: Schema, compat: Compat, version: int) -> list[str]:
+def breaks(old: Schema, new: Schema, compat: SchemaCompatibilityMode, version: int) -> list[str]:
     """Returns a phrase for each breaking change from the ``old`` schema to the ``new``, or an empty list if they are
     compatible."""
     phrases: list[str] = []
-    if compat is not Compat.BACKWARD:
-        phrases += _Reading(version, forward=True).value(new, old, "")
-    if compat is not Compat.FORWARD:
-        phrases += _Reading(version, forward=False).value(old, new, "")
+    if compat is not SchemaCompatibilityMode.BACKWARD:
+        phrases += _SchemaBreakFinder(version, forward=True).value(new, old, "")
+    if compat is not SchemaCompatibilityMode.FORWARD:
+        phrases += _SchemaBreakFinder(version, forward=False).value(old, new, "")
     return list(dict.fromkeys(phrases))
 
 
@@ -52,7 +52,7 @@ def _kind(schema: Schema) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class _Reading:
+class _SchemaBreakFinder:
     """Compares a writer's schema with a reader's, to find what the writer may send and the reader cannot read. With
     ``forward``, the writer has the new schema."""
 

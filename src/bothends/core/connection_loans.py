@@ -26,11 +26,11 @@ __all__ = [
     "STARVED_S",
     "THREADS",
     "WITH_DJANGO",
-    "Budget",
-    "Lending",
-    "Loan",
-    "Need",
-    "State",
+    "ConnectionBudget",
+    "ConnectionAllocator",
+    "ConnectionLoan",
+    "ConnectionLoanPurpose",
+    "ConnectionLoanState",
     "budget",
 ]
 
@@ -58,7 +58,7 @@ thread, so without this a wave of messages for many consumers would start a thre
 _REFUSED_AGAIN = Backoff(1.0, 60.0)
 
 
-class Budget(NamedTuple):
+class ConnectionBudget(NamedTuple):
     """Limits how many database connections are lent to handlers at once.
 
     ``shared`` is the usual limit. Consumers that would otherwise starve get extra connections, up to a total of
@@ -70,7 +70,7 @@ class Budget(NamedTuple):
     most: float
 
 
-def budget(setting: int | None, limit: float, each: int = 1) -> Budget:
+def budget(setting: int | None, limit: float, each: int = 1) -> ConnectionBudget:
     """Returns the connection budget for ``setting``, the value of the setting ``connections``.
 
     Without a setting, the budget stays below ``limit``, the database role's connection limit: handlers use at most half of it,
@@ -78,13 +78,13 @@ def budget(setting: int | None, limit: float, each: int = 1) -> Budget:
     are loans.
     """
     if setting is not None:
-        return Budget(setting, setting, setting)
+        return ConnectionBudget(setting, setting, setting)
     most = max(1, limit - OTHER_CONNECTIONS)
     half = most if math.isinf(most) else max(1, most // (each + 1))
-    return Budget(int(min(SHARED, half)), half, most)
+    return ConnectionBudget(int(min(SHARED, half)), half, most)
 
 
-class Need(enum.IntEnum):
+class ConnectionLoanPurpose(enum.IntEnum):
     """What a borrowed database connection is needed for. A consumer's requests are granted in this order."""
 
     OWN = 0
@@ -94,22 +94,22 @@ class Need(enum.IntEnum):
     BEGIN = 2
 
 
-class State(enum.Enum):
+class ConnectionLoanState(enum.Enum):
     WAITING = "waiting"
     LENT = "lent"
     OVER = "over"
 
 
 @dataclass(eq=False, slots=True)
-class Loan(Generic[L]):
+class ConnectionLoan(Generic[L]):
     """One request for a database connection, from the wait until the connection is returned. Only ``ConnectionAllocator``
     changes it."""
 
     consumer: Hashable
     kind: Hashable
-    need: Need
+    need: ConnectionLoanPurpose
     asked_s: float
-    state: State = State.WAITING
+    state: ConnectionLoanState = ConnectionLoanState.WAITING
     connection: L | None = None
     """The lent connection, or None if the borrower must open one."""
     idle_s: float = 0.0
@@ -117,38 +117,38 @@ class Loan(Generic[L]):
 
 
 @dataclass(eq=False, slots=True)
-class _Account(Generic[L]):
+class _ConsumerConnectionLoans(Generic[L]):
     """One consumer's waiting connection requests, and how many connections it holds. Exists only while it has either."""
 
-    waiting: tuple[deque[Loan[L]], ...] = field(default_factory=lambda: (deque(), deque(), deque()))
+    waiting: tuple[deque[ConnectionLoan[L]], ...] = field(default_factory=lambda: (deque(), deque(), deque()))
     """One queue for each ``ConnectionLoanPurpose``."""
     holds: int = 0
     served_s: float = -math.inf
 
 
-class _Idle(NamedTuple, Generic[L]):
+class _IdleConnection(NamedTuple, Generic[L]):
     connection: L
     kind: Hashable
     since_s: float
 
 
-class Lending(Generic[L]):
+class ConnectionAllocator(Generic[L]):
     """Shares a process's database connections fairly among its consumers, within a budget.
 
     After each call, the caller must wake the borrowers in ``granted``, close the connections in ``closing``, and empty both
     lists. Times are seconds of one monotonic clock.
     """
 
-    def __init__(self, limits: Budget) -> None:
+    def __init__(self, limits: ConnectionBudget) -> None:
         self.budget = limits
-        self.granted: list[Loan[L]] = []
+        self.granted: list[ConnectionLoan[L]] = []
         self.closing: list[L] = []
-        self._accounts: dict[Hashable, _Account[L]] = {}
+        self._accounts: dict[Hashable, _ConsumerConnectionLoans[L]] = {}
         self._waiting = 0
-        self._lent: set[Loan[L]] = set()
+        self._lent: set[ConnectionLoan[L]] = set()
         self._shared = 0
         """How many loans in ``_lent`` count against the shared budget."""
-        self._idle: list[_Idle[L]] = []
+        self._idle: list[_IdleConnection[L]] = []
         """The idle connections, longest idle first."""
         self._moved_s = -math.inf
         """When a shared loan last began or ended."""
@@ -173,14 +173,14 @@ class Lending(Generic[L]):
 
     # Borrowers
 
-    def ask(self, consumer: Hashable, kind: Hashable, need: Need, now_s: float) -> Loan[L]:
+    def ask(self, consumer: Hashable, kind: Hashable, need: ConnectionLoanPurpose, now_s: float) -> ConnectionLoan[L]:
         """Queues a request for a connection and returns its loan, which is granted at once if the budget allows."""
-        loan = Loan[L](consumer, kind, need, now_s)
+        loan = ConnectionLoan[L](consumer, kind, need, now_s)
         self._queue(loan).append(loan)
         self._grant(now_s)
         return loan
 
-    def opened(self, loan: Loan[L], connection: L, now_s: float) -> None:
+    def opened(self, loan: ConnectionLoan[L], connection: L, now_s: float) -> None:
         """Records the connection that the borrower has opened for ``loan``."""
         loan.connection = connection
         # The ceiling was lifted, and a whole further backoff pause has passed without a refusal. Only now restart the backoff.
@@ -189,14 +189,14 @@ class Lending(Generic[L]):
             self._refusals = 0
         self._grant(now_s)
 
-    def refused(self, loan: Loan[L], now_s: float) -> bool:
+    def refused(self, loan: ConnectionLoan[L], now_s: float) -> bool:
         """Records that the borrower could not open a connection, and returns whether the loan was queued again.
 
         If other connections are open, the loan waits for one of them, and the process gives up one connection for a while so
         that other clients can connect. If none is open, the failure is an outage and the loan ends.
         """
         count = len(self.connections())
-        if loan.state is not State.LENT or not count:
+        if loan.state is not ConnectionLoanState.LENT or not count:
             self.write_off(loan, now_s)
             return False
         # Several borrowers can be refused at the same moment. Only the first refusal lengthens the pause; otherwise a single
@@ -206,23 +206,23 @@ class Lending(Generic[L]):
             self._ceiling_until_s = now_s + _REFUSED_AGAIN.after(self._refusals)
         self.ceiling = min(self.ceiling, max(1, count - 1))
         self._end(loan, now_s)
-        loan.state = State.WAITING
+        loan.state = ConnectionLoanState.WAITING
         # The loan has already had its turn, so it goes to the front. At the back, newer requests would overtake it.
         self._queue(loan).appendleft(loan)
         self._grant(now_s)
         return True
 
-    def give_back(self, loan: Loan[L], now_s: float) -> None:
+    def give_back(self, loan: ConnectionLoan[L], now_s: float) -> None:
         """Ends a loan and keeps its connection for reuse, or cancels the request if it still waits. The connection must be in
         the state in which it was lent. Calling this twice is harmless."""
-        if loan.state is State.LENT and loan.connection is not None:
-            self._idle.append(_Idle(loan.connection, loan.kind, now_s))
+        if loan.state is ConnectionLoanState.LENT and loan.connection is not None:
+            self._idle.append(_IdleConnection(loan.connection, loan.kind, now_s))
         self.write_off(loan, now_s)
 
-    def write_off(self, loan: Loan[L], now_s: float) -> None:
+    def write_off(self, loan: ConnectionLoan[L], now_s: float) -> None:
         """Ends a loan without reusing its connection, or cancels the request if it still waits. The borrower must close the
         connection. Calling this twice is harmless."""
-        if loan.state is not State.OVER:
+        if loan.state is not ConnectionLoanState.OVER:
             self._end(loan, now_s)
             # No connection is left. Either the refusals were an outage, or the server's limit is no longer reached. Keeping the
             # ceiling would needlessly limit the process when it connects again.
@@ -250,25 +250,25 @@ class Lending(Generic[L]):
 
     # Granting
 
-    def _queue(self, loan: Loan[L]) -> deque[Loan[L]]:
+    def _queue(self, loan: ConnectionLoan[L]) -> deque[ConnectionLoan[L]]:
         """Counts the loan as waiting, and returns the queue to which it must be added."""
         self._waiting += 1
         if (account := self._accounts.get(loan.consumer)) is None:
-            account = self._accounts[loan.consumer] = _Account()
+            account = self._accounts[loan.consumer] = _ConsumerConnectionLoans()
         return account.waiting[loan.need]
 
-    def _end(self, loan: Loan[L], now_s: float) -> None:
+    def _end(self, loan: ConnectionLoan[L], now_s: float) -> None:
         account = self._accounts[loan.consumer]
-        if loan.state is State.WAITING:
+        if loan.state is ConnectionLoanState.WAITING:
             account.waiting[loan.need].remove(loan)
             self._waiting -= 1
         else:
             self._lent.remove(loan)
             account.holds -= 1
-            if loan.need is not Need.OWN:
+            if loan.need is not ConnectionLoanPurpose.OWN:
                 self._shared = self._shared - 1
                 self._moved_s = now_s
-        loan.state = State.OVER
+        loan.state = ConnectionLoanState.OVER
         if not account.holds and not any(account.waiting):
             del self._accounts[loan.consumer]
 
@@ -285,7 +285,7 @@ class Lending(Generic[L]):
                 break
             self._close(self._idle[0])
 
-    def _candidates(self, now_s: float) -> Iterator[tuple[float, Loan[L]]]:
+    def _candidates(self, now_s: float) -> Iterator[tuple[float, ConnectionLoan[L]]]:
         """Yields each consumer's next waiting loan, if the budget allows it, with the time of its turn. The earliest turn is
         granted first."""
         idle_kinds = {idle.kind for idle in self._idle}
@@ -294,7 +294,7 @@ class Lending(Generic[L]):
             if not (loans := own or finishing or beginning):
                 continue
             loan = loans[0]
-            if loan.need is not Need.OWN and self._shared >= self.budget.shared:
+            if loan.need is not ConnectionLoanPurpose.OWN and self._shared >= self.budget.shared:
                 # The shared budget is used up, so only a consumer that holds nothing can get an extra connection. It counts as
                 # starved when no shared loan has begun or ended for STARVED_S. But if a connection of another kind is idle, it
                 # could be replaced, so only this request's own wait counts. Otherwise short loans of that other kind would keep
@@ -303,13 +303,13 @@ class Lending(Generic[L]):
                 if account.holds or self._shared >= self.budget.with_extras or not (is_starved or loan.kind in idle_kinds):
                     continue
             needs_swap = bool(idle_kinds) and loan.kind not in idle_kinds
-            delay_s = account.holds * _HELD_S or (-_BEGUN_S if loan.need is Need.FINISH else 0.0)
+            delay_s = account.holds * _HELD_S or (-_BEGUN_S if loan.need is ConnectionLoanPurpose.FINISH else 0.0)
             swap_delay_s = _SWAP_S if needs_swap else 0.0
             # A turn counts from the consumer's last grant at the earliest. Otherwise a consumer that queued many requests at
             # once could have all of them served before another consumer's first.
             yield max(loan.asked_s, account.served_s) + delay_s + swap_delay_s, loan
 
-    def _lend(self, loan: Loan[L], most: float, now_s: float) -> None:
+    def _lend(self, loan: ConnectionLoan[L], most: float, now_s: float) -> None:
         account = self._accounts[loan.consumer]
         account.waiting[loan.need].popleft()
         self._waiting -= 1
@@ -321,19 +321,19 @@ class Lending(Generic[L]):
         elif self._idle and len(self) >= min(most, self.budget.shared + len(self._lent) - self._shared):
             # Only other kinds are idle, and the borrower's new connection would exceed the budget, so close the oldest.
             self._close(self._idle[0])
-        loan.state = State.LENT
+        loan.state = ConnectionLoanState.LENT
         self._lent.add(loan)
         account.holds = account.holds + 1
         account.served_s = now_s
-        if loan.need is not Need.OWN:
+        if loan.need is not ConnectionLoanPurpose.OWN:
             self._shared = self._shared + 1
             self._moved_s = now_s
         self.granted.append(loan)
 
-    def _forget(self, idle: _Idle[L]) -> None:
+    def _forget(self, idle: _IdleConnection[L]) -> None:
         self._idle = [other for other in self._idle if other is not idle]
 
-    def _close(self, idle: _Idle[L]) -> None:
+    def _close(self, idle: _IdleConnection[L]) -> None:
         self._forget(idle)
         self.closing.append(idle.connection)
 

@@ -25,7 +25,7 @@ __all__ = [
     "REASON_MAX",
     "SHARED_CONSUMER_REMEDY",
     "TRACEBACK_MAX",
-    "Failure",
+    "FailureDecision",
     "HandlerStuck",
     "HandlerTimeout",
     "OutcomeUnknown",
@@ -36,8 +36,8 @@ __all__ = [
     "fingerprint",
     "fingerprint_of_reason",
     "history_with",
-    "judge",
-    "judge_crash",
+    "decide_failure",
+    "decide_crash",
     "members_of",
     "plain",
     "traceback_of",
@@ -82,7 +82,7 @@ class SwallowedError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class FailureDecision:
     """The decision about a failed handler run, retry or dead letter, with the details that are stored about the failure."""
 
     fate: Literal["retry", "dead"]
@@ -101,7 +101,7 @@ class Failure:
     """Whether the failure did not use a retry, because another system is unavailable."""
 
 
-def judge(
+def decide_failure(
     retry: Retry,
     error: BaseException,
     *,
@@ -112,7 +112,7 @@ def judge(
     jitter: float = 0.0,
     hide: Callable[[str], str] = str,
     about: Mapping[str, str] | None = None,
-) -> Failure:
+) -> FailureDecision:
     """Decides whether a message whose handler raised ``error`` is retried or becomes a dead letter.
 
     ``attempts`` is the number of failed runs before this one, and ``at`` is the time (RFC 3339). ``hide`` redacts texts. If
@@ -129,7 +129,7 @@ def judge(
         delay_s = max(delay_s, decisive.delay_s or 0.0)
     text = describe_error(decisive, hide)
     about = None if about is None else {"class": plain(class_path(error))[:ERROR_MAX], **about}
-    return Failure(
+    return FailureDecision(
         fate="dead" if dead else "retry",
         reason=reason,
         error=text,
@@ -142,13 +142,13 @@ def judge(
     )
 
 
-def judge_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]", at: str = "") -> Failure | None:
+def decide_crash(retry: Retry, *, attempts: int, crashes: int, history: str = "[]", at: str = "") -> FailureDecision | None:
     """Decides whether a message becomes a dead letter after the process has died ``crashes`` times while running only this
     message. Returns None if the message may run again."""
     if retry.crashes is None or crashes < retry.crashes:
         return None
     text = f"the process died {crashes} times while it ran this message alone"
-    return Failure(
+    return FailureDecision(
         fate="dead",
         reason="worker_lost",
         error=text,

@@ -13,7 +13,19 @@ import msgspec
 
 from bothends.errors import ConfigError
 
-__all__ = ["FRAME", "LIBRARY", "amount", "as_text", "indented", "letters_of", "parse", "rounded", "shown", "size", "users_line"]
+__all__ = [
+    "FRAME",
+    "LIBRARY",
+    "amount",
+    "as_text",
+    "indented",
+    "describe_dead_letters",
+    "parse",
+    "rounded",
+    "shown",
+    "size",
+    "users_line",
+]
 
 _PREFIX = "base64:"
 _INDENTATION_MAX = 300_000
@@ -28,7 +40,7 @@ def amount(count: int, one: str, many: str | None = None) -> str:
     return f"{count} {one if count == 1 else many or f'{one}s'}"
 
 
-def letters_of(count: int, consumers: Iterable[str]) -> str:
+def describe_dead_letters(count: int, consumers: Iterable[str]) -> str:
     """Formats a number of dead letters with their consumers: ``2 dead letters of shop.mail, shop.stock``."""
     names = ", ".join(sorted(set(consumers)))
     return amount(count, "dead letter") + (f" of {names}" if names else "")

@@ -16,7 +16,7 @@ from __future__ import annotations
 import enum
 from typing import Literal
 
-__all__ = ["EffectMove", "EffectState", "IfUnknown", "next_move", "pause_s"]
+__all__ = ["OutsideCallNextAction", "EffectState", "IfUnknown", "next_move", "pause_s"]
 
 IfUnknown = Literal["hold", "repeat", "find_out"]
 
@@ -34,7 +34,7 @@ class EffectState(enum.Enum):
     UNKNOWN = "unknown"
 
 
-class EffectMove(enum.Enum):
+class OutsideCallNextAction(enum.Enum):
     """What ``ctx.once`` does next about an outside call."""
 
     CALL = "call"
@@ -44,18 +44,18 @@ class EffectMove(enum.Enum):
     FIND_OUT = "find_out"
 
 
-_OPEN = {"hold": EffectMove.HOLD, "repeat": EffectMove.CALL, "find_out": EffectMove.FIND_OUT}
+_OPEN = {"hold": OutsideCallNextAction.HOLD, "repeat": OutsideCallNextAction.CALL, "find_out": OutsideCallNextAction.FIND_OUT}
 
 
-def next_move(state: EffectState, *, leased: bool, if_unknown: IfUnknown) -> EffectMove:
+def next_move(state: EffectState, *, leased: bool, if_unknown: IfUnknown) -> OutsideCallNextAction:
     """Returns what ``ctx.once`` does next for an outside call in this stored state. ``leased`` says that another live worker is
     in the middle of the call."""
     if state is EffectState.COMPLETED:
-        return EffectMove.RETURN
+        return OutsideCallNextAction.RETURN
     if state in (EffectState.REFUSED, EffectState.NOT_SENT):
-        return EffectMove.CALL
+        return OutsideCallNextAction.CALL
     if state is EffectState.IN_PROGRESS and leased:
-        return EffectMove.WAIT
+        return OutsideCallNextAction.WAIT
     return _OPEN[if_unknown]
 
 

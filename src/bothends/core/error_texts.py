@@ -47,7 +47,7 @@ _CAUSE = "\nThe above exception was the direct cause of the following exception:
 _CONTEXT = "\nDuring handling of the above exception, another exception occurred:\n\n"
 
 
-class _Link(NamedTuple):
+class _ChainedError(NamedTuple):
     """One error in a traceback's chain, with the heading that is printed before it and the prefix of its lines."""
 
     error: BaseException
@@ -138,14 +138,14 @@ def _named(name: str, text: str) -> str:
     return f"{name}: {text}" if text else name
 
 
-def _links(error: BaseException, seen: set[int], heading: str = "", margin: str = "") -> Iterator[_Link]:
+def _links(error: BaseException, seen: set[int], heading: str = "", margin: str = "") -> Iterator[_ChainedError]:
     """Yields the errors of a traceback in Python's order: the cause, the error, the members of a group."""
     seen.add(id(error))
     earlier = error.__cause__ if error.__cause__ is not None or error.__suppress_context__ else error.__context__
     if earlier is not None and id(earlier) not in seen and len(seen) < _ERRORS_MAX:
         yield from _links(earlier, seen, heading, margin)
         heading = _CONTEXT if error.__cause__ is None else _CAUSE
-    yield _Link(error, heading, margin)
+    yield _ChainedError(error, heading, margin)
     for number, member in enumerate(error.exceptions[:_ERRORS_MAX] if isinstance(error, BaseExceptionGroup) else (), 1):
         if id(member) not in seen and len(seen) < _ERRORS_MAX:
             yield from _links(member, seen, f"---------------- {number} ----------------\n", f"{margin}  | ")

@@ -7,14 +7,14 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-__all__ = ["GAPS_MAX", "NUMBER_MAX", "Gap", "filled", "opened", "ranges_of", "text_of"]
+__all__ = ["GAPS_MAX", "NUMBER_MAX", "MissingNumberRange", "filled", "opened", "ranges_of", "text_of"]
 
 GAPS_MAX, NUMBER_MAX = 100, 10**18 - 1
 _RANGES_MAX = 20
 _RANGE = re.compile(r"\s*([0-9]{1,18})\s*(?:-\s*([0-9]{1,18})\s*)?")
 
 
-class Gap(NamedTuple):
+class MissingNumberRange(NamedTuple):
     """A range of missing numbers in a series, from ``first`` to ``last`` inclusive."""
 
     first: int
@@ -23,18 +23,18 @@ class Gap(NamedTuple):
     """The time up to which the series was known to be complete."""
 
 
-def opened(gaps: Sequence[Gap], gap: Gap) -> list[Gap]:
+def opened(gaps: Sequence[MissingNumberRange], gap: MissingNumberRange) -> list[MissingNumberRange]:
     """Returns ``gaps`` with a new gap appended. At ``GAPS_MAX`` gaps, the last gap is widened instead, so that no missing
     number is forgotten."""
     if len(gaps) < GAPS_MAX:
         return [*gaps, gap]
-    return [*gaps[:-1], Gap(min(gaps[-1].first, gap.first), max(gaps[-1].last, gap.last), gaps[-1].since)]
+    return [*gaps[:-1], MissingNumberRange(min(gaps[-1].first, gap.first), max(gaps[-1].last, gap.last), gaps[-1].since)]
 
 
-def filled(gaps: Sequence[Gap], number: int) -> list[Gap]:
+def filled(gaps: Sequence[MissingNumberRange], number: int) -> list[MissingNumberRange]:
     """Returns ``gaps`` after ``number`` has arrived. The number stays missing if removing it would make more than ``GAPS_MAX``
     gaps."""
-    left: list[Gap] = []
+    left: list[MissingNumberRange] = []
     for gap in gaps:
         parts = [gap._replace(last=number - 1), gap._replace(first=number + 1)] if gap.first <= number <= gap.last else [gap]
         left += [part for part in parts if part.first <= part.last]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-__all__ = ["FORFEITS_MAX", "Lateness"]
+__all__ = ["FORFEITS_MAX", "RateSlotLatenessTracker"]
 
 FORFEITS_MAX = 2
 """How many slots one message may lose in a row. It then runs however late it is, so that slowness cannot block it for ever."""
@@ -12,7 +12,7 @@ _WEIGHT = 0.2
 _REMEMBERED_MAX = 10_000
 
 
-class Lateness:
+class RateSlotLatenessTracker:
     """Tracks how late rate-limited runs begin after their time slots, and decides when a run must give up its slot. Threads may
     share it without a lock, since a lost update only costs time."""
 

@@ -12,20 +12,20 @@ from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from bothends.core.limits import Rate, Use
+from bothends.core.limits import AppliedLimit, RateLimit
 
-__all__ = ["AHEAD_MAX_S", "Allotment", "Counter", "Demand", "allot"]
+__all__ = ["AHEAD_MAX_S", "LimitSlotAllocation", "LimitCounterState", "LimitSlotRequest", "allot"]
 
 AHEAD_MAX_S = 2.0
 """A slot is handed out at most this many seconds before its run."""
 _JUMP_S = AHEAD_MAX_S + 1.0
 
 
-class Counter(NamedTuple):
+class LimitCounterState(NamedTuple):
     """The state of one limit for one value of ``by``. With ``paces``, a thread sleeps until the next slot. Without it, a
     message that is over the limit is parked."""
 
-    rate: Rate | None
+    rate: RateLimit | None
     free: float
     """How many more runs may be in progress at once."""
     slot_at: float
@@ -66,24 +66,24 @@ class Counter(NamedTuple):
         return max(0, min(self.free, slots) - self.owed)
 
 
-class Demand(NamedTuple):
+class LimitSlotRequest(NamedTuple):
     """One message's request for a slot from each of its limits. Messages with the same ``key`` stay in order."""
 
     key: Hashable
-    uses: Sequence[Use]
+    uses: Sequence[AppliedLimit]
 
 
 @dataclass(slots=True)
-class Allotment:
+class LimitSlotAllocation:
     """The result of handing out limit slots to a list of messages. The first ``decided`` messages run at ``start_s`` in one
     transaction, except for those in ``refused``."""
 
     decided: int = 0
     start_s: float | None = None
-    refused: dict[int, Use] = field(default_factory=dict)
+    refused: dict[int, AppliedLimit] = field(default_factory=dict)
     slots: dict[str, float] = field(default_factory=dict)
     """The new latest slot of each counter that was used."""
-    paced_by: tuple[Use, float] | None = None
+    paced_by: tuple[AppliedLimit, float] | None = None
     """The limit that the next message must wait for, and until when."""
 
     def list_refusing(self) -> set[str]:
@@ -93,16 +93,21 @@ class Allotment:
 
 
 def allot(
-    demands: Sequence[Demand], counters: Mapping[str, Counter], now_s: float, *, pace_s: float, grace_s: float
-) -> Allotment:
+    demands: Sequence[LimitSlotRequest],
+    counters: Mapping[str, LimitCounterState],
+    now_s: float,
+    *,
+    pace_s: float,
+    grace_s: float,
+) -> LimitSlotAllocation:
     """Decides which of the messages in ``demands`` get slots from their limits, and when they start together.
 
     The first run may begin up to ``pace_s`` from now for a counter that paces, and up to ``grace_s`` for any other. The
     messages of a transaction run one after another, so together they take one slot of ``running``.
     """
     counters = dict(counters)
-    allotment = Allotment()
-    waiting: dict[Hashable, Use] = {}
+    allotment = LimitSlotAllocation()
+    waiting: dict[Hashable, AppliedLimit] = {}
     for number, (key, uses) in enumerate(demands):
         ready = {use: counters[use.counter].find_ready_time(now_s) for use in uses}
         pacing = {use: at_s for use, at_s in ready.items() if counters[use.counter].paces}
@@ -130,19 +135,23 @@ def allot(
     return allotment
 
 
-def _find_latest_start(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, pace_s: float) -> float:
+def _find_latest_start(
+    uses: Sequence[AppliedLimit], counters: Mapping[str, LimitCounterState], now_s: float, pace_s: float
+) -> float:
     """Returns the latest time at which a run may be planned to begin: at most ``pace_s`` from now, and not after the next slot
     of a shared rate limit. A later start would waste the slots in between, which other consumers could have used."""
     shared = [counter for use in uses if (counter := counters[use.counter]).is_shared and counter.rate is not None]
     return min([now_s + pace_s, *(counter.find_next_slot(now_s) for counter in shared)])
 
 
-def _choose_blocking_limit(uses: Sequence[Use], counters: Mapping[str, Counter], now_s: float, until_s: float) -> Use:
+def _choose_blocking_limit(
+    uses: Sequence[AppliedLimit], counters: Mapping[str, LimitCounterState], now_s: float, until_s: float
+) -> AppliedLimit:
     """Returns which limit a message should wait for, among those that allow no run before ``until_s``. Other consumers will
     leave a slot of that limit free. So it should be the limit that is ready last, and not one at which it is merely another
     consumer's turn."""
 
-    def rank(use: Use) -> tuple[bool, bool, float, bool]:
+    def rank(use: AppliedLimit) -> tuple[bool, bool, float, bool]:
         counter = counters[use.counter]
         is_full = counter.free <= 0
         slot_s = counter._replace(free=math.inf, owed=0).find_ready_time(now_s)
@@ -152,7 +161,7 @@ def _choose_blocking_limit(uses: Sequence[Use], counters: Mapping[str, Counter],
     return uses[0] if len(uses) == 1 else max(uses, key=rank)
 
 
-def _find_batching_time(counters: Sequence[Counter], now_s: float, wanted: int) -> float:
+def _find_batching_time(counters: Sequence[LimitCounterState], now_s: float, wanted: int) -> float:
     """Returns until when a run can wait for more slots of its rate limits without losing any. Waiting that long lets a high
     rate be served in batches."""
     times_s = []

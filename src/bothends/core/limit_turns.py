@@ -11,7 +11,7 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
-__all__ = ["WAIT_LAPSES_S", "Turns"]
+__all__ = ["WAIT_LAPSES_S", "SharedLimitTurns"]
 
 WAIT_LAPSES_S = 1.5
 _RENEW_S = 0.5
@@ -20,7 +20,7 @@ _CONSUMERS_MAX = 200
 it asks again."""
 
 
-class _Turn(NamedTuple):
+class _ConsumerLimitTurn(NamedTuple):
     """When one consumer was last given a slot of a limit, and when it was last refused one, in Unix seconds."""
 
     served_s: float = 0.0
@@ -31,16 +31,16 @@ class _Turn(NamedTuple):
         return abs(now_s - self.refused_s) < seconds  # the clock may have been set back
 
 
-class Turns(NamedTuple):
+class SharedLimitTurns(NamedTuple):
     """The record of when each consumer was served or refused by one limit counter, which decides whose turn is next. ``text``
     is the stored JSON form."""
 
     text: str
-    by_consumer: Mapping[int, _Turn]
+    by_consumer: Mapping[int, _ConsumerLimitTurn]
 
     @classmethod
-    def parse(cls, text: str) -> Turns:
-        return cls(text, {consumer: _Turn(*turn) for consumer, *turn in json.loads(text)})
+    def parse(cls, text: str) -> SharedLimitTurns:
+        return cls(text, {consumer: _ConsumerLimitTurn(*turn) for consumer, *turn in json.loads(text)})
 
     def find_served_s(self, consumer: int, now_s: float) -> float:
         """Returns when the consumer was last given a slot, or 0 if never. A time in the future was stored before the clock was
@@ -79,9 +79,9 @@ class Turns(NamedTuple):
             return None
         return self._encode(consumer, turn._replace(refused_s=now_s, waits=True))
 
-    def _get(self, consumer: int) -> _Turn:
-        return self.by_consumer.get(consumer, _Turn())
+    def _get(self, consumer: int) -> _ConsumerLimitTurn:
+        return self.by_consumer.get(consumer, _ConsumerLimitTurn())
 
-    def _encode(self, consumer: int, turn: _Turn) -> str:
+    def _encode(self, consumer: int, turn: _ConsumerLimitTurn) -> str:
         others = [[number, *other_turn] for number, other_turn in self.by_consumer.items() if number != consumer]
         return json.dumps([*others, [consumer, *turn]][-_CONSUMERS_MAX:])

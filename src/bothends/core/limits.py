@@ -16,14 +16,14 @@ from uuid import UUID
 from bothends.errors import ConfigError
 
 __all__ = [
-    "LINE_PREFIX",
+    "WAIT_QUEUE_PREFIX",
     "RUNNING_MAX",
     "STUCK_S",
-    "Bounds",
+    "RateAndConcurrencyBounds",
     "By",
     "Limit",
-    "Rate",
-    "Use",
+    "RateLimit",
+    "AppliedLimit",
     "find_mistake_in_by",
     "limits_of",
     "read_field",
@@ -31,7 +31,7 @@ __all__ = [
 ]
 
 By: TypeAlias = "str | Callable[..., Any]"
-LINE_PREFIX = "limit:"
+WAIT_QUEUE_PREFIX = "limit:"
 RUNNING_MAX = 10_000
 STUCK_S = 60.0
 """Seconds, on top of the handler's timeout, for which a counter may stay unused although it has capacity and keys wait for
@@ -46,14 +46,14 @@ _BURST, _LATE = 0.02, 0.04
 so that no sliding window has too many runs."""
 
 
-class Rate(NamedTuple):
+class RateLimit(NamedTuple):
     """A rate limit of at most ``runs`` handler runs in any ``window_s`` seconds."""
 
     runs: int
     window_s: float
 
     @classmethod
-    def parse(cls, text: object) -> Rate:
+    def parse(cls, text: object) -> RateLimit:
         """Parses a rate such as ``100/s`` or ``5/10s``. Raises ConfigError for anything else."""
         match = _RATE.fullmatch(text) if isinstance(text, str) else None
         if match is None or (window_s := int(match[2] or 1) * _UNITS_S[match[3]]) > _WINDOW_MAX_S:
@@ -76,7 +76,7 @@ class Rate(NamedTuple):
         return _LATE * self.window_s
 
 
-class Bounds(NamedTuple):
+class RateAndConcurrencyBounds(NamedTuple):
     """A limit's rate and its maximum of concurrent runs, as the user wrote them. None means that the bound is not set."""
 
     rate: str | None = None
@@ -87,13 +87,13 @@ class Bounds(NamedTuple):
         if self.rate is None and self.running is None:
             raise ConfigError("it limits nothing; give a rate such as 100/s, a number for running, or both")
         if self.rate is not None:
-            Rate.parse(self.rate)
+            RateLimit.parse(self.rate)
         if self.running is not None and (type(self.running) is not int or not 1 <= self.running <= RUNNING_MAX):
             raise ConfigError(f"running is {self.running!r:.60}; give a whole number from 1 to {RUNNING_MAX:,}")
 
-    def replaced_by(self, other: Bounds | None) -> Bounds:
+    def replaced_by(self, other: RateAndConcurrencyBounds | None) -> RateAndConcurrencyBounds:
         """Returns a copy in which each bound that ``other`` sets overrides the bound here."""
-        return self if other is None else Bounds(other.rate or self.rate, other.running or self.running)
+        return self if other is None else RateAndConcurrencyBounds(other.rate or self.rate, other.running or self.running)
 
     def describe(self) -> str:
         return ", ".join(filter(None, [self.rate, f"{self.running} running" if self.running else None]))
@@ -129,7 +129,7 @@ class Limit:
         if not isinstance(name, str) or not _NAME.fullmatch(name):
             raise ConfigError(f"{name!r:.120} is no name for a limit; use 1 to 100 letters, digits, '.', '_' and '-'")
         try:
-            Bounds(self.rate, self.running).check()
+            RateAndConcurrencyBounds(self.rate, self.running).check()
         except ConfigError as error:
             raise ConfigError(f"limit {name}: {error}") from None
         if (mistake := find_mistake_in_by(self.by)) is not None:
@@ -144,7 +144,7 @@ def find_mistake_in_by(by: object) -> str | None:
     return None
 
 
-class Use(NamedTuple):
+class AppliedLimit(NamedTuple):
     """A limit as it applies to one message. ``digest`` is the hash of the message's ``by`` value, and ``label`` is that value
     itself if operators may see it."""
 
@@ -153,13 +153,13 @@ class Use(NamedTuple):
     label: str = ""
 
     @classmethod
-    def of_value(cls, limit: str, text: str, *, is_secret: bool) -> Use:
+    def of_value(cls, limit: str, text: str, *, is_secret: bool) -> AppliedLimit:
         digest = sha256(text.encode("utf-8", "surrogatepass")).hexdigest()[:32]
         return cls(limit, digest, "" if is_secret or not _LABEL.fullmatch(text) else text)
 
     @classmethod
-    def of_line(cls, line: str) -> Use:
-        return cls(*line.removeprefix(LINE_PREFIX).split(":", 2))
+    def of_line(cls, line: str) -> AppliedLimit:
+        return cls(*line.removeprefix(WAIT_QUEUE_PREFIX).split(":", 2))
 
     @property
     def counter(self) -> str:
@@ -168,7 +168,7 @@ class Use(NamedTuple):
 
     @property
     def line(self) -> str:
-        return f"{LINE_PREFIX}{self.limit}:{self.digest}:{self.label}"
+        return f"{WAIT_QUEUE_PREFIX}{self.limit}:{self.digest}:{self.label}"
 
 
 def limits_of(where: str, given: object) -> tuple[Limit, ...]:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 
-__all__ = ["LINGER_S", "Linger"]
+__all__ = ["LINGER_S", "RelayLingerPolicy"]
 
 LINGER_S = 0.02
 """Seconds from one page to the next while the relay lingers."""
@@ -27,7 +27,7 @@ _RATE_SHARE_MIN = 0.7
 """The fraction of the event rate without pauses that must remain while the relay lingers."""
 
 
-class Linger:
+class RelayLingerPolicy:
     """Decides from the rate of sent pages whether a relay pauses before its next fetch, so that more events gather in one page.
     Times are seconds of one monotonic clock."""
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-__all__ = ["Heartbeat", "SessionWatch"]
+__all__ = ["SessionHeartbeat", "FrozenSessionDetector"]
 
 
-class Heartbeat(NamedTuple):
+class SessionHeartbeat(NamedTuple):
     session: str
     beat: int
     """Changes with each renewal."""
@@ -20,16 +20,16 @@ class Heartbeat(NamedTuple):
     """Seconds without a renewal after which the session may be ended."""
 
 
-class SessionWatch:
+class FrozenSessionDetector:
     """Detects frozen database sessions by tracking how long each heartbeat has been unchanged. Remembers only the heartbeats of
     the last call. Must be used by one thread only."""
 
     def __init__(self, lease_s: float) -> None:
         self._gap_max_s = lease_s / 2
         self._heard_s = 0.0
-        self._still_s: dict[Heartbeat, float] = {}
+        self._still_s: dict[SessionHeartbeat, float] = {}
 
-    def expired(self, heartbeats: Iterable[Heartbeat], now_s: float) -> list[Heartbeat]:
+    def expired(self, heartbeats: Iterable[SessionHeartbeat], now_s: float) -> list[SessionHeartbeat]:
         """Returns the heartbeats that have been unchanged for as long as their own lease.
 
         Call this about every quarter of the watcher's lease, with the time after the database has answered. If more than half

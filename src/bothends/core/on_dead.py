@@ -15,7 +15,7 @@ from bothends.core.effect_states import EffectState
 __all__ = [
     "RETRIED_REASONS",
     "OnDeadReport",
-    "Precedents",
+    "MessageEffectHistory",
     "find_doubt",
     "has_committed",
     "history_with_report",
@@ -39,7 +39,7 @@ class OnDeadReport(TypedDict):
     traceback: NotRequired[str]
 
 
-class Precedents(NamedTuple):
+class MessageEffectHistory(NamedTuple):
     """What the database records about a message's earlier effects. It decides whether ``on_dead`` may be called."""
 
     calls: Mapping[str, str]

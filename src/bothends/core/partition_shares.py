@@ -11,10 +11,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-__all__ = ["Share", "quota", "share"]
+__all__ = ["PartitionRebalancePlan", "quota", "share"]
 
 
-class Share(NamedTuple):
+class PartitionRebalancePlan(NamedTuple):
     """The partitions that one member of a consumer group takes and gives up in a rebalance."""
 
     take: list[int]
@@ -38,11 +38,11 @@ def quota(partitions: int, claims: Mapping[int, str], members: Sequence[str], me
     return partitions // len(members) + (ahead < partitions % len(members))
 
 
-def share(partitions: int, claims: Mapping[int, str], members: Sequence[str], me: str, salt: int = 0) -> Share:
+def share(partitions: int, claims: Mapping[int, str], members: Sequence[str], me: str, salt: int = 0) -> PartitionRebalancePlan:
     """Decides which partitions the group member ``me`` takes and gives up. ``claims`` maps each taken partition to its
     owner."""
     due = quota(partitions, claims, members, me, salt)
     owned = sorted(number for number, member in claims.items() if member == me and number < partitions)
     free = [number for number in range(partitions) if number not in claims]
     take = free[: max(0, due - len(owned))]
-    return Share(take, owned[due:], len(owned) + len(take) < due)
+    return PartitionRebalancePlan(take, owned[due:], len(owned) + len(take) < due)

@@ -40,7 +40,7 @@ _TASK_FIELDS = {"task", "args", "kwargs"}
 ``args``; the last takes all further ones."""
 
 
-class _Value(NamedTuple):
+class _JsonLeafValue(NamedTuple):
     """A string, number or boolean in a JSON text. ``path`` has the names of the fields that enclose it."""
 
     path: tuple[str, ...]
@@ -86,7 +86,7 @@ class Redactor:
                     return f"{_MARK}: a function of redact= raised {type(error).__name__}]"
         return text
 
-    def _value(self, value: _Value) -> str:
+    def _value(self, value: _JsonLeafValue) -> str:
         shown = self.text(value.text, value.path)
         if value.as_keyword is None:
             return shown
@@ -187,7 +187,7 @@ class Redactor:
                 )
         return _replaced(edited, [(value, known[value.place, value.text]) for value in marked])
 
-    def _hidden(self, values: Iterable[_Value]) -> Iterator[tuple[_Value, str]]:
+    def _hidden(self, values: Iterable[_JsonLeafValue]) -> Iterator[tuple[_JsonLeafValue, str]]:
         return ((value, shown) for value in values if (shown := self._value(value)) != value.text)
 
     def _rewritten(self, body: bytes, instead: Callable[[int, str], str]) -> bytes:
@@ -228,7 +228,7 @@ def _folded(path: str) -> str:
     return f".{path}.".casefold().replace("_", "").replace("-", "")
 
 
-def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
+def _values(body: bytes, *, any_size: bool = False) -> list[_JsonLeafValue] | None:
     """Returns the values of a JSON body, without nulls. None if it is not JSON, or too large."""
     if len(body) > BODY_MAX and not any_size:
         return None
@@ -237,7 +237,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
         parsed = json.loads(text, parse_int=str)
     except (ValueError, RecursionError):
         return None
-    values: list[_Value] = []
+    values: list[_JsonLeafValue] = []
     enclosing_paths: list[tuple[str, ...]] = []
     path: tuple[str, ...] = ()
     names = _arg_names(parsed)
@@ -252,7 +252,7 @@ def _values(body: bytes, *, any_size: bool = False) -> list[_Value] | None:
         elif token[0] == ":":  # so the last string was a field's name
             path = (*enclosing_paths[-1], values.pop().text)
         elif token[0] != "null":
-            value = _Value(path, json.loads(token[0]) if token[0][0] == '"' else token[0], token)
+            value = _JsonLeafValue(path, json.loads(token[0]) if token[0][0] == '"' else token[0], token)
             if names is not None and path[:1] == ("args",):
                 keyword = ("kwargs", names[min(position, len(names) - 1)], *path[1:]) if names and position >= 0 else ()
                 value = value._replace(as_keyword=keyword)
@@ -268,7 +268,7 @@ def _arg_names(parsed: object) -> list[str] | None:
     return names if isinstance(names, list) and all(isinstance(name, str) for name in names) else []
 
 
-def _replaced(body: bytes, changes: Iterable[tuple[_Value, str]]) -> bytes:
+def _replaced(body: bytes, changes: Iterable[tuple[_JsonLeafValue, str]]) -> bytes:
     text = body.decode("utf-8-sig")
     parts = []
     done = 0

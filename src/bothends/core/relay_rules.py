@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from bothends.core.lanes import LANES
-from bothends.core.spans import Spans
+from bothends.core.spans import LateRowRanges
 
 __all__ = [
     "BLOCKED",
@@ -24,13 +24,13 @@ __all__ = [
     "PAGE_BYTES",
     "TOO_LARGE",
     "UNREADABLE",
-    "Cursor",
-    "HeldWork",
-    "Hold",
-    "Page",
+    "OutboxCursor",
+    "HeldEventsSummary",
+    "OutboxRowToHold",
+    "FetchedOutboxPage",
     "Row",
-    "Segment",
-    "Stream",
+    "LaneProgress",
+    "LaneGroupCursor",
     "advance",
     "fair_share",
     "is_full",
@@ -59,14 +59,14 @@ BODY_MAX = 32 * 1024 * 1024
 Row = tuple[Any, ...]
 
 
-class Cursor(NamedTuple):
+class OutboxCursor(NamedTuple):
     """How far a relay has read the outbox: every row with ``seq <= hwm`` that ``snapshot`` sees was fetched."""
 
     hwm: int
     snapshot: str
 
 
-class Stream(NamedTuple):
+class LaneGroupCursor(NamedTuple):
     """A set of outbox lanes that share a cursor, and so are read with one query.
 
     While a large transaction that committed late is read page by page, ``target`` is the snapshot up to which late rows are
@@ -78,10 +78,10 @@ class Stream(NamedTuple):
     snapshot: str
     target: str | None = None
     after: int = 0
-    spans: Spans | None = None
+    spans: LateRowRanges | None = None
 
 
-class Segment(NamedTuple):
+class LaneProgress(NamedTuple):
     """A relay's progress that can be stored: these lanes are done up to this cursor, including the rows in ``pages``."""
 
     lanes: int
@@ -92,7 +92,7 @@ class Segment(NamedTuple):
     """The rows as they were fetched. All are published, held or delayed now. A store deletes them, or stores the cursor."""
 
 
-class Hold(NamedTuple):
+class OutboxRowToHold(NamedTuple):
     """An outbox row that goes to the table ``held`` instead of being published."""
 
     seq: int
@@ -101,7 +101,7 @@ class Hold(NamedTuple):
     error: str = ""
 
 
-class HeldWork(NamedTuple):
+class HeldEventsSummary(NamedTuple):
     """Summarises the events that wait in the tables ``held`` and ``delayed`` for the lanes of one relay."""
 
     blocked_lanes: int
@@ -130,18 +130,18 @@ def is_full(rows: Sequence[Row], limit: int, body: int) -> bool:
     return sum([len(row[body] or b"") for row in rows]) >= PAGE_BYTES
 
 
-class Page(NamedTuple):
+class FetchedOutboxPage(NamedTuple):
     """The outbox rows that one poll has fetched, and the cursors after them."""
 
     rows: list[Row]
-    streams: list[Stream]
+    streams: list[LaneGroupCursor]
     """The streams after this page, in the order they were asked for."""
     full: bool
     """Whether there may be more rows."""
 
 
 def advance(
-    stream: Stream,
+    stream: LaneGroupCursor,
     late: Sequence[Row],
     new: Sequence[Row],
     *,
@@ -150,7 +150,7 @@ def advance(
     now: str,
     last: int,
     seq: int,
-) -> tuple[Stream, bool]:
+) -> tuple[LaneGroupCursor, bool]:
     """Advances a stream's cursor past one fetched page. Returns the new stream, and whether the rows in ``new`` may be used.
 
     ``late`` are rows below the cursor whose transactions committed late, and ``new`` are rows above it. ``late_full`` and
@@ -172,12 +172,12 @@ def advance(
     # rows that did not fit. ``last`` also belongs to the snapshot ``now``, and not to an older target.
     if not new_full and target == now:
         hwm = max(hwm, last)
-    return Stream(stream.lanes, hwm, target), True
+    return LaneGroupCursor(stream.lanes, hwm, target), True
 
 
-def newest(segments: Sequence[Segment]) -> list[Segment]:
+def newest(segments: Sequence[LaneProgress]) -> list[LaneProgress]:
     """Merges progress records for the same lanes into one, which has the last cursor and the rows of all of them."""
-    kept: dict[int, Segment] = {}
+    kept: dict[int, LaneProgress] = {}
     for segment in segments:
         # Remove the entry and insert it again below, so that the result is ordered by each mask's last segment.
         before = kept.pop(segment.lanes, None)
@@ -187,14 +187,14 @@ def newest(segments: Sequence[Segment]) -> list[Segment]:
     return list(kept.values())
 
 
-def merge(streams: Iterable[Stream]) -> list[Stream]:
+def merge(streams: Iterable[LaneGroupCursor]) -> list[LaneGroupCursor]:
     """Merges streams that have the same cursor, so that their lanes are read together. Drops streams without lanes."""
-    lanes: dict[tuple[int, str, str | None, int, Spans | None], int] = {}
+    lanes: dict[tuple[int, str, str | None, int, LateRowRanges | None], int] = {}
     for stream in streams:
         if stream.lanes:
             cursor = (stream.hwm, stream.snapshot, stream.target, stream.after, stream.spans)
             lanes[cursor] = lanes.get(cursor, 0) | stream.lanes
-    return [Stream(mask, *cursor) for cursor, mask in lanes.items()]
+    return [LaneGroupCursor(mask, *cursor) for cursor, mask in lanes.items()]
 
 
 def fair_share(relays: int, lanes: int = LANES) -> int:
@@ -209,9 +209,9 @@ def surplus(mine: int, relays: int, lanes: int = LANES) -> int:
     return mask_of(list(lanes_of(mine, lanes))[fair_share(relays, lanes) :])
 
 
-LOOK_SHARE = 2
+POLL_PAUSE_FACTOR = 2
 """The pause after a poll is at least this many times as long as the poll took."""
-TRICKLE = 4
+SPARSE_PAUSE_FACTOR = 4
 """While rows keep arriving but most polls find none, pauses grow to at most this many times ``busy_s``."""
 
 
@@ -228,7 +228,7 @@ def pause_s(last_s: float, *, took_s: float, rows: int, busy: bool, busy_s: floa
     # Several rows mean that events arrive faster than polls, so halve the pause. One row keeps it, and none lengthens it.
     preferred_s = last_s / 2 if rows > 1 else last_s if rows else last_s * 1.5
     longest_s = max(busy_s, idle_s)
-    return min(max(busy_s, min(preferred_s, TRICKLE * busy_s), LOOK_SHARE * took_s), longest_s)
+    return min(max(busy_s, min(preferred_s, SPARSE_PAUSE_FACTOR * busy_s), POLL_PAUSE_FACTOR * took_s), longest_s)
 
 
 def lanes_of(mask: int, lanes: int = LANES) -> Iterator[int]:

@@ -9,14 +9,14 @@ from typing import Literal, NamedTuple
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import ConfigError
 
-__all__ = ["CHECK_S", "Window", "inbox_keep_s", "retry_horizon_s"]
+__all__ = ["CHECK_S", "TopicRetentionWindow", "inbox_keep_s", "retry_horizon_s"]
 
 CHECK_S = 300.0
 """Seconds between a broker's checks for records that it may delete (Kafka's default log.retention.check.interval.ms)."""
 _UNBOUNDED_ATTEMPTS = 100
 
 
-class Window(NamedTuple):
+class TopicRetentionWindow(NamedTuple):
     """How long a topic can still deliver a record. ``keep_s`` is None if that is for ever, as for a compacted topic.
     ``segment_s`` is how long a record may outlive ``keep_s``. If ``keep_s`` is None, ``segment_s`` is the time for which
     records are known to be kept at least."""
@@ -35,7 +35,7 @@ def retry_horizon_s(retry: Retry) -> float:
 
 
 def inbox_keep_s(
-    consumer: str, declared: timedelta | Literal["forever"] | None, windows: Sequence[Window], retry: Retry
+    consumer: str, declared: timedelta | Literal["forever"] | None, windows: Sequence[TopicRetentionWindow], retry: Retry
 ) -> float | None:
     """Returns the seconds for which to keep the inbox row of a processed message; None means for ever. Raises ConfigError if
     the declared time is shorter than a topic's own retention, since a copy could then be handled twice."""

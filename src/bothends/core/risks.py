@@ -5,10 +5,10 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-__all__ = ["Risk"]
+__all__ = ["ConfigurationRisk"]
 
 
-class Risk(NamedTuple):
+class ConfigurationRisk(NamedTuple):
     level: Literal["error", "warning", "unknown"]
     """``error``: bothends cannot work, or a crash of one server can lose events. ``warning``: events are lost only after
     something worse, such as a lost disk or a long outage. ``unknown``: the server does not report the setting."""

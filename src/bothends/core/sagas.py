@@ -20,13 +20,13 @@ from msgspec import Struct
 
 __all__ = [
     "PATIENCE_S",
-    "Alarm",
-    "Entry",
-    "Instance",
-    "Packed",
-    "Step",
+    "StuckSagaAlarm",
+    "SagaTimelineEntry",
+    "SagaInstanceState",
+    "EncodedSagaValue",
+    "SagaStepState",
     "Trouble",
-    "Wait",
+    "SagaEventWait",
     "digest_of",
     "instance_of",
     "message_id",
@@ -39,7 +39,7 @@ PATIENCE_S = 3_600.0
 Trouble = Literal["undo_failed", "outcome_unknown", "step_failed", "unanswered", "overdue", "idle", "unstarted"]
 
 
-class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
+class EncodedSagaValue(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
     """An encoded saga message or saga state. It can still be sent if its class has changed since it was encoded."""
 
     type: str
@@ -52,13 +52,13 @@ class Packed(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False)
     strict: bool = False
 
 
-class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
+class SagaStepState(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
     """One command that a saga instance has sent, with its undo command and its status."""
 
     name: str
     """The command's type, and its number among those of that type: ``card.charge#1``."""
-    command: Packed
-    undo: Packed | None = None
+    command: EncodedSagaValue
+    undo: EncodedSagaValue | None = None
     status: Literal["open", "failed", "refused", "done", "undoing", "undone"] = "open"
     is_given_up: bool = False
     since_s: float = 0.0
@@ -81,7 +81,7 @@ class Step(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
         return self.status == "done" and self.is_given_up and self.undo is not None
 
 
-class Wait(Struct, frozen=True, omit_defaults=True):
+class SagaEventWait(Struct, frozen=True, omit_defaults=True):
     """A saga instance's wait for an event of one of these types, with an optional deadline."""
 
     name: str
@@ -89,22 +89,22 @@ class Wait(Struct, frozen=True, omit_defaults=True):
     due_s: float | None = None
 
 
-class Alarm(NamedTuple):
+class StuckSagaAlarm(NamedTuple):
     """The time from which a saga instance needs a person's attention unless it makes progress, and the kind of problem."""
 
     at_s: float
     trouble: Trouble
 
 
-class Instance(Struct, frozen=True, omit_defaults=True):
+class SagaInstanceState(Struct, frozen=True, omit_defaults=True):
     """The stored state of one saga instance."""
 
     stage: Literal["unstarted", "running", "finished", "aborted"] = "unstarted"
-    state: Packed | None = None
-    steps: tuple[Step, ...] = ()
-    waits: tuple[Wait, ...] = ()
+    state: EncodedSagaValue | None = None
+    steps: tuple[SagaStepState, ...] = ()
+    waits: tuple[SagaEventWait, ...] = ()
     waits_made: int = 0
-    early: tuple[Packed, ...] = ()
+    early: tuple[EncodedSagaValue, ...] = ()
     """The events that arrived before the event that starts the instance."""
 
     @property
@@ -112,7 +112,7 @@ class Instance(Struct, frozen=True, omit_defaults=True):
         return "undoing" if self.stage == "aborted" and any(step.status == "undoing" for step in self.steps) else self.stage
 
     @property
-    def _awaited_steps(self) -> list[Step]:
+    def _awaited_steps(self) -> list[SagaStepState]:
         return [step for step in self.steps if step.status == "open" and not step.is_given_up]
 
     @property
@@ -133,12 +133,12 @@ class Instance(Struct, frozen=True, omit_defaults=True):
 
     def deadlines(self) -> list[tuple[float, str]]:
         """Returns the time and the name of each deadline, the earliest first."""
-        timed: list[Step | Wait] = [*self._awaited_steps, *self.waits]
+        timed: list[SagaStepState | SagaEventWait] = [*self._awaited_steps, *self.waits]
         return sorted((pending.due_s, pending.name) for pending in timed if pending.due_s is not None)
 
-    def alarm(self) -> Alarm | None:
+    def alarm(self) -> StuckSagaAlarm | None:
         first = min(self._list_alarms(), default=None)
-        return None if first is None else Alarm(*first)
+        return None if first is None else StuckSagaAlarm(*first)
 
     def _list_alarms(self) -> Iterator[tuple[float, Trouble]]:
         if self.stage == "unstarted":
@@ -156,7 +156,7 @@ class Instance(Struct, frozen=True, omit_defaults=True):
                 yield step.since_s + PATIENCE_S, "step_failed" if step.status == "failed" else "unanswered"
 
 
-class Entry(Struct, frozen=True, omit_defaults=True, gc=False):
+class SagaTimelineEntry(Struct, frozen=True, omit_defaults=True, gc=False):
     """One line of a saga instance's timeline. It has message types and ids, but no content."""
 
     at_s: float

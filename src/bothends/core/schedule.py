@@ -10,14 +10,14 @@ from zoneinfo import ZoneInfo
 
 from bothends.errors import ConfigError, MissingExtra
 
-__all__ = ["LATE_S", "Schedule"]
+__all__ = ["LATE_S", "JobSchedule"]
 
 LATE_S = 60
 """Seconds after its planned time from which a run that has not begun is late."""
 _SECOND = timedelta(seconds=1)
 
 
-class Schedule:
+class JobSchedule:
     """Computes when the periodic job ``name`` runs. See ``Service.job`` for the parameters. Raises ConfigError for invalid
     ones."""
 
@@ -53,11 +53,11 @@ class Schedule:
         self.text = f"every {every}" if cron is None else f"{cron} {timezone}"
         self.key = f"every {self._every_s}" if cron is None else f"{timezone} {' '.join(cron.split())}"
         """Identifies this schedule in the database. Later releases parse it."""
-        self._earlier: Schedule | None = None
+        self._earlier: JobSchedule | None = None
         self._since_s = 0
         self.after(0)  # checks the expression
 
-    def replacing(self, key: str | None, since_s: int) -> Schedule:
+    def replacing(self, key: str | None, since_s: int) -> JobSchedule:
         """Returns a schedule that follows the previous schedule, identified by ``key``, up to ``since_s``, and this schedule
         after that. It has no earlier times if ``key`` is None, or needs a package or time zone that is no longer installed."""
         joined = copy(self)
@@ -66,7 +66,7 @@ class Schedule:
             first, _, rest = key.partition(" ")
             every, cron, timezone = (int(rest) * _SECOND, None, "UTC") if first == "every" else (None, rest, first)
             try:
-                joined._earlier = Schedule(self._name, every=every, cron=cron, timezone=timezone, missed=self._missed)
+                joined._earlier = JobSchedule(self._name, every=every, cron=cron, timezone=timezone, missed=self._missed)
             except (ConfigError, MissingExtra):
                 joined._earlier = None
         return joined

@@ -6,12 +6,12 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, Self
 
 from bothends.core.lanes import LANES, lane
-from bothends.core.relay_rules import Stream
+from bothends.core.relay_rules import LaneGroupCursor
 
-__all__ = ["Snapshot", "covers"]
+__all__ = ["PostgresqlSnapshot", "covers"]
 
 
-class Snapshot(NamedTuple):
+class PostgresqlSnapshot(NamedTuple):
     """A PostgreSQL snapshot. It sees a transaction whose id is below ``xmax`` and not in ``running``."""
 
     xmin: int
@@ -27,13 +27,13 @@ class Snapshot(NamedTuple):
     def sees(self, xid: int) -> bool:
         return xid < self.xmin or (xid < self.xmax and xid not in self.running)
 
-    def includes(self, other: Snapshot) -> bool:
+    def includes(self, other: PostgresqlSnapshot) -> bool:
         """Whether every transaction that ``other`` sees is seen here too."""
         if self.xmax < other.xmax:
             return False
         return not any(other.sees(xid) for xid in self.running)
 
-    def ended_since(self, earlier: Snapshot) -> list[tuple[int, int]]:
+    def ended_since(self, earlier: PostgresqlSnapshot) -> list[tuple[int, int]]:
         """Returns the transactions that are seen here and not by ``earlier``, as ranges of ids: (first, last)."""
         ranges = [(xid, xid) for xid in sorted(earlier.running) if self.sees(xid)]
         first = earlier.xmax
@@ -44,10 +44,10 @@ class Snapshot(NamedTuple):
         return ranges
 
 
-def covers(streams: Sequence[Stream]) -> Callable[[int, int, bytes | None], bool]:
+def covers(streams: Sequence[LaneGroupCursor]) -> Callable[[int, int, bytes | None], bool]:
     """Returns a function of (seq, xid, key) that says whether the cursors of these streams have already passed that outbox
     row."""
-    cursors = [(stream.lanes, stream.hwm, Snapshot.parse(stream.snapshot)) for stream in streams]
+    cursors = [(stream.lanes, stream.hwm, PostgresqlSnapshot.parse(stream.snapshot)) for stream in streams]
     newest = max((snapshot.xmax for _, _, snapshot in cursors), default=0)
     highest = max((hwm for _, hwm, _ in cursors), default=0)
 

@@ -21,9 +21,9 @@ __all__ = [
     "SERVER_MIN",
     "STANDS_BY",
     "TAKES_OVER",
-    "Facts",
-    "Plan",
-    "Slot",
+    "WalPrerequisites",
+    "RelaySourceDecision",
+    "ReplicationSlotState",
     "SourceAction",
     "over_budget",
     "plan",
@@ -42,7 +42,7 @@ ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 """Reasons for polling that are no problem: this relay will soon read the log, or another one does."""
 
 
-class Slot(NamedTuple):
+class ReplicationSlotState(NamedTuple):
     """The state of the relay's PostgreSQL replication slot."""
 
     here: bool
@@ -55,7 +55,7 @@ class Slot(NamedTuple):
     """Whether the server has removed log that the slot needs."""
 
 
-class Facts(NamedTuple):
+class WalPrerequisites(NamedTuple):
     """What the server, the replication slot and the stored position say about whether a relay can read the write-ahead log."""
 
     version: int
@@ -66,7 +66,7 @@ class Facts(NamedTuple):
     senders_free: int
     pollers: int
     """Number of live relays of this outbox that are configured to read elsewhere. They keep their lanes."""
-    slot: Slot | None
+    slot: ReplicationSlotState | None
     position: int | None
     published: str = ""
     """Identifies the publication as it is now; empty if bothends has none there. Messages need no publication."""
@@ -79,7 +79,7 @@ class Facts(NamedTuple):
 SourceAction = Literal["poll", "create", "recreate", "resume"]
 
 
-class Plan(NamedTuple):
+class RelaySourceDecision(NamedTuple):
     """Whether a relay polls the outbox, or creates, recreates or resumes its replication slot."""
 
     action: SourceAction
@@ -87,7 +87,7 @@ class Plan(NamedTuple):
     """Why the relay polls, or what is wrong with the slot. With ``resume``: why events before the slot are lost."""
 
 
-def plan(facts: Facts, *, keeps: bool, messages: bool) -> Plan:
+def plan(facts: WalPrerequisites, *, keeps: bool, messages: bool) -> RelaySourceDecision:
     """Decides whether a relay polls the outbox, or creates, recreates or resumes a replication slot.
 
     With ``keeps``, a slot outlives its relay, so an existing slot may be resumed. With ``messages``, events exist only in the
@@ -103,27 +103,33 @@ def plan(facts: Facts, *, keeps: bool, messages: bool) -> Plan:
     }
     for reason, applies in obstacles.items():
         if applies:
-            return Plan("poll", reason)
+            return RelaySourceDecision("poll", reason)
     slot = facts.slot if keeps else None
     if slot is None:
         if facts.slots_free < 1:
-            return Plan("poll", "no replication slot is free (max_replication_slots)")
-        return Plan("create", "")
+            return RelaySourceDecision("poll", "no replication slot is free (max_replication_slots)")
+        return RelaySourceDecision("create", "")
     if slot.lost:
-        return Plan("recreate", "the server has removed the log that the slot needed")
+        return RelaySourceDecision("recreate", "the server has removed the log that the slot needed")
     if not slot.here:
-        return Plan("recreate", "the slot is another database's")
+        return RelaySourceDecision("recreate", "the slot is another database's")
     if messages and not slot.confirmed:
-        return Plan("poll", "another session is making the slot, which waits for open transactions")
+        return RelaySourceDecision("poll", "another session is making the slot, which waits for open transactions")
     if facts.ahead:
-        return Plan("resume" if messages else "recreate", "the stored position belongs to another log")
+        return RelaySourceDecision("resume" if messages else "recreate", "the stored position belongs to another log")
     if facts.position is None:
-        return Plan("resume", "") if messages else Plan("recreate", "no position was stored when the slot was made")
+        return (
+            RelaySourceDecision("resume", "")
+            if messages
+            else RelaySourceDecision("recreate", "no position was stored when the slot was made")
+        )
     if facts.published != facts.read_under:
-        return Plan("recreate", "the publication was changed since")
+        return RelaySourceDecision("recreate", "the publication was changed since")
     if slot.confirmed > facts.position:
-        return Plan("resume" if messages else "recreate", "the slot was moved, or dropped and made again, by another client")
-    return Plan("resume", "")
+        return RelaySourceDecision(
+            "resume" if messages else "recreate", "the slot was moved, or dropped and made again, by another client"
+        )
+    return RelaySourceDecision("resume", "")
 
 
 def over_budget(retained: int, budget_mb: int) -> bool:

@@ -7,7 +7,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 
-__all__ = ["SPANS_MAX", "SPAN_WIDTH", "Spans"]
+__all__ = ["SPANS_MAX", "SPAN_WIDTH", "LateRowRanges"]
 
 SPAN_WIDTH = 64
 """The most sequence numbers in one span. At worst, this many rows are read to find one late row."""
@@ -15,7 +15,7 @@ SPANS_MAX = 100_000
 """Most spans that are looked up at once. The rest is looked up when these are read."""
 
 
-class Spans:
+class LateRowRanges:
     """The ranges of outbox sequence numbers that contain rows of late-committing transactions. Each range is given as (first,
     last, number of late rows), in ascending order. Immutable."""
 

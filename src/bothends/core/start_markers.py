@@ -6,13 +6,13 @@ import enum
 import json
 from typing import NamedTuple
 
-__all__ = ["LONG_S", "Call", "Handled", "goes_on"]
+__all__ = ["LONG_S", "StartMarkerCallInfo", "StartMarkerInboxStatus", "is_run_in_progress"]
 
 LONG_S = 1.0
 """Seconds from which a run counts as long."""
 
 
-class Call(NamedTuple):
+class StartMarkerCallInfo(NamedTuple):
     """The description of a handler call that is stored in its start marker. A batch is identified by its first message."""
 
     source: str
@@ -31,7 +31,7 @@ class Call(NamedTuple):
         return json.dumps([*self[:3], None if self.key is None else self.key.decode("latin-1"), *self[4:]])
 
     @classmethod
-    def decoded(cls, text: str) -> Call | None:
+    def decoded(cls, text: str) -> StartMarkerCallInfo | None:
         """Parses the result of ``encoded``, or returns None for an empty text. Ignores extra fields, which later releases may
         append."""
         if not text:
@@ -40,7 +40,7 @@ class Call(NamedTuple):
         return cls(source, id, name, None if key is None else key.encode("latin-1"), attempt, messages, after_s)
 
 
-class Handled(enum.IntEnum):
+class StartMarkerInboxStatus(enum.IntEnum):
     """Whether the inbox shows all messages of a start marker as processed, and if so, whether before or after the marker was
     written."""
 
@@ -50,13 +50,15 @@ class Handled(enum.IntEnum):
     SINCE = 2
 
 
-def goes_on(*, worker_lives: bool | None, names_call: bool, handled: Handled | None, age_s: float, longest_s: float) -> bool:
+def is_run_in_progress(
+    *, worker_lives: bool | None, names_call: bool, handled: StartMarkerInboxStatus | None, age_s: float, longest_s: float
+) -> bool:
     """Returns whether a start marker stands for a handler run that is still in progress. ``handled`` is None without an inbox,
     and ``longest_s`` is the time after which no worker waits for a run.
 
     A dead worker leaves its markers behind. So does a live worker that lost its connection before it learned a marker's number.
     A marker that might be such a leftover counts until ``longest_s``. Any other run counts however long it takes.
     """
-    if worker_lives is False or handled is Handled.SINCE:
+    if worker_lives is False or handled is StartMarkerInboxStatus.SINCE:
         return False
-    return age_s <= longest_s or (worker_lives is True and names_call and handled is Handled.NO)
+    return age_s <= longest_s or (worker_lives is True and names_call and handled is StartMarkerInboxStatus.NO)

@@ -20,10 +20,10 @@ from __future__ import annotations
 
 import enum
 
-__all__ = ["InboxState", "KeyState", "Outcome"]
+__all__ = ["InboxState", "BlockedKeyState", "DeliveryOutcome"]
 
 
-class Outcome(enum.Enum):
+class DeliveryOutcome(enum.Enum):
     """The outcome of delivering one message to a consumer."""
 
     PROCESSED = "processed"
@@ -43,7 +43,7 @@ class InboxState(enum.Enum):
     DISCARDED = "x"
 
 
-class KeyState(enum.Enum):
+class BlockedKeyState(enum.Enum):
     """Why a key's messages are blocked in a consumer, as stored in ``blocked_keys.state``."""
 
     RETRYING = "retrying"

@@ -7,7 +7,15 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
 
-__all__ = ["BATCH_MAX", "EVER_S", "FiringSchedule", "Moment", "TimerSet", "TimerTimes", "due_and_latest"]
+__all__ = [
+    "BATCH_MAX",
+    "EVER_S",
+    "TimerFiringSchedule",
+    "RelativeOrAbsoluteTime",
+    "TimerSet",
+    "RequestedTimerTimes",
+    "due_and_latest",
+]
 
 BATCH_MAX = 500
 """Most timers that fire in one transaction."""
@@ -38,7 +46,7 @@ class TimerSet:
     """True if a timer of this name was waiting, and has been moved. False if a new one has begun."""
 
 
-class Moment(NamedTuple):
+class RelativeOrAbsoluteTime(NamedTuple):
     """A timer's time, given either in seconds from the database's current time or in Unix seconds. With neither, no time is
     set."""
 
@@ -52,22 +60,22 @@ class Moment(NamedTuple):
         return math.inf if self.after_s is None else now_s + max(0.0, self.after_s)
 
 
-class TimerTimes(NamedTuple):
+class RequestedTimerTimes(NamedTuple):
     """The times that one ``timers.set`` call asks for: when the timer should fire, and the latest time to which it may be
     moved."""
 
-    wanted: Moment
-    latest: Moment
+    wanted: RelativeOrAbsoluteTime
+    latest: RelativeOrAbsoluteTime
 
 
-def due_and_latest(times: TimerTimes, now_s: float, latest_s: float = math.inf) -> tuple[float, float]:
+def due_and_latest(times: RequestedTimerTimes, now_s: float, latest_s: float = math.inf) -> tuple[float, float]:
     """Returns a timer's due time and its latest allowed time after a ``set``, as the stores compute them. ``latest_s`` is the
     latest time that earlier calls have allowed."""
     latest_s = min(latest_s, times.latest.unix_s(now_s))
     return min(times.wanted.unix_s(now_s), latest_s), latest_s
 
 
-class FiringSchedule:
+class TimerFiringSchedule:
     """Decides when one process fires timers next, and how far into the past its queries search. ``now`` is in monotonic
     seconds.
 

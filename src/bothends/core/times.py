@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-__all__ = ["TIME_MAX", "believable", "rfc3339", "unix_of"]
+__all__ = ["TIME_MAX", "plausible_time", "rfc3339", "unix_of"]
 
 TIME_MAX = 10**11
 """The latest Unix time that a record may have, in the year 5138."""
 _SET_BACK_S = 366 * 86_400.0
 
 
-def believable(unix_s: float, now_s: float) -> float:
+def plausible_time(unix_s: float, now_s: float) -> float:
     """Returns a stored past time if it is plausible, and otherwise 0. It may be up to a year ahead of ``now_s``, since the
     clock may have been set back."""
     return unix_s if 0 <= unix_s <= now_s + _SET_BACK_S else 0.0

@@ -16,15 +16,15 @@ import msgspec
 
 from bothends.core.backoff import Backoff
 from bothends.core.circuit import RETRY_AFTER_MAX_S
-from bothends.core.consuming import Failure, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
+from bothends.core.consuming import FailureDecision, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
 from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, Transient, Unavailable, Undecodable
 
 __all__ = [
     "REASON",
-    "Unavailability",
-    "Wait",
+    "UnavailableSystem",
+    "MessageOutageWait",
     "as_outage",
     "find_unavailability",
     "is_not_sent",
@@ -41,7 +41,7 @@ _NEVER = (Transient, HandlerEndedTransaction, HandlerTimeout, SwallowedError)
 """Errors that never count as an outage, even if ``unavailable=`` lists them, because they have their own meaning."""
 
 
-class Unavailability(NamedTuple):
+class UnavailableSystem(NamedTuple):
     """Which other system a handler has found unavailable, and how long to wait before trying again."""
 
     system: str
@@ -49,7 +49,7 @@ class Unavailability(NamedTuple):
     retry_after_s: float = 0.0
 
 
-class Wait(msgspec.Struct, frozen=True):
+class MessageOutageWait(msgspec.Struct, frozen=True):
     """How often and for how long a message has failed because another system is unavailable. Stored in the message's
     history."""
 
@@ -65,7 +65,7 @@ class Wait(msgspec.Struct, frozen=True):
         return max(_DELAYS.after(self.runs), late_s) * (1 - jitter / 4)
 
 
-def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str], str] = str) -> Unavailability | None:
+def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str], str] = str) -> UnavailableSystem | None:
     """Returns the system that a handler's ``error`` reports as unavailable, or None if the error is no outage. In an exception
     group, an outage takes precedence over all errors except permanent ones."""
     members = members_of(error)
@@ -77,9 +77,9 @@ def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str]
         if isinstance(candidate, Unavailable):  # a subclass may not have called ``__init__``
             system = text_of(attribute_of(candidate, "system") or type(candidate).__name__)
             retry_after_s = min(bounded_delay_s(attribute_of(candidate, "retry_after")), RETRY_AFTER_MAX_S)
-            return Unavailability(plain(hide(system)[:_SYSTEM_MAX])[:_SYSTEM_MAX], retry_after_s)
+            return UnavailableSystem(plain(hide(system)[:_SYSTEM_MAX])[:_SYSTEM_MAX], retry_after_s)
     listed = next((candidate for candidate in errors if _is_listed(retry, candidate)), None)
-    return None if listed is None else Unavailability(plain(type(listed).__name__)[:_SYSTEM_MAX])
+    return None if listed is None else UnavailableSystem(plain(type(listed).__name__)[:_SYSTEM_MAX])
 
 
 def is_not_sent(error: BaseException) -> bool:
@@ -104,41 +104,43 @@ def _distance(error: BaseException, classes: Sequence[type[Exception]]) -> int:
     return next((number for number, ancestor in enumerate(ancestors) if ancestor in classes), len(ancestors))
 
 
-class _Entry(msgspec.Struct):
+class _FailureHistoryEntry(msgspec.Struct):
     at: str = ""
-    outage: Wait | None = None
+    outage: MessageOutageWait | None = None
 
 
-def _find_last_entry(history: str) -> _Entry | None:
+def _find_last_entry(history: str) -> _FailureHistoryEntry | None:
     try:
-        entries = msgspec.json.decode(history, type=list[_Entry])
+        entries = msgspec.json.decode(history, type=list[_FailureHistoryEntry])
     except msgspec.DecodeError:  # it was edited by hand
         return None
     return next((entry for entry in reversed(entries) if entry.outage is not None), None)
 
 
-def last_wait(history: str) -> Wait | None:
+def last_wait(history: str) -> MessageOutageWait | None:
     """Returns how long a message had waited for an unavailable system at its latest such failure, from its history. Returns
     None if it has had no such failure."""
     last = _find_last_entry(history)
     return None if last is None else last.outage
 
 
-def wait_in(history: str, *, at: str, redrives: int, untried_max_s: float) -> Wait:
+def wait_in(history: str, *, at: str, redrives: int, untried_max_s: float) -> MessageOutageWait:
     """Returns a message's accumulated outage wait after it has failed again at the time ``at`` (RFC 3339). At most
     ``untried_max_s`` seconds since its last failure count: for the rest, workers were down or other keys were probed."""
     last = _find_last_entry(history)
     if last is None or last.outage is None or last.outage.redrives != redrives:
-        return Wait(runs=1, redrives=redrives)
+        return MessageOutageWait(runs=1, redrives=redrives)
     try:
         passed_s = (datetime.fromisoformat(at) - datetime.fromisoformat(last.at)).total_seconds()
     except ValueError:  # A worker stored the failure without a time.
         passed_s = 0.0
     waited_s = last.outage.waited_s + min(max(passed_s, 0.0), untried_max_s)
-    return Wait(last.outage.runs + 1, round(waited_s, 3), redrives)
+    return MessageOutageWait(last.outage.runs + 1, round(waited_s, 3), redrives)
 
 
-def as_outage(judged: Failure, error: BaseException, wait: Wait, *, is_excused: bool, delay_s: float) -> Failure:
+def as_outage(
+    judged: FailureDecision, error: BaseException, wait: MessageOutageWait, *, is_excused: bool, delay_s: float
+) -> FailureDecision:
     """Converts ``judged``, the ordinary retry policy's decision, into the decision for a failure caused by an unavailable
     system. With ``is_excused``, the message is retried and the failure does not use a retry."""
     *earlier, entry = json.loads(judged.history)

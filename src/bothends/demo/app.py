@@ -16,8 +16,8 @@ from bothends import Context, Retry, Service
 from bothends.demo import money
 from bothends.demo.events import RUN, OrderCancelled, OrderCreated, OrderLine, PaymentConfirmed
 from bothends.demo.names import schema_of
-from bothends.demo.shop import Connection, Shop
-from bothends.demo.wallet import Wallet
+from bothends.demo.shop import Connection, DemoShopTables
+from bothends.demo.wallet import PaymentGatewayClient
 
 __all__ = ["analytics", "inventory", "order_event", "orders", "payments", "place_order", "was_placed"]
 
@@ -30,8 +30,8 @@ inventory = Service("inventory", schema=schema_of(RUN, "inventory"), outbox_keep
 payments = Service("payments", schema=schema_of(RUN, "payments"), outbox_keep=KEEP)
 analytics = Service("analytics", schema=schema_of(RUN, "analytics"), outbox_keep=KEEP)
 
-_orders, _inventory, _payments, _analytics = (Shop(RUN, s.name) for s in (orders, inventory, payments, analytics))
-_wallet = Wallet()
+_orders, _inventory, _payments, _analytics = (DemoShopTables(RUN, s.name) for s in (orders, inventory, payments, analytics))
+_wallet = PaymentGatewayClient()
 
 
 # orders

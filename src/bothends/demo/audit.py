@@ -14,7 +14,7 @@ from typing import NamedTuple
 from bothends.demo import money
 from bothends.demo.orders import Order
 
-__all__ = ["Charge", "Findings", "LoggedEffect", "Sums", "audit", "plain_sums"]
+__all__ = ["GatewayCharge", "DemoAuditFindings", "LoggedEffect", "Sums", "audit", "plain_sums"]
 
 _EXAMPLES_MAX = 20
 
@@ -28,7 +28,7 @@ class LoggedEffect(NamedTuple):
     key: str
 
 
-class Charge(NamedTuple):
+class GatewayCharge(NamedTuple):
     """A charge that the demo's payment gateway has recorded in its ledger file."""
 
     key: str
@@ -43,7 +43,7 @@ class Sums(NamedTuple):
 
 
 @dataclass
-class Findings:
+class DemoAuditFindings:
     """The errors that the demo's audit found: a count of each kind, and descriptions of the first few."""
 
     lost: int = 0
@@ -79,19 +79,19 @@ def plain_sums(orders: Iterable[Order]) -> dict[str, Sums]:
 def audit(
     orders: Sequence[Order],
     effects: Mapping[str, Iterable[LoggedEffect]],
-    charges: Iterable[Charge],
+    charges: Iterable[GatewayCharge],
     sums: Mapping[str, Sums],
     *,
     only_charged: frozenset[str] = frozenset(),
     late: Mapping[str, Collection[str]] | None = None,
-) -> Findings:
+) -> DemoAuditFindings:
     """Compares effects, charges and sums with the orders.
 
     ``effects`` maps each consumer to its rows. Consumers in ``only_charged`` see only orders that were charged, since they
     subscribe to ``payment.confirmed``. ``sums`` are the totals in the consumers' databases. ``late`` has, by consumer, the
     invoices that an operator has allowed to come after later ones of their key.
     """
-    findings = Findings()
+    findings = DemoAuditFindings()
     charged = {order.invoice: order for order in orders if order.charge is not None}
     every = {order.invoice: order for order in orders}
     for consumer, rows in effects.items():
@@ -103,7 +103,7 @@ def audit(
 
 
 def _audit_consumer(
-    findings: Findings,
+    findings: DemoAuditFindings,
     consumer: str,
     due: Mapping[str, Order],
     rows: Iterable[LoggedEffect],
@@ -129,7 +129,7 @@ def _audit_consumer(
         findings.note("lost", f"{consumer}: no effect of {invoice}")
 
 
-def _audit_charges(findings: Findings, orders: Iterable[Order], charges: Iterable[Charge]) -> None:
+def _audit_charges(findings: DemoAuditFindings, orders: Iterable[Order], charges: Iterable[GatewayCharge]) -> None:
     due = dict(filter(None, (order.charge for order in orders)))
     seen: set[str] = set()
     for key, amount in charges:
@@ -144,7 +144,7 @@ def _audit_charges(findings: Findings, orders: Iterable[Order], charges: Iterabl
         findings.note("lost", f"gateway: {key} was never charged")
 
 
-def _audit_sums(findings: Findings, due: Mapping[str, Sums], held: Mapping[str, Sums]) -> None:
+def _audit_sums(findings: DemoAuditFindings, due: Mapping[str, Sums], held: Mapping[str, Sums]) -> None:
     nothing = Sums(0, money.ZERO)
     for product in sorted(due.keys() | held.keys()):
         want = due.get(product, nothing)

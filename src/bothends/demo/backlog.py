@@ -10,16 +10,16 @@ from dataclasses import dataclass
 
 from bothends.brokers.contract import Lag, queues_for
 from bothends.demo import names
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, run
 
-__all__ = ["Waiting", "behind", "look"]
+__all__ = ["PendingWorkCounts", "behind", "count_pending"]
 
 
 @dataclass(frozen=True)
-class Waiting:
+class PendingWorkCounts:
     """How much work is still pending at each stage of the demo's pipeline.
 
     ``outbox``: events that no broker has confirmed. ``log``: bytes of PostgreSQL's write-ahead log that may still contain
@@ -37,8 +37,8 @@ class Waiting:
     def settled(self) -> bool:
         return not (self.outbox or self.log or self.lag or self.parked)
 
-    def __add__(self, other: Waiting) -> Waiting:
-        return Waiting(
+    def __add__(self, other: PendingWorkCounts) -> PendingWorkCounts:
+        return PendingWorkCounts(
             self.outbox + other.outbox,
             self.lag + other.lag,
             self.parked + other.parked,
@@ -48,7 +48,7 @@ class Waiting:
         )
 
 
-def look(deployment: Deployment, marks: dict[str, str] | None = None) -> Waiting:
+def count_pending(deployment: DemoDeployment, marks: dict[str, str] | None = None) -> PendingWorkCounts:
     """Counts the waiting work of all stages, in the direction in which events move.
 
     With ``relay_source="message"``, ``marks`` keeps positions of the write-ahead log between the calls. Once a relay has
@@ -56,18 +56,18 @@ def look(deployment: Deployment, marks: dict[str, str] | None = None) -> Waiting
     """
     from bothends.admin.status import consumer_status, outbox_status
 
-    total = Waiting()
+    total = PendingWorkCounts()
     for producer, topic in (("orders", "orders"), ("payments", "payments")):
         store = deployment.store(producer)
         connection = store.connect(name="bothends demo")
         try:
             if deployment.relay_source == "message":  # first, since a relay may move events from the log into the table
                 marks = {} if marks is None else marks
-                total += Waiting(log=_unread(store.schema, connection, marks, above=total))
+                total += PendingWorkCounts(log=_unread(store.schema, connection, marks, above=total))
             outbox = run(outbox_status(store.admin), connection)
         finally:
             connection.close()
-        total += Waiting(outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"], dead=outbox["dead"])
+        total += PendingWorkCounts(outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"], dead=outbox["dead"])
         readers = [consumer for consumer, read in names.CONSUMERS.items() if read == topic]
         for consumer in readers:
             total += _unfinished(deployment, consumer, deployment.topics[topic])
@@ -81,20 +81,20 @@ def look(deployment: Deployment, marks: dict[str, str] | None = None) -> Waiting
             consumer_names = {deployment.groups[consumer] for consumer in readers} | set(readers)
             for row in consumers:
                 if row["consumer"] in consumer_names:
-                    total += Waiting(parked=row["parked"], dead=row["dead"])
+                    total += PendingWorkCounts(parked=row["parked"], dead=row["dead"])
     return total
 
 
-def _unfinished(deployment: Deployment, consumer: str, topic: str) -> Waiting:
+def _unfinished(deployment: DemoDeployment, consumer: str, topic: str) -> PendingWorkCounts:
     broker = deployment.broker_of(consumer)
     group = deployment.groups[consumer]
     if (queues := queues_for(broker, topic)) is None:
-        return Waiting(lag=sum(map(behind, broker.lag(group, [topic]))))
+        return PendingWorkCounts(lag=sum(map(behind, broker.lag(group, [topic]))))
     state = queues.state(group, topic)
-    return Waiting(uncounted=1) if state is None or state.waiting is None else Waiting(lag=state.waiting)
+    return PendingWorkCounts(uncounted=1) if state is None or state.waiting is None else PendingWorkCounts(lag=state.waiting)
 
 
-def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above: Waiting) -> int:
+def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above: PendingWorkCounts) -> int:
     """Returns how many bytes of the write-ahead log the relay still has to read to reach the position in ``marks``, or 1 while
     that position is not set.
 

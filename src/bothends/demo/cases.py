@@ -10,7 +10,7 @@ from decimal import Decimal
 from bothends.demo.app import order_event, place_order
 from bothends.demo.events import RUN, OrderLine
 from bothends.demo.names import SERVICES
-from bothends.demo.shop import Connection, Shop
+from bothends.demo.shop import Connection, DemoShopTables
 from bothends.explorer import answering, case
 
 __all__ = ["an_order_without_a_price", "gateway", "orders_and_a_cancellation"]
@@ -41,7 +41,7 @@ gateway = answering(GATEWAY, FakeGateway())
 def _open(db: Connection) -> None:
     os.environ.setdefault("DEMO_GATEWAY_URL", GATEWAY)
     for name in SERVICES:
-        Shop(RUN, name).create_tables(db)
+        DemoShopTables(RUN, name).create_tables(db)
 
 
 @case

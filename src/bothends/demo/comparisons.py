@@ -7,19 +7,19 @@ from dataclasses import dataclass
 
 from bothends.admin.status import consumer_status
 from bothends.demo import names
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.repairs.audit import consumer_row
 from bothends.stores import kept_events, received_manifests
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
 
-__all__ = ["Compared", "compared", "last_manifest", "of_consumer", "workers_alive"]
+__all__ = ["ManifestComparisonState", "compared", "last_manifest", "of_consumer", "workers_alive"]
 
 _ROWS_MAX = 10_000
 
 
 @dataclass(frozen=True)
-class Compared:
+class ManifestComparisonState:
     """What one consumer has found by comparing manifests with its inbox. Events are given by id, manifests by number."""
 
     missing: frozenset[str]
@@ -35,7 +35,7 @@ class Compared:
         return self.up_to_date and not self.missing and not self.manifests_missing
 
 
-def workers_alive(deployment: Deployment) -> bool:
+def workers_alive(deployment: DemoDeployment) -> bool:
     """Returns whether each consumer has a worker."""
     alive = set()
     for service in names.SERVICES:
@@ -45,7 +45,7 @@ def workers_alive(deployment: Deployment) -> bool:
     return alive >= set(deployment.groups.values())
 
 
-def compared(deployment: Deployment) -> dict[str, Compared]:
+def compared(deployment: DemoDeployment) -> dict[str, ManifestComparisonState]:
     """Returns the manifest comparison state of each consumer, by name. Every consumer must have run at least once."""
     states = {}
     listed = {}
@@ -68,7 +68,7 @@ def last_manifest(admin: AdminSteps) -> Steps[int | None]:
     return max((topic.listed for topic in (yield from kept_events.topics(admin))), default=0)
 
 
-def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compared]:
+def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[ManifestComparisonState]:
     """Reads one consumer's manifest comparison state. ``last`` is the number of the producer's last manifest.
 
     The tables are read in the order in which a manifest passes through them, so none is missed by moving between two queries.
@@ -80,7 +80,7 @@ def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Compare
     letters = yield admin.sql(
         "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number
     )
-    return Compared(
+    return ManifestComparisonState(
         missing=frozenset(
             id for manifest in lacking for _, by_type in manifest.pages for ids in by_type.values() for id in ids
         ),

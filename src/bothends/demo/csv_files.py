@@ -26,7 +26,7 @@ class InvalidOrders(ValueError):
     """An orders file has the wrong format. The message names the line and the expected content."""
 
 
-class _Header(NamedTuple):
+class _CsvHeader(NamedTuple):
     """The header row of a CSV file: its line number, the delimiter, and the normalised column names."""
 
     line: int
@@ -70,12 +70,12 @@ def _folded(name: str) -> str:
     return re.sub(r"[\s_-]", "", name).casefold()
 
 
-def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _Header:
+def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _CsvHeader:
     """Finds the header: the line and delimiter that yield the most of ``columns``. Raises InvalidOrders unless each column
     occurs exactly once in it."""
     best = max(
         (
-            _Header(
+            _CsvHeader(
                 number,
                 delimiter,
                 [_folded(name) for name in next(csv.reader([line], delimiter=delimiter, skipinitialspace=True))],
@@ -84,7 +84,7 @@ def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _Header:
             for delimiter in _DELIMITERS
         ),
         key=lambda header: sum(_folded(name) in header.names for name in columns),
-        default=_Header(1, ",", []),
+        default=_CsvHeader(1, ",", []),
     )
     for name in columns:
         if (count := best.names.count(_folded(name))) != 1:
@@ -95,7 +95,7 @@ def _header(path: Path, text: IO[str], columns: Sequence[str]) -> _Header:
     return best
 
 
-def _rows(path: Path, text: IO[str], header: _Header) -> Iterator[tuple[int, list[str]]]:
+def _rows(path: Path, text: IO[str], header: _CsvHeader) -> Iterator[tuple[int, list[str]]]:
     reader = csv.reader(islice(text, header.line, None), delimiter=header.delimiter, skipinitialspace=True, strict=True)
     try:
         for cells in reader:

@@ -22,12 +22,12 @@ from bothends.demo import names
 from bothends.demo.audit import Sums
 from bothends.demo.money import ZERO
 from bothends.demo.proxies import Address
-from bothends.demo.shop import Connection, Shop, open_database
+from bothends.demo.shop import Connection, DemoShopTables, open_database
 from bothends.stores import Store, open_store
 from bothends.stores import schema as tables
 from bothends.stores.steps import run
 
-__all__ = ["Deployment", "address_of", "moved"]
+__all__ = ["DemoDeployment", "address_of", "moved"]
 
 PARTITIONS = 8
 _FREE_MAX = 10
@@ -55,7 +55,7 @@ def moved(url: str, to: Address) -> str:
 
 
 @dataclass
-class Deployment:
+class DemoDeployment:
     """The databases, topics and files of one demo run. ``database`` and ``broker_url`` are URLs of servers; without them, files
     in ``folder`` are used."""
 
@@ -75,7 +75,7 @@ class Deployment:
             self.embedded_broker = True
             self.broker_url = f"embedded:///{self.log_file}"
         self.topics = {name: names.topic_of(self.run, name) for name in names.TOPICS}
-        self.shops = {service: Shop(self.run, service) for service in names.SERVICES}
+        self.shops = {service: DemoShopTables(self.run, service) for service in names.SERVICES}
         self.groups = {consumer: f"{self.run}-{consumer}" for consumer in names.CONSUMERS}
         self._broker: Broker | None = None
         self._stores: dict[str, Store] = {}
@@ -163,9 +163,9 @@ class Deployment:
 
     def prepare_databases(self) -> None:
         if self.database is not None and self._presence is None:
-            from bothends.demo.leftovers import show_presence
+            from bothends.demo.leftovers import open_liveness_connection
 
-            self._presence = show_presence(self.database, self.run)
+            self._presence = open_liveness_connection(self.database, self.run)
         for service in names.SERVICES:
             tables.apply(self.store(service))
             if self.relay_source == "message":
@@ -175,11 +175,11 @@ class Deployment:
 
     def _keep_messages(self, service: str) -> None:
         """Creates the replication slot, so that producers may start before the relays do."""
-        from bothends.stores.postgresql.wal.slots import SlotSteps
+        from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 
         connection = self.store(service).connect(name="bothends demo")
         try:
-            run(SlotSteps(self.schema_of(service), messages=True).prepare(), connection)
+            run(ReplicationSlotSteps(self.schema_of(service), messages=True).prepare(), connection)
         finally:
             connection.close()
 
@@ -233,12 +233,12 @@ class Deployment:
         """
         from psycopg.errors import ObjectInUse
 
-        from bothends.stores.postgresql.wal.slots import SlotSteps
+        from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 
         connection = self.store(service).connect(name="bothends demo")
         try:
             for messages in (False, True):
-                steps = SlotSteps(self.schema_of(service), messages=messages)
+                steps = ReplicationSlotSteps(self.schema_of(service), messages=messages)
                 slot = run(steps.name(), connection)
                 for _ in range(_FREE_MAX):
                     run(steps.free(slot), connection)  # waits for at most a second

@@ -20,15 +20,15 @@ from pathlib import Path
 from typing import Any
 
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Publisher
-from bothends.demo.processes import Process, start_doomed
+from bothends.demo.processes import DemoProcess, start_self_killing_process
 
-__all__ = ["DyingPublisher", "ForgetfulBroker", "Forgetting", "main"]
+__all__ = ["CrashOnConfirmPublisher", "CrashOnConfirmBroker", "RelayCrashFault", "main"]
 
 PATIENCE_S = 45.0
 """Seconds after which the relay is stopped if it has had no event to publish."""
 
 
-class DyingPublisher:
+class CrashOnConfirmPublisher:
     """Wraps a publisher, and kills its own process as soon as the broker confirms a batch."""
 
     def __init__(self, real: Publisher) -> None:
@@ -51,24 +51,24 @@ class DyingPublisher:
         return getattr(self._real, name)
 
 
-class ForgetfulBroker:
+class CrashOnConfirmBroker:
     """Wraps a broker so that its publishers kill the process at the first confirmation."""
 
     def __init__(self, real: Broker) -> None:
         self._real = real
 
-    def publisher(self, name: str) -> DyingPublisher:
-        return DyingPublisher(self._real.publisher(name))
+    def publisher(self, name: str) -> CrashOnConfirmPublisher:
+        return CrashOnConfirmPublisher(self._real.publisher(name))
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._real, name)
 
 
-class Forgetting:
+class RelayCrashFault:
     """A demo fault that replaces a service's relays with one that dies before it records a confirmed batch, so the batch is
     published again. ``close`` restarts the ordinary relays."""
 
-    def __init__(self, service: str, relays: Sequence[Process], environ: Mapping[str, str], folder: Path) -> None:
+    def __init__(self, service: str, relays: Sequence[DemoProcess], environ: Mapping[str, str], folder: Path) -> None:
         self._service = service
         self._relays = relays
         self._environ = environ
@@ -80,7 +80,7 @@ class Forgetting:
 
     def ended(self) -> bool:
         if self._process is None and all([relay.has_stopped() for relay in self._relays]):
-            self._process = start_doomed("forgetful", self._service, self._environ, self._folder)
+            self._process = start_self_killing_process("forgetful", self._service, self._environ, self._folder)
             self._until = time.monotonic() + PATIENCE_S
         return (self._process is not None and self._process.poll() is not None) or time.monotonic() > self._until
 
@@ -106,7 +106,7 @@ def main() -> None:
     from bothends.stores import open_store
 
     outbox = load("bothends.demo.app").outboxes(sys.argv[1])[0]
-    broker: Any = ForgetfulBroker(open_broker(need_broker(outbox.settings)))
+    broker: Any = CrashOnConfirmBroker(open_broker(need_broker(outbox.settings)))
     settings = RelaySettings(lease_s=outbox.settings.lease_s, source=outbox.source)
     relay = Relay(open_store(outbox.url, outbox.schema), broker, settings=settings, name="forgetful", hooks=wiring.relay_hooks)
     relay.run(threading.Event())

@@ -18,9 +18,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import unquote
 
-from bothends.demo.audit import Charge
+from bothends.demo.audit import GatewayCharge
 
-__all__ = ["LATE_EVERY", "LATE_S", "Gateway", "main", "read_charges"]
+__all__ = ["LATE_EVERY", "LATE_S", "DemoPaymentGateway", "main", "read_charges"]
 
 LATE_EVERY = 500
 """The first response is delayed for about one in this many idempotency keys."""
@@ -30,14 +30,14 @@ _BODY_MAX = 64 * 1024
 _KEY_MAX = 300
 
 
-class Gateway(ThreadingHTTPServer):
+class DemoPaymentGateway(ThreadingHTTPServer):
     """The demo's payment gateway: an HTTP server on a free loopback port that charges once per idempotency key."""
 
     daemon_threads = True
     request_queue_size = 128
 
     def __init__(self, ledger: Path, *, late_every: int = LATE_EVERY, late_s: float = LATE_S) -> None:
-        super().__init__(("127.0.0.1", 0), _Requests)
+        super().__init__(("127.0.0.1", 0), _GatewayRequestHandler)
         self._ledger = ledger.open("ab", buffering=0)
         self._lock = threading.Lock()
         self._charges: dict[str, tuple[Decimal, str]] = {}
@@ -80,12 +80,12 @@ class Gateway(ThreadingHTTPServer):
         self._ledger.close()
 
 
-class _Requests(BaseHTTPRequestHandler):
+class _GatewayRequestHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     wbufsize = 16 * 1024  # sends head and body in one write
     timeout = 120
-    server: Gateway
+    server: DemoPaymentGateway
 
     def do_POST(self) -> None:
         key = unquote(self.headers.get("Idempotency-Key", ""))
@@ -127,15 +127,15 @@ class _Requests(BaseHTTPRequestHandler):
         """Suppresses the request log, since the ledger file already records every charge."""
 
 
-def read_charges(ledger: Path) -> list[Charge]:
+def read_charges(ledger: Path) -> list[GatewayCharge]:
     """Returns every charge, in order. Raises ValueError for an incomplete line."""
     with ledger.open(encoding="utf-8") as file:
         rows = [json.loads(line) for line in file]
-    return [Charge(row["key"], Decimal(row["amount"])) for row in rows]
+    return [GatewayCharge(row["key"], Decimal(row["amount"])) for row in rows]
 
 
 def main() -> None:
-    gateway = Gateway(Path(sys.argv[1]))
+    gateway = DemoPaymentGateway(Path(sys.argv[1]))
     threading.Thread(target=gateway.serve_forever, daemon=True).start()
     print(gateway.url, flush=True)
     with contextlib.suppress(KeyboardInterrupt):

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Callable
 from typing import NamedTuple
 
-__all__ = ["FRAME_MAX", "Rewriter"]
+__all__ = ["FRAME_MAX", "KafkaAddressRewriter"]
 
 FRAME_MAX = 200 * 1024 * 1024
 _METADATA, _FIND_COORDINATOR, _API_VERSIONS, _DESCRIBE_CLUSTER = 3, 10, 18, 60
@@ -23,15 +23,15 @@ _IN_FLIGHT_MAX = 100_000
 Moved = Callable[[str, int], tuple[str, int]]
 
 
-class Rewriter:
+class KafkaAddressRewriter:
     """Replaces broker addresses with proxy addresses in the responses on one Kafka connection. ``moved`` returns the proxy's
     address for a broker's (host, port)."""
 
     def __init__(self, moved: Moved) -> None:
         self._moved = moved
         self._asked: dict[int, tuple[int, int]] = {}
-        self._requests = _Frames(12)
-        self._answers = _Frames(8)
+        self._requests = _KafkaFrameSplitter(12)
+        self._answers = _KafkaFrameSplitter(8)
 
     def request(self, data: bytes) -> bytes:
         """Notes the requests in the client's bytes, and returns the bytes unchanged for the broker."""
@@ -124,7 +124,7 @@ def _lowered(rows: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
     return [(api, low, min(high, _HIGHEST.get(api, high))) for api, low, high in rows if api != _DESCRIBE_CLUSTER]
 
 
-class _Part(NamedTuple):
+class _KafkaFramePart(NamedTuple):
     """A frame of a Kafka byte stream, or part of a frame. ``head`` is empty if it continues an earlier frame."""
 
     head: bytes
@@ -132,7 +132,7 @@ class _Part(NamedTuple):
     whole: bool = False
 
 
-class _Frames:
+class _KafkaFrameSplitter:
     """Splits a stream into frames, each of which begins with its length in four bytes. Only frames that must be changed are
     buffered."""
 
@@ -141,14 +141,14 @@ class _Frames:
         self._kept = b""
         self._left = 0  # bytes that are still missing of a frame whose beginning was passed on
 
-    def feed(self, data: bytes, wanted: Callable[[bytes], bool]) -> list[_Part]:
-        parts: list[_Part] = []
+    def feed(self, data: bytes, wanted: Callable[[bytes], bool]) -> list[_KafkaFramePart]:
+        parts: list[_KafkaFramePart] = []
         data = self._kept + data
         at = 0
         while at < len(data):
             if self._left:
                 passed = data[at : at + self._left]
-                parts.append(_Part(b"", passed))
+                parts.append(_KafkaFramePart(b"", passed))
                 self._left -= len(passed)
                 at += len(passed)
                 continue
@@ -159,13 +159,13 @@ class _Frames:
             if not self._head - 4 <= length <= FRAME_MAX:
                 raise ValueError(f"not a Kafka frame: it says that it has {length} bytes")
             if not wanted(head):
-                parts.append(_Part(head, b""))
+                parts.append(_KafkaFramePart(head, b""))
                 self._left = length - (self._head - 4)
                 at += self._head
                 continue
             if len(data) - at < 4 + length:
                 break
-            parts.append(_Part(head, data[at + self._head : at + 4 + length], whole=True))
+            parts.append(_KafkaFramePart(head, data[at + self._head : at + 4 + length], whole=True))
             at += 4 + length
         self._kept = data[at:]
         return parts

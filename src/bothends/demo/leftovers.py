@@ -10,17 +10,17 @@ from typing import Any
 
 from bothends.demo import names
 from bothends.stores import open_store
-from bothends.stores.postgresql.wal.slots import SlotSteps
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql, run
 
-__all__ = ["show_presence", "sweep"]
+__all__ = ["open_liveness_connection", "sweep"]
 
 _SCHEMA = f"^demo_[0-9a-f]{{8}}_({'|'.join(names.SERVICES)})$"
 _RUN = len("demo-") + 8
 _SCHEMAS_MAX = 1000
 
 
-def show_presence(url: str, run_name: str) -> Any:
+def open_liveness_connection(url: str, run_name: str) -> Any:
     """Opens a PostgreSQL connection named after the demo run, to mark the run as alive. While it is open, other runs do not
     drop this run's replication slots."""
     return open_store(url).connect(name=_application_name(run_name))
@@ -68,6 +68,8 @@ def _left(connection: Any) -> list[str]:
     )
     ended = [schema for (schema,) in schemas.rows if _application_name(schema[:_RUN].replace("_", "-")) not in present]
     ended_slots = [
-        run(SlotSteps(schema, messages=messages).name(), connection) for schema in ended for messages in (False, True)
+        run(ReplicationSlotSteps(schema, messages=messages).name(), connection)
+        for schema in ended
+        for messages in (False, True)
     ]
     return [slot for slot in ended_slots if slot in idle]

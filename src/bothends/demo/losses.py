@@ -8,23 +8,23 @@ from pathlib import Path
 
 from bothends.demo import names
 from bothends.demo.comparisons import workers_alive
-from bothends.demo.deployment import Deployment
-from bothends.demo.lossy_relay import Dropped, read_dropped
-from bothends.demo.operator import Operator
-from bothends.demo.report import Display
-from bothends.demo.result import LossResult
+from bothends.demo.deployment import DemoDeployment
+from bothends.demo.lossy_relay import DroppedRecords, read_dropped
+from bothends.demo.operator import SimulatedOperator
+from bothends.demo.report import DemoProgressDisplay
+from bothends.demo.result import EventLossResult
 
-__all__ = ["Losses", "ledger_of", "naming_errors"]
+__all__ = ["EventLossScenario", "ledger_of", "naming_errors"]
 
 _READERS = [consumer for consumer, topic in names.CONSUMERS.items() if topic == "orders"]
 _EXAMPLES_MAX = 5
 
 
-def ledger_of(deployment: Deployment) -> Path:
+def ledger_of(deployment: DemoDeployment) -> Path:
     return deployment.folder / "dropped.jsonl"
 
 
-class Losses:
+class EventLossScenario:
     """The demo's ``--faults loss`` scenario: loses events, checks that consumers report exactly those, and resends them.
 
     ``orders`` is the number of orders, and ``lost`` lists the invoices whose events are dropped. ``place(begin, end)`` starts
@@ -33,9 +33,9 @@ class Losses:
 
     def __init__(
         self,
-        deployment: Deployment,
-        operator: Operator,
-        report: Display,
+        deployment: DemoDeployment,
+        operator: SimulatedOperator,
+        report: DemoProgressDisplay,
         orders: int,
         lost: Sequence[str],
         place: Callable[[int, int], None],
@@ -71,7 +71,7 @@ class Losses:
         self._report.phase("what is missing is sent again, and late events are redriven")
         operator.repair()
 
-    def _dropped(self) -> Dropped:
+    def _dropped(self) -> DroppedRecords:
         return read_dropped(ledger_of(self._deployment))
 
     def _all_lost(self) -> bool:
@@ -94,13 +94,13 @@ class Losses:
                 )
         return len(self._named_at) == len(_READERS)
 
-    def outcome(self) -> tuple[LossResult, list[str]]:
+    def outcome(self) -> tuple[EventLossResult, list[str]]:
         """Returns the scenario's counts, and descriptions of the events and manifests that were wrongly reported or not
         reported."""
         dropped = self._dropped()
         operator = self._operator
         waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
-        result = LossResult(
+        result = EventLossResult(
             dropped=len(dropped.events),
             manifests_dropped=len(dropped.manifests),
             named=len(set().union(*operator.named.values())),
@@ -110,7 +110,7 @@ class Losses:
         )
         problems = []
         for consumer in names.CONSUMERS:
-            expected = dropped if consumer in _READERS else Dropped(set(), {})
+            expected = dropped if consumer in _READERS else DroppedRecords(set(), {})
             wrongly, never = naming_errors(expected, operator.named[consumer], operator.named_manifests[consumer])
             result.named_wrongly += len(wrongly)
             result.not_named += len(never)
@@ -119,7 +119,7 @@ class Losses:
         return result, problems
 
 
-def naming_errors(dropped: Dropped, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
+def naming_errors(dropped: DroppedRecords, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
     """Compares the ``events`` and ``manifests`` that a consumer reported missing with those really dropped. Returns the false
     reports and the unreported losses."""
 

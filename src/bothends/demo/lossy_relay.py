@@ -20,10 +20,10 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.codecs import manifests, resent
 from bothends.demo.lossy import LossyPublisher
 
-__all__ = ["Dropped", "LosingBroker", "main", "read_dropped"]
+__all__ = ["DroppedRecords", "LossyBroker", "main", "read_dropped"]
 
 
-class Dropped(NamedTuple):
+class DroppedRecords(NamedTuple):
     """The events and manifests that the demo's lossy broker has dropped."""
 
     events: set[str]
@@ -37,8 +37,8 @@ class Dropped(NamedTuple):
         return self.events.difference(*self.manifests.values())
 
 
-def read_dropped(ledger: Path) -> Dropped:
-    dropped = Dropped(set(), {})
+def read_dropped(ledger: Path) -> DroppedRecords:
+    dropped = DroppedRecords(set(), {})
     for line in ledger.read_text().split("\n")[:-1] if ledger.exists() else ():  # the last line may be half written
         entry = json.loads(line)
         if "event" in entry:
@@ -48,7 +48,7 @@ def read_dropped(ledger: Path) -> Dropped:
     return dropped
 
 
-class LosingBroker:
+class LossyBroker:
     """Wraps a broker so that it drops the events of some invoices and the first manifest, and records them in a ledger file."""
 
     def __init__(self, real: Broker, invoices: Collection[str], ledger: Path) -> None:
@@ -93,7 +93,7 @@ def main() -> None:
         signal.signal(number, lambda *_: stop.set())
     outbox = load("bothends.demo.app").outboxes("orders")[0]
     logs.setup(outbox.settings.log_format, outbox.settings.log_level, role="relay")
-    broker: Any = LosingBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
+    broker: Any = LossyBroker(open_broker(need_broker(outbox.settings)), set(sys.argv[2:]), Path(sys.argv[1]))
     settings = RelaySettings(
         keeps={service.source: service.outbox_keep.total_seconds() for service in outbox.services if service.outbox_keep},
         lease_s=outbox.settings.lease_s,

@@ -19,17 +19,17 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from bothends.brokers.contract import Broker, Subscription, queues_for
-from bothends.demo.deployment import Deployment
-from bothends.demo.processes import Process, start_doomed
+from bothends.demo.deployment import DemoDeployment
+from bothends.demo.processes import DemoProcess, start_self_killing_process
 from bothends.message import RecordPosition
 
-__all__ = ["Unsettling", "main"]
+__all__ = ["LostQueueAckFault", "main"]
 
 PATIENCE_S = 45.0
 """Seconds after which the worker is stopped if it has had no message to handle."""
 
 
-class _Changed:
+class _AttributeOverrideProxy:
     """A proxy for the object ``real``, with some attributes overridden."""
 
     def __init__(self, real: object, **changes: object) -> None:
@@ -50,16 +50,16 @@ def _without_settlements(broker: Broker, topic: str) -> Any:
 
     def subscribe(*arguments: Any, **named: Any) -> Any:
         real: Subscription = queues.subscribe(*arguments, **named)
-        return _Changed(real, ack=_die)
+        return _AttributeOverrideProxy(real, ack=_die)
 
-    return _Changed(broker, queues=_Changed(queues, subscribe=subscribe))
+    return _AttributeOverrideProxy(broker, queues=_AttributeOverrideProxy(queues, subscribe=subscribe))
 
 
-class Unsettling:
+class LostQueueAckFault:
     """A demo fault for queue brokers: stops a consumer's workers, runs a worker that dies before it acknowledges, and restarts
     them. It has the same interface as ``PositionRewindFault``."""
 
-    def __init__(self, deployment: Deployment, consumer: str, workers: Process, environ: Mapping[str, str]) -> None:
+    def __init__(self, deployment: DemoDeployment, consumer: str, workers: DemoProcess, environ: Mapping[str, str]) -> None:
         self._folder = deployment.folder
         self._consumer = consumer
         self._workers = workers
@@ -72,7 +72,7 @@ class Unsettling:
 
     def ended(self) -> bool:
         if self._process is None and self._workers.has_stopped():
-            self._process = start_doomed("lost_acks", self._consumer, self._environ, self._folder)
+            self._process = start_self_killing_process("lost_acks", self._consumer, self._environ, self._folder)
             self._until = time.monotonic() + PATIENCE_S
         if (self._process is None or self._process.poll() is None) and time.monotonic() < self._until:
             return False

@@ -10,23 +10,23 @@ import time
 from collections.abc import Callable, Mapping
 
 from bothends.demo import names
-from bothends.demo.comparisons import Compared, compared
-from bothends.demo.deployment import Deployment
-from bothends.demo.processes import Fleet
-from bothends.demo.report import Display
+from bothends.demo.comparisons import ManifestComparisonState, compared
+from bothends.demo.deployment import DemoDeployment
+from bothends.demo.processes import DemoProcessGroup
+from bothends.demo.report import DemoProgressDisplay
 
-__all__ = ["GaveUp", "Operator"]
+__all__ = ["OperatorGaveUp", "SimulatedOperator"]
 
 PATIENCE_S = 240.0
 """Seconds without any progress after which the operator stops waiting: twice the time within which a loss must be reported."""
 _LOOK_S, _TELL_S, _COMMAND_S = 0.5, 10.0, 900.0
 
 
-class GaveUp(Exception):
+class OperatorGaveUp(Exception):
     """The demo's simulated operator gave up, because a wait made no progress or a command failed."""
 
 
-class Operator:
+class SimulatedOperator:
     """Simulates an operator who watches the demo's consumers and repairs lost events with CLI commands.
 
     ``due`` is the number of effects that the run must end with. ``effects()`` returns how many exist so far.
@@ -34,10 +34,10 @@ class Operator:
 
     def __init__(
         self,
-        deployment: Deployment,
-        fleet: Fleet,
+        deployment: DemoDeployment,
+        fleet: DemoProcessGroup,
         environ: Mapping[str, str],
-        report: Display,
+        report: DemoProgressDisplay,
         due: int,
         effects: Callable[[], int],
     ) -> None:
@@ -53,9 +53,9 @@ class Operator:
         """For each consumer, the ids of all events that it has reported as missing at any time."""
         self.named_manifests: dict[str, set[int]] = {consumer: set() for consumer in names.CONSUMERS}
         self.late: dict[str, set[str]] = {consumer: set() for consumer in names.CONSUMERS}
-        self._states: dict[str, Compared] = {}
+        self._states: dict[str, ManifestComparisonState] = {}
 
-    def look(self) -> dict[str, Compared]:
+    def look(self) -> dict[str, ManifestComparisonState]:
         self._states = compared(self._deployment)
         for consumer, state in self._states.items():
             self.named[consumer] |= state.missing
@@ -78,7 +78,7 @@ class Operator:
                 before = (effects, missing)
                 moved_at = now
             elif now - moved_at > PATIENCE_S:
-                raise GaveUp(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
+                raise OperatorGaveUp(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
             if now - reported_at >= _TELL_S:
                 reported_at = now
                 self._report.note(f"{now - began:3.0f} s  {effects:,} of {self._due:,} effects, {missing:,} named as missing")
@@ -97,13 +97,13 @@ class Operator:
                 timeout=_COMMAND_S,
             )
         except subprocess.TimeoutExpired as error:
-            raise GaveUp(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
+            raise OperatorGaveUp(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
 
     def _output_of(self, command: str) -> list[str]:
         self._report.command(command)
         done = self.ask(command)
         if done.returncode:
-            raise GaveUp(f"`{command}` ended with status {done.returncode}: {(done.stdout + done.stderr)[-2000:]}")
+            raise OperatorGaveUp(f"`{command}` ended with status {done.returncode}: {(done.stdout + done.stderr)[-2000:]}")
         return done.stdout.splitlines()
 
     def do(self, command: str) -> list[str]:

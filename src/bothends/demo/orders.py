@@ -87,7 +87,7 @@ def read_orders(paths: Sequence[Path]) -> list[Order]:
 def _grouped(paths: Iterable[Path]) -> dict[str, Order]:
     orders: dict[str, Order] = {}
     for path in paths:
-        prices = _Prices()
+        prices = _ParsedPriceCache()
         for number, (invoice, product, quantity, at, price, customer, country) in lines_of(path, _READ):
             try:
                 if not (product or at) or _TOTAL.fullmatch(invoice):
@@ -105,7 +105,7 @@ def _grouped(paths: Iterable[Path]) -> dict[str, Order]:
     return orders
 
 
-class _Prices(dict[str, Decimal]):
+class _ParsedPriceCache(dict[str, Decimal]):
     """A cache that parses the price texts of one file, and refuses mixed decimal marks. Each text is parsed once, since most
     repeat."""
 

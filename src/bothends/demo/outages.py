@@ -12,20 +12,20 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from bothends.demo.proxies import Proxies
+from bothends.demo.proxies import ProxyProcessController
 
-__all__ = ["CUT_S", "HOLD_S", "CutOutage", "LockOutage", "Outage"]
+__all__ = ["CUT_S", "HOLD_S", "SimulatedNetworkOutage", "SqliteLockOutage", "Outage"]
 
 CUT_S = 4.0
 HOLD_S = 6.5
 """Seconds for which a lock is held: longer than the busy timeout of 5 s."""
 
 
-class CutOutage:
+class SimulatedNetworkOutage:
     """A simulated outage of a server, made by cutting its proxy. Once the time is up, a call of ``ended`` lets clients connect
     again."""
 
-    def __init__(self, proxies: Proxies, name: str, seconds: float = CUT_S) -> None:
+    def __init__(self, proxies: ProxyProcessController, name: str, seconds: float = CUT_S) -> None:
         self._proxies = proxies
         self._name = name
         self._until: float | None = time.monotonic() + seconds
@@ -46,7 +46,7 @@ class CutOutage:
         return True
 
 
-class LockOutage:
+class SqliteLockOutage:
     """A simulated outage of SQLite files, made by holding their write locks from another process. ``happened`` is true if each
     lock was held for the full time."""
 
@@ -70,4 +70,4 @@ class LockOutage:
         return self._process.returncode == 0
 
 
-Outage = CutOutage | LockOutage
+Outage = SimulatedNetworkOutage | SqliteLockOutage

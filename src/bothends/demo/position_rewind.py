@@ -9,12 +9,12 @@ import math
 import time
 
 from bothends.demo import names
-from bothends.demo.deployment import Deployment
-from bothends.demo.processes import Process
+from bothends.demo.deployment import DemoDeployment
+from bothends.demo.processes import DemoProcess
 from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 
-__all__ = ["Rewinding"]
+__all__ = ["PositionRewindFault"]
 
 PATIENCE_S = 30.0
 """Seconds to wait for the consumer group to be empty, which it must be before its position can be moved. Kafka notices a dead
@@ -22,14 +22,14 @@ member after 6 s."""
 _AGAIN_S = 0.25
 
 
-class Rewinding:
+class PositionRewindFault:
     """A demo fault that makes a consumer lose acknowledgements, by stopping its workers and moving its position back.
 
     Call ``ended()`` until it returns True; each call does the next step. Then ``forgotten`` is the number of lost
     acknowledgements, and ``how`` describes the result.
     """
 
-    def __init__(self, deployment: Deployment, consumer: str, size: int, workers: Process) -> None:
+    def __init__(self, deployment: DemoDeployment, consumer: str, size: int, workers: DemoProcess) -> None:
         self._deployment = deployment
         self._consumer = consumer
         self._size = size

@@ -20,7 +20,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-__all__ = ["Fleet", "Killed", "Process", "children_of", "start_doomed", "tie_to_us"]
+__all__ = [
+    "DemoProcessGroup",
+    "KilledProcess",
+    "DemoProcess",
+    "children_of",
+    "start_self_killing_process",
+    "terminate_with_parent",
+]
 
 STOP_S = 30.0
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
@@ -35,7 +42,7 @@ if os.getppid() == int(sys.argv[1]):
     os.execvp(sys.argv[2], sys.argv[2:])"""
 
 
-def tie_to_us(command: Sequence[str]) -> list[str]:
+def terminate_with_parent(command: Sequence[str]) -> list[str]:
     """Wraps ``command`` so that its process receives SIGTERM when the thread that started it ends or is killed (Linux only).
 
     ``preexec_fn`` is not used because it would run the fork handlers of all libraries, and those of gRPC can abort the child.
@@ -45,12 +52,12 @@ def tie_to_us(command: Sequence[str]) -> list[str]:
     return [sys.executable, "-I", "-S", "-c", _TIE, str(os.getpid()), *command]
 
 
-def start_doomed(module: str, argument: str, environ: Mapping[str, str], folder: Path) -> subprocess.Popen[str]:
+def start_self_killing_process(module: str, argument: str, environ: Mapping[str, str], folder: Path) -> subprocess.Popen[str]:
     """Starts a demo module that runs a relay or worker which kills itself. Like a supervisor's child, the process gets its own
     session, and so a full share of CPU time."""
     with (folder / "logs" / f"{module}.log").open("ab") as log:
         return subprocess.Popen(
-            tie_to_us([sys.executable, "-m", f"bothends.demo.{module}", argument]),
+            terminate_with_parent([sys.executable, "-m", f"bothends.demo.{module}", argument]),
             env=dict(environ),
             cwd=folder,
             text=True,
@@ -76,7 +83,7 @@ def children_of(pid: int) -> list[int]:
 
 
 @dataclass(frozen=True)
-class Killed:
+class KilledProcess:
     """A process that the demo has killed. ``what`` is ``supervisor`` or ``child``."""
 
     name: str
@@ -85,7 +92,7 @@ class Killed:
 
 
 @dataclass(eq=False)
-class Process:
+class DemoProcess:
     """A relay or worker process that the demo starts, kills and restarts, with its log file. ``wanted`` says whether it should
     be running."""
 
@@ -111,7 +118,7 @@ class Process:
         self.started += 1
         with self.log.open("ab") as log:
             self.running = subprocess.Popen(
-                tie_to_us(self.command) if self.tied else self.command,
+                terminate_with_parent(self.command) if self.tied else self.command,
                 env=dict(self.environ),
                 cwd=self.folder,
                 stdin=subprocess.DEVNULL,
@@ -137,7 +144,7 @@ class Process:
             self.running.wait()
         return self.running.returncode is not None
 
-    def kill(self, rng: random.Random) -> Killed | None:
+    def kill(self, rng: random.Random) -> KilledProcess | None:
         """Sends SIGKILL to the supervisor (one time in three) or to one of its children. Returns None if neither was alive."""
         if self.running is None or self.running.poll() is not None:
             return None
@@ -152,7 +159,7 @@ class Process:
             self.running.wait()
             # the demo killed it, so the next restart must not count as an unexpected exit
             self.restarts = -1
-        return Killed(self.name, pid, "supervisor" if supervisor else "child")
+        return KilledProcess(self.name, pid, "supervisor" if supervisor else "child")
 
     def last_words(self, lines: int = 8) -> str:
         """Returns the last lines of the log."""
@@ -172,15 +179,15 @@ class Process:
                         yield json.loads(line)
 
 
-class Fleet:
+class DemoProcessGroup:
     """The relay and worker processes of a demo run, which are started, restarted and stopped together."""
 
     def __init__(self, logs: Path) -> None:
         self._logs = logs
-        self.processes: dict[str, Process] = {}
+        self.processes: dict[str, DemoProcess] = {}
 
-    def add(self, name: str, arguments: Sequence[str], environ: Mapping[str, str], folder: Path) -> Process:
-        process = Process(name, [sys.executable, "-m", *arguments], environ, self._logs / f"{name}.log", folder)
+    def add(self, name: str, arguments: Sequence[str], environ: Mapping[str, str], folder: Path) -> DemoProcess:
+        process = DemoProcess(name, [sys.executable, "-m", *arguments], environ, self._logs / f"{name}.log", folder)
         self.processes[name] = process
         return process
 

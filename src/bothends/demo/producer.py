@@ -1,6 +1,7 @@
 """A producer process of the demo. It places its share of the orders, one per transaction, keeping each customer's input order.
 
-    python -m bothends.demo.producer SPEC        SPEC is the JSON of ``ProducerShare``; ends with status 0 when all are placed
+    python -m bothends.demo.producer SPEC        SPEC is the JSON of ``ProducerOrderShard``; ends with status 0 when all are
+    placed
 
 Customers are divided among the producers by a hash of the key, so two processes never place orders of the same customer. If
 a COMMIT is not answered, it may or may not have happened: the producer looks the invoice up before it tries again.
@@ -24,7 +25,7 @@ from bothends.demo.orders import Order, read_orders
 from bothends.demo.seeded import make_orders
 from bothends.demo.shop import Connection, open_database
 
-__all__ = ["ProducerShare", "Source", "main", "place_all"]
+__all__ = ["ProducerOrderShard", "DemoOrderSource", "main", "place_all"]
 
 GIVE_UP_S = 300.0
 """Seconds for which the database may be unavailable. After that the process ends with the error."""
@@ -32,7 +33,7 @@ _PAUSE_FIRST_S, _PAUSE_MAX_S = 0.05, 1.0
 
 
 @dataclass(frozen=True)
-class Source:
+class DemoOrderSource:
     """Where the demo's orders come from: CSV files, or a random seed and the number of orders to generate."""
 
     files: list[str]
@@ -44,11 +45,11 @@ class Source:
 
 
 @dataclass(frozen=True)
-class ProducerShare:
+class ProducerOrderShard:
     """The orders that one producer process places: those in positions ``begin`` to ``end`` (exclusive) whose key hash, modulo
     ``among``, equals ``number``."""
 
-    source: Source
+    source: DemoOrderSource
     number: int
     among: int
     database: str
@@ -59,16 +60,16 @@ class ProducerShare:
         return json.dumps(asdict(self))
 
     @staticmethod
-    def from_json(text: str) -> ProducerShare:
+    def from_json(text: str) -> ProducerOrderShard:
         read = json.loads(text)
-        return ProducerShare(Source(**read.pop("source")), **read)
+        return ProducerOrderShard(DemoOrderSource(**read.pop("source")), **read)
 
     def orders(self) -> Iterator[Order]:
         some = self.source.orders()[self.begin : self.end]
         return (o for o in some if zlib.crc32(o.key.encode()) % self.among == self.number)
 
 
-def lost_or_busy() -> tuple[type[Exception], ...]:
+def retryable_errors() -> tuple[type[Exception], ...]:
     """Returns the types of errors after which a transaction must be checked or tried again. Imports psycopg only if it is
     used."""
     errors: list[type[Exception]] = [sqlite3.OperationalError, sqlite3.IntegrityError]
@@ -101,7 +102,7 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
                 place_order(db, event)
                 db.execute("commit")
                 break
-            except lost_or_busy():
+            except retryable_errors():
                 if time.monotonic() - asked > give_up_s:
                     raise
                 _drop(db)
@@ -116,12 +117,12 @@ def place_all(orders: Iterator[Order], connect: Callable[[], Connection], *, giv
 def _drop(db: Connection | None) -> None:
     """Closes the connection, which ends any open transaction."""
     if db is not None:
-        with suppress(*lost_or_busy()):
+        with suppress(*retryable_errors()):
             db.close()
 
 
 def main() -> None:
-    share = ProducerShare.from_json(sys.argv[1])
+    share = ProducerOrderShard.from_json(sys.argv[1])
     already_placed = place_all(share.orders(), lambda: open_database(share.database))
     print(json.dumps({"found_after_unanswered_commit": already_placed}))
 

@@ -27,9 +27,9 @@ from collections import deque
 from collections.abc import Collection, Coroutine, Mapping
 from typing import Any, Literal, NamedTuple, cast, get_args
 
-from bothends.demo.kafka_addresses import Rewriter
+from bothends.demo.kafka_addresses import KafkaAddressRewriter
 
-__all__ = ["Address", "Direction", "Proxies", "Proxy", "main"]
+__all__ = ["Address", "Direction", "ProxyProcessController", "FaultInjectingProxy", "main"]
 
 Direction = Literal["requests", "answers"]
 
@@ -47,11 +47,17 @@ class Address(NamedTuple):
     port: int
 
 
-class _Side(asyncio.Protocol):
+class _ProxyConnectionEnd(asyncio.Protocol):
     """One end, client or server, of a proxied TCP connection. It forwards the bytes that it receives to the other end, with
     back pressure."""
 
-    def __init__(self, proxy: Proxy, target: Address, rewriter: Rewriter | None, peer: _Side | None = None) -> None:
+    def __init__(
+        self,
+        proxy: FaultInjectingProxy,
+        target: Address,
+        rewriter: KafkaAddressRewriter | None,
+        peer: _ProxyConnectionEnd | None = None,
+    ) -> None:
         self.proxy = proxy
         self.target = target
         self.rewriter = rewriter
@@ -162,18 +168,18 @@ class _Side(asyncio.Protocol):
                 self.peer.transport.close()
 
 
-class Proxy:
+class FaultInjectingProxy:
     """A TCP proxy on the loopback address that can cut, delay or silence the connections to one server. For Kafka, each broker
     that a response names gets its own listener."""
 
     def __init__(self, to: Address, *, kafka: bool = False) -> None:
         self.to = to
-        self.sides: set[_Side] = set()
+        self.sides: set[_ProxyConnectionEnd] = set()
         self._kafka = kafka
         self.is_open = False
         self.delay_s = 0.0
         self.silent: Direction | None = None
-        self._listeners: dict[Address, _Listener] = {}
+        self._listeners: dict[Address, _ProxyListener] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.address = Address(*self._moved(*to))
 
@@ -183,7 +189,7 @@ class Proxy:
         if target not in self._listeners:
             if len(self._listeners) >= _LISTENERS_MAX:
                 raise ValueError(f"more than {_LISTENERS_MAX} brokers")
-            listener = self._listeners[target] = _Listener(self, target)
+            listener = self._listeners[target] = _ProxyListener(self, target)
             if self.is_open:
                 self._spawn(listener.open())
         return self._listeners[target].address
@@ -216,15 +222,15 @@ class Proxy:
         self.drop()
 
     @staticmethod
-    def _reset(sides: list[_Side]) -> None:
+    def _reset(sides: list[_ProxyConnectionEnd]) -> None:
         for side in sides:
             if side.transport is not None:
                 side.transport.abort()
 
-    def client(self, target: Address) -> _Side:
-        return _Side(self, target, Rewriter(self._moved) if self._kafka else None)
+    def client(self, target: Address) -> _ProxyConnectionEnd:
+        return _ProxyConnectionEnd(self, target, KafkaAddressRewriter(self._moved) if self._kafka else None)
 
-    def lead(self, client: _Side) -> None:
+    def lead(self, client: _ProxyConnectionEnd) -> None:
         self._spawn(self._lead(client))
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
@@ -232,8 +238,8 @@ class Proxy:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _lead(self, client: _Side) -> None:
-        server = _Side(self, client.target, client.rewriter, client)
+    async def _lead(self, client: _ProxyConnectionEnd) -> None:
+        server = _ProxyConnectionEnd(self, client.target, client.rewriter, client)
         client.peer = server
         try:
             await asyncio.get_running_loop().create_connection(lambda: server, *client.target)
@@ -242,14 +248,14 @@ class Proxy:
                 client.transport.abort()
 
 
-class _Listener:
+class _ProxyListener:
     """A proxy's listening port on the loopback address, reserved for as long as the process lives.
 
     A second socket is bound to the port but never listens. So while the proxy is cut, connections are refused and no other
     program can take the port.
     """
 
-    def __init__(self, proxy: Proxy, target: Address) -> None:
+    def __init__(self, proxy: FaultInjectingProxy, target: Address) -> None:
         self._proxy = proxy
         self.target = target
         self._holder = socket.socket()
@@ -279,7 +285,9 @@ class _Listener:
 
 
 async def _serve(spec: Mapping[str, Mapping[str, Any]]) -> None:
-    proxies = {name: Proxy(Address(*options["to"]), kafka=bool(options["kafka"])) for name, options in spec.items()}
+    proxies = {
+        name: FaultInjectingProxy(Address(*options["to"]), kafka=bool(options["kafka"])) for name, options in spec.items()
+    }
     for proxy in proxies.values():
         await proxy.restore()
     print(json.dumps({name: proxy.address for name, proxy in proxies.items()}), flush=True)
@@ -295,7 +303,7 @@ async def _serve(spec: Mapping[str, Mapping[str, Any]]) -> None:
             print("ok", flush=True)
 
 
-async def _obey(proxy: Proxy, verb: str, how: str, port: str) -> bool:
+async def _obey(proxy: FaultInjectingProxy, verb: str, how: str, port: str) -> bool:
     if verb == "cut":
         proxy.cut()
     elif verb == "drop":
@@ -313,7 +321,7 @@ async def _obey(proxy: Proxy, verb: str, how: str, port: str) -> bool:
     return True
 
 
-class Proxies:
+class ProxyProcessController:
     """Starts the process that runs the demo's TCP proxies, and sends it commands such as ``cut`` and ``restore``."""
 
     def __init__(self, to: Mapping[str, Address], *, kafka: Collection[str] = ()) -> None:

@@ -13,7 +13,7 @@ from rich.table import Table
 
 from bothends.demo.result import DemoResult
 
-__all__ = ["Display"]
+__all__ = ["DemoProgressDisplay"]
 
 _ROWS = (
     ("events", "orders placed"),
@@ -55,7 +55,7 @@ _MUST_BE_ZERO = {
 }
 
 
-class Display:
+class DemoProgressDisplay:
     """Prints a demo run's progress and result to the terminal. Use it as a context manager: ``phase`` names the current step,
     ``progress`` moves the bar, and ``note`` adds a line above it."""
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from dataclasses import asdict, dataclass, field
 
-from bothends.demo.audit import Findings
+from bothends.demo.audit import DemoAuditFindings
 
-__all__ = ["DemoResult", "LossResult"]
+__all__ = ["DemoResult", "EventLossResult"]
 
 
 @dataclass
-class LossResult:
+class EventLossResult:
     """The counts of a demo run with ``--faults loss``. They appear under ``loss`` in the JSON output."""
 
     dropped: int = 0
@@ -64,9 +64,9 @@ class DemoResult:
     """How often relays have begun to read from each source, by their logs: ``poll``, ``wal``, ``message``, ``standby``."""
     problems: list[str] = field(default_factory=list)
     """The reasons why the run is not ok, and faults that could not be applied, in words."""
-    loss: LossResult | None = None
+    loss: EventLossResult | None = None
 
-    def take(self, findings: Findings) -> None:
+    def take(self, findings: DemoAuditFindings) -> None:
         for name in ("lost", "double_effects", "order_violations", "unexpected", "wrong_sums"):
             setattr(self, name, getattr(findings, name))
         self.problems += findings.examples

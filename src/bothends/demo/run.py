@@ -15,24 +15,24 @@ from pathlib import Path
 
 from bothends.demo import names
 from bothends.demo.audit import LoggedEffect, audit
-from bothends.demo.backlog import Waiting, look
-from bothends.demo.deployment import Deployment, address_of
+from bothends.demo.backlog import PendingWorkCounts, count_pending
+from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
 from bothends.demo.faults import Kind, lost_positions, plan
 from bothends.demo.gateway import read_charges
-from bothends.demo.losses import Losses, ledger_of
+from bothends.demo.losses import EventLossScenario, ledger_of
 from bothends.demo.names import APP
-from bothends.demo.operator import GaveUp, Operator
+from bothends.demo.operator import OperatorGaveUp, SimulatedOperator
 from bothends.demo.orders import InvalidOrders, Order
-from bothends.demo.processes import Fleet, tie_to_us
-from bothends.demo.producer import ProducerShare, Source
-from bothends.demo.proxies import Address, Proxies
-from bothends.demo.report import Display
+from bothends.demo.processes import DemoProcessGroup, terminate_with_parent
+from bothends.demo.producer import DemoOrderSource, ProducerOrderShard
+from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.result import DemoResult
 from bothends.demo.shop import Connection
-from bothends.demo.tormentor import Tormentor
+from bothends.demo.tormentor import DemoFaultInjector
 
-__all__ = ["Options", "run_demo"]
+__all__ = ["DemoOptions", "run_demo"]
 
 STUCK_S = 120.0
 """Seconds without any progress after which a demo run is stopped and fails."""
@@ -46,10 +46,10 @@ _PRODUCERS = 2
 
 
 @dataclass(frozen=True)
-class Options:
+class DemoOptions:
     """The command-line options of ``bothends demo``."""
 
-    source: Source
+    source: DemoOrderSource
     faults: Kind = "crash"
     database: str | None = None
     broker: str | None = None
@@ -58,7 +58,7 @@ class Options:
     relay_source: str = "auto"
 
 
-def run_demo(options: Options, report: Display) -> DemoResult:
+def run_demo(options: DemoOptions, report: DemoProgressDisplay) -> DemoResult:
     """Runs the demo, audits its results, and removes its databases, topics and files unless ``options.keep`` is set.
 
     Raises InvalidOrders, BothendsError, OSError and RuntimeError, which the command line turns into an error message.
@@ -67,7 +67,7 @@ def run_demo(options: Options, report: Display) -> DemoResult:
     if not orders:
         raise InvalidOrders("there is not one order in the input")
     folder = Path(tempfile.mkdtemp(prefix="bothends-demo-"))
-    deployment = Deployment(
+    deployment = DemoDeployment(
         names.new_run(),
         folder,
         options.database,
@@ -76,7 +76,7 @@ def run_demo(options: Options, report: Display) -> DemoResult:
         outbox_keep=options.faults == "loss",
     )
     try:
-        with _Run(options, report, deployment, orders) as run:
+        with _DemoRun(options, report, deployment, orders) as run:
             result = run.to_the_end()
         if options.keep:
             servers = ", ".join(filter(None, (options.database, options.broker)))
@@ -94,10 +94,12 @@ def run_demo(options: Options, report: Display) -> DemoResult:
                 shutil.rmtree(folder, ignore_errors=True)
 
 
-class _Run:
+class _DemoRun:
     """One run of the demo: starts its processes, injects the planned faults, waits for the end and audits the results."""
 
-    def __init__(self, options: Options, report: Display, deployment: Deployment, orders: list[Order]) -> None:
+    def __init__(
+        self, options: DemoOptions, report: DemoProgressDisplay, deployment: DemoDeployment, orders: list[Order]
+    ) -> None:
         self._options = options
         self._report = report
         self._deployment = deployment
@@ -106,12 +108,12 @@ class _Run:
         self._due = 3 * len(orders) + self._charged
         self._ledger = deployment.folder / "charges.jsonl"
         self._result = DemoResult(events=len(orders), run=deployment.run, seed=options.source.seed)
-        self._fleet = Fleet(deployment.folder / "logs")
-        self._proxies: Proxies | None = None
+        self._fleet = DemoProcessGroup(deployment.folder / "logs")
+        self._proxies: ProxyProcessController | None = None
         self._gateway: subprocess.Popen[str] | None = None
         self._producers: list[subprocess.Popen[bytes]] = []
         self._counting: dict[str, Connection] = {}
-        self._last = Waiting()
+        self._last = PendingWorkCounts()
         self._marks: dict[str, str] = {}
         self._stuck_s = STUCK_S
         lost = lost_positions(options.source.seed, len(orders)) if options.faults == "loss" else []
@@ -119,7 +121,7 @@ class _Run:
         self._late: dict[str, set[str]] = {}
         """By consumer, the ids of the events that were redriven although they were late."""
 
-    def __enter__(self) -> _Run:
+    def __enter__(self) -> _DemoRun:
         try:
             self._begin()
         except BaseException:
@@ -190,14 +192,16 @@ class _Run:
                 to[name] = address
         if not to:
             return {}
-        self._proxies = Proxies(to, kafka=["broker"] if (self._options.broker or "").startswith("kafka:") else [])
+        self._proxies = ProxyProcessController(
+            to, kafka=["broker"] if (self._options.broker or "").startswith("kafka:") else []
+        )
         return self._proxies.addresses
 
     def to_the_end(self) -> DemoResult:
         self._report.phase("orders are placed, relayed and handled")
         started = time.monotonic()
         self._fleet.start()
-        injector = Tormentor(
+        injector = DemoFaultInjector(
             plan(
                 self._options.faults,
                 self._options.source.seed,
@@ -236,22 +240,26 @@ class _Run:
             return True
         operator = self._operator()
         place = partial(self._start_producers, among=1)  # so that events are published in the order of the input
-        losses = Losses(self._deployment, operator, self._report, len(self._orders), self._lost, place, self._still_placing)
+        losses = EventLossScenario(
+            self._deployment, operator, self._report, len(self._orders), self._lost, place, self._still_placing
+        )
         whole = self._operated(losses.play)
         self._result.loss, problems = losses.outcome()
         self._result.problems += problems
         return whole
 
-    def _operator(self) -> Operator:
-        operator = Operator(self._deployment, self._fleet, self._environ, self._report, self._due, lambda: self._counts()[1])
+    def _operator(self) -> SimulatedOperator:
+        operator = SimulatedOperator(
+            self._deployment, self._fleet, self._environ, self._report, self._due, lambda: self._counts()[1]
+        )
         self._late = operator.late
         return operator
 
     def _operated(self, story: Callable[[], None]) -> bool:
         try:
             story()
-        except GaveUp as error:
-            self._last = look(self._deployment)
+        except OperatorGaveUp as error:
+            self._last = count_pending(self._deployment)
             self._result.problems.append(f"{error}: {self._last}")
             return False
         return True
@@ -259,11 +267,11 @@ class _Run:
     def _start_producers(self, begin: int = 0, end: int | None = None, *, among: int = _PRODUCERS) -> None:
         url = self._environ["BOTHENDS_ORDERS_DATABASE_URL"]
         for n in range(among):
-            share = ProducerShare(self._options.source, n, among, url, begin, end)
+            share = ProducerOrderShard(self._options.source, n, among, url, begin, end)
             with self._deployment.folder.joinpath("logs", f"producer-{len(self._producers)}.log").open("ab") as log:
                 self._producers.append(
                     subprocess.Popen(
-                        tie_to_us([sys.executable, "-m", "bothends.demo.producer", share.to_json()]),
+                        terminate_with_parent([sys.executable, "-m", "bothends.demo.producer", share.to_json()]),
                         env=self._environ,
                         stdin=subprocess.DEVNULL,
                         stdout=log,
@@ -271,7 +279,7 @@ class _Run:
                     )
                 )
 
-    def _wait(self, injector: Tormentor) -> bool:
+    def _wait(self, injector: DemoFaultInjector) -> bool:
         """Waits until every event has been handled (True), or until there was no progress for too long (False)."""
         moved_at = looked_at = time.monotonic()
         before: object = None
@@ -289,7 +297,7 @@ class _Run:
             placing = self._still_placing()
             if not placing and injector.idle and now - looked_at >= _LOOK_EVERY_S and progress > 0.5:
                 looked_at = now
-                self._last = look(self._deployment, self._marks)
+                self._last = count_pending(self._deployment, self._marks)
                 if self._last.settled and (not self._last.uncounted or (progress >= 1 and now - moved_at > _QUIET_S)):
                     self._report.progress(1.0)
                     return True
@@ -298,7 +306,7 @@ class _Run:
                 before = seen
                 moved_at = now
             elif now - moved_at > self._stuck_s:
-                self._last = look(self._deployment, self._marks)
+                self._last = count_pending(self._deployment, self._marks)
                 self._result.problems.append(f"nothing has moved for {self._stuck_s:.0f} s: {self._last}")
                 return False
 

@@ -18,7 +18,7 @@ from bothends.demo.names import schema_of
 if TYPE_CHECKING:
     import psycopg
 
-__all__ = ["Connection", "Shop", "open_database"]
+__all__ = ["Connection", "DemoShopTables", "open_database"]
 
 Connection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection"
 
@@ -49,7 +49,7 @@ def open_database(url: str) -> Connection:
         return lite
     import psycopg
 
-    from bothends.stores.postgresql.pooler import is_made_up
+    from bothends.stores.postgresql.pooler import has_fake_backend_pid
 
     db = psycopg.connect(url, connect_timeout=5, autocommit=True)
     try:
@@ -57,12 +57,12 @@ def open_database(url: str) -> Connection:
     except BaseException:
         db.close()
         raise
-    if is_made_up(db, pid):  # a pooler may lose prepared statements
+    if has_fake_backend_pid(db, pid):  # a pooler may lose prepared statements
         db.prepare_threshold = None
     return db
 
 
-class Shop:
+class DemoShopTables:
     """The application tables of one demo service in one run, and the queries on them."""
 
     def __init__(self, run: str, service: str) -> None:

@@ -5,31 +5,31 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
-from bothends.demo.deployment import Deployment
+from bothends.demo.deployment import DemoDeployment
 from bothends.demo.faults import PlannedFault
-from bothends.demo.forgetful import Forgetting
-from bothends.demo.lost_acks import Unsettling
-from bothends.demo.outages import CutOutage, LockOutage, Outage
-from bothends.demo.position_rewind import Rewinding
-from bothends.demo.processes import Fleet
-from bothends.demo.proxies import Proxies
-from bothends.demo.report import Display
+from bothends.demo.forgetful import RelayCrashFault
+from bothends.demo.lost_acks import LostQueueAckFault
+from bothends.demo.outages import Outage, SimulatedNetworkOutage, SqliteLockOutage
+from bothends.demo.position_rewind import PositionRewindFault
+from bothends.demo.processes import DemoProcessGroup
+from bothends.demo.proxies import ProxyProcessController
+from bothends.demo.report import DemoProgressDisplay
 
-__all__ = ["Tormentor"]
+__all__ = ["DemoFaultInjector"]
 
 
-class Tormentor:
+class DemoFaultInjector:
     """Injects the planned faults into a demo run. ``tick(progress)`` applies the faults that are due. ``idle`` is true once
     every fault has been applied or abandoned."""
 
     def __init__(
         self,
         faults: Sequence[PlannedFault],
-        deployment: Deployment,
-        fleet: Fleet,
-        proxies: Proxies | None,
+        deployment: DemoDeployment,
+        fleet: DemoProcessGroup,
+        proxies: ProxyProcessController | None,
         environ: Mapping[str, str],
-        report: Display,
+        report: DemoProgressDisplay,
         rng: random.Random,
     ) -> None:
         self._faults = list(faults)
@@ -40,9 +40,9 @@ class Tormentor:
         self._report = report
         self._rng = rng
         self._outage: tuple[str, Outage] | None = None
-        self._forgetting: Forgetting | None = None
-        self._rewinding: Rewinding | None = None
-        self._unsettling: list[Unsettling] = []
+        self._forgetting: RelayCrashFault | None = None
+        self._rewinding: PositionRewindFault | None = None
+        self._unsettling: list[LostQueueAckFault] = []
         self._given_up: list[str] = []
         self.kills = self.acks_lost = self.outages = self.done = 0
 
@@ -113,9 +113,9 @@ class Tormentor:
         if not workers.wanted:
             return False
         if self._drops_queue_acks(fault):
-            self._unsettling.append(Unsettling(self._deployment, fault.target, workers, self._environ))
+            self._unsettling.append(LostQueueAckFault(self._deployment, fault.target, workers, self._environ))
         else:
-            self._rewinding = Rewinding(self._deployment, fault.target, fault.size, workers)
+            self._rewinding = PositionRewindFault(self._deployment, fault.target, fault.size, workers)
         return True
 
     def _tend_rewinding(self, progress: float) -> None:
@@ -126,7 +126,7 @@ class Tormentor:
             finished, self._rewinding = self._rewinding, None
             self._count_lost(finished, progress)
 
-    def _count_lost(self, finished: Rewinding | Unsettling, progress: float) -> None:
+    def _count_lost(self, finished: PositionRewindFault | LostQueueAckFault, progress: float) -> None:
         if finished.forgotten:
             self.acks_lost += 1
             self._report.note(f"{progress:4.0%}  {finished.how}")
@@ -136,7 +136,7 @@ class Tormentor:
     def _begin_forgetting(self, fault: PlannedFault) -> bool:
         """Stops the relays, and starts one that dies after the broker's confirmation and before it stores its cursor."""
         relays = [process for name, process in self._fleet.processes.items() if name.startswith("relay")]
-        self._forgetting = Forgetting(fault.target, relays, self._environ, self._deployment.folder)
+        self._forgetting = RelayCrashFault(fault.target, relays, self._environ, self._deployment.folder)
         return True
 
     def _tend_forgetting(self, progress: float) -> None:
@@ -152,9 +152,9 @@ class Tormentor:
     def _begin_outage(self, fault: PlannedFault, progress: float) -> bool:
         what = fault.action.removesuffix(" outage")
         if files := self._deployment.lock_files(what):
-            self._outage = what, LockOutage(files)
+            self._outage = what, SqliteLockOutage(files)
         elif self._proxies is not None and what in self._proxies.addresses:
-            self._outage = what, CutOutage(self._proxies, what)
+            self._outage = what, SimulatedNetworkOutage(self._proxies, what)
         else:
             return self._give_up(f"the outage of the {what}: the URL names no single host and port")
         self._report.note(f"{progress:4.0%}  the {what} is away")

@@ -26,10 +26,10 @@ from bothends import Service, running
 from bothends.admin.console import console
 from bothends.admin.consumers import set_paused
 from bothends.app import load
-from bothends.demo.processes import STOP_S, tie_to_us
+from bothends.demo.processes import STOP_S, terminate_with_parent
 from bothends.demo.troubled_shop import COUNTRIES, MAIL_DOWN, TABLES, OrderPacked, OrderPlaced, ProductViewed
 from bothends.errors import BothendsError, ConfigError
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores import open_store
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.stores.schema import apply
@@ -78,7 +78,7 @@ async def _run(port: int | None, seed: int, say: Callable[[str], object]) -> Non
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, lambda: task.cancelling() or task.cancel())
     with _folder() as folder, closing(sqlite3.connect("shop.db", timeout=STOP_S, isolation_level="IMMEDIATE")) as db:
-        customers = _Customers(load("shop").services[0], db, seed)
+        customers = _SimulatedCustomers(load("shop").services[0], db, seed)
         say("A little shop is having a bad night ...")
         await _night(customers, db)
         async with running(customers.shop):
@@ -112,7 +112,7 @@ def _dashboard(port: int) -> Iterator[str]:
     command = [sys.executable, "-m", "bothends", "web", "--port", str(port), "--json"]
     with (
         open("web.log", "wb") as log,
-        subprocess.Popen(tie_to_us(command), stdout=subprocess.PIPE, stderr=log) as web,
+        subprocess.Popen(terminate_with_parent(command), stdout=subprocess.PIPE, stderr=log) as web,
     ):
         try:
             assert web.stdout is not None
@@ -124,7 +124,7 @@ def _dashboard(port: int) -> Iterator[str]:
             web.kill()
 
 
-class _Customers:
+class _SimulatedCustomers:
     """Generates the demo shop's orders and product views, as its customers would."""
 
     def __init__(self, shop: Service, db: sqlite3.Connection, seed: int) -> None:
@@ -153,7 +153,7 @@ class _Customers:
             self.shop.outbox.add_many(self._db, map(ProductViewed, self.random.choices(list(_PRICES), k=views)))
 
 
-async def _night(customers: _Customers, db: sqlite3.Connection) -> None:
+async def _night(customers: _SimulatedCustomers, db: sqlite3.Connection) -> None:
     """Simulates the night's failures. The mail server is down throughout, so each order is either unpaid or has no receipt."""
     MAIL_DOWN.write_text(f"the mail server is down for maintenance until {_time(_MAIL_BACK_H)}; try again then")
     countries = {4.2: "Germany", 2.4: "Spain"}
@@ -168,7 +168,7 @@ async def _night(customers: _Customers, db: sqlite3.Connection) -> None:
     MAIL_DOWN.unlink()
     with console("shop") as app_console:
         database = app_console.database(customers.shop)
-        dana = Actor("dana", f"during the backup; resume it after {_time(_PAUSED_H / 2)}")
+        dana = AuditActor("dana", f"during the backup; resume it after {_time(_PAUSED_H / 2)}")
         database.transact(lambda: set_paused(database.store.admin, "shop.bestsellers", True, dana))
     customers.browse(3_600)
     async with running(customers.shop, workers=False):
@@ -185,7 +185,7 @@ async def _until(db: sqlite3.Connection, condition: str) -> None:
         await asyncio.sleep(0.05)
 
 
-async def _day(customers: _Customers, db: sqlite3.Connection, say: Callable[[str], object]) -> None:
+async def _day(customers: _SimulatedCustomers, db: sqlite3.Connection, say: Callable[[str], object]) -> None:
     left = dict(_TROUBLES)
     for second in range(int(OPEN_HOURS * _HOUR_S)):
         customers.order(card="slow-bank" if second % 40 == 39 else "visa")

@@ -11,13 +11,13 @@ from urllib.parse import quote, urlsplit
 
 from bothends import NOT_DONE, NotDone, NotSent, Permanent
 
-__all__ = ["Wallet"]
+__all__ = ["PaymentGatewayClient"]
 
 TIMEOUT_S = 1.0
 _ANSWER_MAX = 64 * 1024
 
 
-class Wallet:
+class PaymentGatewayClient:
     """The demo's HTTP client for the payment gateway, with one connection per thread. ``url`` defaults to the environment
     variable ``DEMO_GATEWAY_URL``, which is read at the first call."""
 

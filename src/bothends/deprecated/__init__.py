@@ -18,7 +18,7 @@ __all__ = [
     "MOVED",
     "REPLACED",
     "TOOLS",
-    "Starred",
+    "DeprecatedStarImportName",
     "callers",
     "direct_user",
     "moved",
@@ -129,7 +129,7 @@ def successor(name: str) -> Any:
     return getattr(import_module(module), attribute)
 
 
-class Starred(str):
+class DeprecatedStarImportName(str):
     """A deprecated name in ``__all__``. ``import *`` imports it without a warning, since the program may never use it."""
 
     __slots__ = ()
@@ -137,7 +137,7 @@ class Starred(str):
 
 def starred(module: str) -> list[str]:
     """Returns the deprecated names of a module, for its ``__all__``."""
-    return [Starred(old.rpartition(".")[2]) for old in MOVED if old.rpartition(".")[0] == module]
+    return [DeprecatedStarImportName(old.rpartition(".")[2]) for old in MOVED if old.rpartition(".")[0] == module]
 
 
 def moved(module: str, name: str) -> Any:
@@ -147,6 +147,6 @@ def moved(module: str, name: str) -> Any:
     if old not in MOVED:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     # `from package import name` asks twice, first from importlib.
-    if direct_user() != "importlib" and not isinstance(name, Starred):
+    if direct_user() != "importlib" and not isinstance(name, DeprecatedStarImportName):
         warn(old)
     return successor(MOVED[old])

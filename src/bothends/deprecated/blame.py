@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from bothends.deprecated import REPLACED, warn
 
-__all__ = ["WithOldBlames"]
+__all__ = ["DeprecatedMembersEnumMeta"]
 
 T = TypeVar("T")
 
@@ -18,7 +18,7 @@ def _member(blames: Any, old: str) -> Any:
     return blames[REPLACED[f"Blame.{old}"].removeprefix("Blame.")]
 
 
-class WithOldBlames(enum.EnumType):
+class DeprecatedMembersEnumMeta(enum.EnumType):
     """The metaclass of ``Blame``. It resolves the deprecated members, with a warning, by attribute, by name and by value."""
 
     @property

@@ -41,7 +41,7 @@ def _equivalent_dataclass(struct: type[msgspec.Struct]) -> type:
     )
 
 
-class _AsOfDataclass:
+class _DataclassCompatAttribute:
     """A descriptor that gives a Struct a dataclass attribute, such as ``__dataclass_fields__``, with the value that a dataclass
     with the same fields would have. Warns when a program uses it through ``dataclasses``."""
 
@@ -86,7 +86,7 @@ def like_dataclass(struct: type[T]) -> type[T]:
     """Class decorator that makes a frozen msgspec Struct usable like a frozen dataclass, with ``dataclasses`` functions and
     pydantic."""
     for name in ("__dataclass_fields__", "__dataclass_params__"):
-        setattr(struct, name, _AsOfDataclass(name, f"{struct.__name__} as a dataclass"))
+        setattr(struct, name, _DataclassCompatAttribute(name, f"{struct.__name__} as a dataclass"))
     for name in ("__setattr__", "__delattr__"):
         setattr(struct, name, _refuse_change)
     setattr(struct, "__get_pydantic_core_schema__", classmethod(_pydantic_schema))  # noqa: B010

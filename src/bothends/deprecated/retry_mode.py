@@ -21,7 +21,7 @@ causes no warning."""
 _IN_PATTERNS = ("attempts", "first_s", "factor", "cap_s", "mode", "then", "crashes", "permanent", "transient")
 
 
-class _Mode:
+class _DeprecatedRetryMode:
     """The descriptor for ``Retry.mode``, which warns when a program reads or sets it."""
 
     def __get__(self, retry: object, owner: type) -> str:
@@ -48,6 +48,6 @@ def asks_to_block(retry: object) -> bool:
 def with_mode(retry: type[T]) -> type[T]:
     """Class decorator that makes the ``mode`` field of the Retry dataclass warn, and lets ``case Retry(...)`` match every field
     by position."""
-    setattr(retry, "mode", _Mode())  # noqa: B010
+    setattr(retry, "mode", _DeprecatedRetryMode())  # noqa: B010
     setattr(retry, "__match_args__", _IN_PATTERNS)  # noqa: B010
     return retry

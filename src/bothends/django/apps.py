@@ -24,9 +24,9 @@ class BothendsConfig(AppConfig):
         from bothends.django.conf import configured, project_service
         from bothends.django.hints import for_manage_py
 
-        register(checks.of_settings, "bothends")
-        register(checks.before_use, "bothends", Tags.database)
-        register(checks.of_servers, "bothends", Tags.database, deploy=True)
+        register(checks.check_settings, "bothends")
+        register(checks.check_before_database_use, "bothends", Tags.database)
+        register(checks.check_servers, "bothends", Tags.database, deploy=True)
         try:
             project_service()
         except ConfigError:

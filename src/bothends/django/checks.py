@@ -15,20 +15,20 @@ from bothends.django.conf import configured, project_service
 from bothends.errors import ConfigError, hint
 from bothends.stores.django_connections import may_fail_on_locks
 
-__all__ = ["before_use", "of_servers", "of_settings"]
+__all__ = ["check_before_database_use", "check_servers", "check_settings"]
 
 _LEVELS = {"error": checks.ERROR, "warning": checks.WARNING, "unknown": checks.INFO}
 _OUTAGE_S = 3 * 86_400
 """The longest outage that topics must outlast, in seconds. The same as the default of ``bothends doctor``."""
 
 
-def before_use(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
+def check_before_database_use(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
     """System check that reports configuration faults as errors, for the commands that name the databases they use: ``migrate``,
     ``test``, ``check --database`` and ``bothends``."""
     return list(_faults(checks.ERROR)) if databases else []
 
 
-def of_settings(**_: Any) -> list[checks.CheckMessage]:
+def check_settings(**_: Any) -> list[checks.CheckMessage]:
     """System check of the settings, run for every command. It reports faults only as warnings, since a build runs commands
     without its database and its secrets."""
     faults = list(_faults(checks.WARNING))
@@ -86,15 +86,15 @@ def _risky_settings() -> Iterator[checks.CheckMessage]:
         )
 
 
-def of_servers(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
+def check_servers(databases: Sequence[str] | None = None, **_: Any) -> list[checks.CheckMessage]:
     """System check that returns the findings of ``bothends doctor``. The id of each is ``bothends.`` followed by its rule."""
     if not databases or not _is_usable(_faults(checks.ERROR)) or configured().alias not in databases:
         return []
-    from bothends.admin.console import Console
+    from bothends.admin.console import AdminSession
     from bothends.admin.doctor import examine
     from bothends.app import observed
 
-    with closing(Console(observed(project_service()))) as console:
+    with closing(AdminSession(observed(project_service()))) as console:
         examined = examine(console, None, _OUTAGE_S)
     return [
         checks.CheckMessage(_LEVELS[risk.level], risk.what, hint(risk.fix), where, f"bothends.{risk.rule}")

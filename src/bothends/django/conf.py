@@ -18,13 +18,13 @@ from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.django_connections import own_broker, url_of
 
-__all__ = ["Configured", "configured", "database_url", "keeps_own_topics", "project_service"]
+__all__ = ["BothendsDjangoSettings", "configured", "database_url", "keeps_own_topics", "project_service"]
 
 _KEYS = {"SERVICE": str, "DATABASE": str, "BROKER": str, "OPTIONS": Mapping}
 _OPTIONS = inspect.signature(Service).parameters.keys() - {"name", "database", "broker", "session_factory"}
 
 
-class Configured(NamedTuple):
+class BothendsDjangoSettings(NamedTuple):
     """The validated contents of the Django setting ``BOTHENDS``."""
 
     service: str
@@ -35,7 +35,7 @@ class Configured(NamedTuple):
 
 
 @cache
-def configured() -> Configured:
+def configured() -> BothendsDjangoSettings:
     """Returns the setting ``BOTHENDS``, which is read once. Raises ConfigError."""
     setting = getattr(settings, "BOTHENDS", None)
     if not isinstance(setting, Mapping) or not setting.get("SERVICE"):
@@ -45,7 +45,7 @@ def configured() -> Configured:
             raise ConfigError(f"BOTHENDS has no key {key!r}; there are {', '.join(_KEYS)}")
         if value is not None and not isinstance(value, _KEYS[key]):
             raise ConfigError(f"BOTHENDS[{key!r}] is a {type(value).__name__}; give a {_KEYS[key].__name__}")
-    parsed = Configured(
+    parsed = BothendsDjangoSettings(
         setting["SERVICE"],
         setting.get("DATABASE") or DEFAULT_DB_ALIAS,
         setting.get("BROKER") or None,
@@ -62,7 +62,7 @@ def database_url(alias: str) -> str:
     return url_of(connections[alias])
 
 
-class _ProjectService(Service):
+class _DjangoProjectService(Service):
     """The Service of a Django project. It asks Django for the database and broker URLs at each access, since a test run
     switches to another database after start-up."""
 
@@ -93,16 +93,16 @@ class _ProjectService(Service):
 
     def _framework(self) -> object:
         """Returns the adapter through which the crash explorer uses Django's ORM."""
-        from bothends.django.crash_explorer import ExploredProject
+        from bothends.django.crash_explorer import DjangoExplorerAdapter
 
-        return ExploredProject(configured().alias)
+        return DjangoExplorerAdapter(configured().alias)
 
 
 @cache
 def project_service() -> Service:
     """Returns the one Service of the project. Raises ConfigError."""
     setting = configured()
-    service = _ProjectService(setting.service, broker=setting.broker, **setting.options)
+    service = _DjangoProjectService(setting.service, broker=setting.broker, **setting.options)
     service.orm = lambda consumer: orm_for(consumer, setting.alias)
     return service
 

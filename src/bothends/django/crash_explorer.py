@@ -14,11 +14,11 @@ from django.core.management import call_command
 from django.db import connections, transaction
 from django.utils.module_loading import module_has_submodule
 
-__all__ = ["ExploredProject"]
+__all__ = ["DjangoExplorerAdapter"]
 
 
-class ExploredProject:
-    """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.Framework``."""
+class DjangoExplorerAdapter:
+    """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.FrameworkAdapter``."""
 
     def __init__(self, alias: str) -> None:
         self._alias = alias

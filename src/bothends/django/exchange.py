@@ -5,7 +5,7 @@ from __future__ import annotations
 from django.core.handlers.asgi import ASGIRequest
 from django.http import HttpRequest, HttpResponse
 
-from bothends.endpoints.calls import Answer
+from bothends.endpoints.calls import ReplayableResponse
 
 
 def query_of(request: HttpRequest) -> bytes:
@@ -14,15 +14,15 @@ def query_of(request: HttpRequest) -> bytes:
     return query.encode("utf-8" if isinstance(request, ASGIRequest) else "latin-1")
 
 
-class _Located(HttpResponse):
+class _RedirectResponse(HttpResponse):
     @property
     def url(self) -> str:
         """The target of a redirect, where Django's test client and ``assertRedirects`` look for it."""
         return self["location"]
 
 
-def response_of(answer: Answer) -> HttpResponse:
-    response_class = _Located if any(name.lower() == b"location" for name, _ in answer.headers) else HttpResponse
+def response_of(answer: ReplayableResponse) -> HttpResponse:
+    response_class = _RedirectResponse if any(name.lower() == b"location" for name, _ in answer.headers) else HttpResponse
     response = response_class(answer.body, status=answer.status)
     del response["content-type"]
     for name, value in ((name.decode("latin-1"), value.decode("latin-1")) for name, value in answer.headers):

@@ -7,7 +7,7 @@ from functools import partial
 
 from django.db import DEFAULT_DB_ALIAS
 
-from bothends.core.command_texts import Command, rewritten
+from bothends.core.command_texts import MentionedCliCommand, rewritten
 
 __all__ = ["for_manage_py"]
 
@@ -18,7 +18,7 @@ def for_manage_py(service: str, alias: str, text: str) -> str:
     return rewritten(text, partial(_as_manage_py_command, service, alias))
 
 
-def _as_manage_py_command(service: str, alias: str, command: Command) -> Command:
+def _as_manage_py_command(service: str, alias: str, command: MentionedCliCommand) -> MentionedCliCommand:
     words = command.words
     for n in range(len(words) - 1):
         # the dashboard uses the service's name as the application's name

@@ -11,7 +11,7 @@ from typing import Any
 from django.db import connections
 from django.utils.functional import cached_property
 
-__all__ = ["Snapshot", "changed_ones_replaced"]
+__all__ = ["ConnectionAttributesSnapshot", "changed_ones_replaced"]
 
 _BOOKKEEPING = frozenset(
     {
@@ -42,7 +42,7 @@ _COPIED_DEPTH = 3
 """Levels of nested dicts that a snapshot copies: enough to reach the entries of ``settings_dict["OPTIONS"]``."""
 
 
-class Snapshot:
+class ConnectionAttributesSnapshot:
     """A copy of the attributes of a Django connection object, used to detect and undo later changes."""
 
     def __init__(self, connection: Any) -> None:
@@ -86,7 +86,7 @@ def changed_ones_replaced() -> Iterator[None]:
     Restoring their attributes would not be enough: unlike with the worker's connection, nothing resets their session at the
     server.
     """
-    watched = {connection: _Watched(connection) for connection in _own()}
+    watched = {connection: _ConnectionChangeWatcher(connection) for connection in _own()}
     try:
         yield
     finally:
@@ -97,13 +97,13 @@ def changed_ones_replaced() -> Iterator[None]:
                 connection.close()
 
 
-class _Watched:
+class _ConnectionChangeWatcher:
     """Detects changes to a Django connection object, ignoring those made by connecting and by the receivers of
     ``connection_created``."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
-        self._snapshot = Snapshot(connection)
+        self._snapshot = ConnectionAttributesSnapshot(connection)
         self._in_atomic_block = connection.in_atomic_block
         self._changed = False
         self._plain_connect = connection.connect
@@ -112,7 +112,7 @@ class _Watched:
     def _connect(self) -> None:
         self._changed = self._changed or self._snapshot.differs()
         self._plain_connect()
-        self._snapshot = Snapshot(self._connection)
+        self._snapshot = ConnectionAttributesSnapshot(self._connection)
 
     def end(self) -> bool:
         """Stops watching, and returns whether the connection object was changed."""

@@ -7,7 +7,7 @@ from typing import Any
 from django.db import models
 
 
-class _NoRows(models.Manager[Any]):
+class _EmptyQuerySetManager(models.Manager[Any]):
     """A model manager whose querysets are empty, so that ``dumpdata``, which also reads unmanaged models, does not query the
     missing table."""
 
@@ -17,7 +17,7 @@ class _NoRows(models.Manager[Any]):
 
 class Dashboard(models.Model):
     id: models.AutoField[int, int] = models.AutoField(primary_key=True)
-    objects = _NoRows()
+    objects = _EmptyQuerySetManager()
 
     class Meta:
         managed = False

@@ -1,4 +1,4 @@
-"""Implements the ``Orm`` interface for Django: while a handler runs, the service's database alias uses the worker's
+"""Implements the ``OrmAdapter`` interface for Django: while a handler runs, the service's database alias uses the worker's
 connection."""
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from django.urls import set_script_prefix
 
 from bothends.contexts import RUNNING
 from bothends.django.autocommit import new_connections
-from bothends.django.leftovers import Snapshot, changed_ones_replaced
+from bothends.django.leftovers import ConnectionAttributesSnapshot, changed_ones_replaced
 from bothends.errors import EffectNotAllowed
 from bothends.handling.running.django_writes import JUDGE, is_setting, is_write, warn
 from bothends.handling.running.handler_scope import HandlerScope
-from bothends.handling.running.orm import Orm
+from bothends.handling.running.orm import OrmAdapter
 from bothends.service import Consumer, name_of
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, lent, typed
@@ -56,7 +56,7 @@ transactions."""
 _log = logs.get("django")
 
 
-class _ThreadState(threading.local):
+class _ThreadConnectionState(threading.local):
     """Per-thread state of the connections that Django opens itself. They belong to a thread, and that thread runs the handlers
     of any consumer."""
 
@@ -66,7 +66,7 @@ class _ThreadState(threading.local):
     """Whether the thread holds ``_KEEPING``."""
 
 
-_THREAD = _ThreadState()
+_THREAD = _ThreadConnectionState()
 
 
 def _stop_keeping() -> None:
@@ -82,8 +82,8 @@ def _close_own_connections() -> None:
             connection.close()
 
 
-def orm_for(consumer: Consumer, alias: str) -> Orm:
-    return _Refusing() if consumer.is_async else DjangoOrm(consumer.name, alias)
+def orm_for(consumer: Consumer, alias: str) -> OrmAdapter:
+    return _AsyncHandlerOrmGuard() if consumer.is_async else DjangoOrm(consumer.name, alias)
 
 
 def after_transaction(callback: Callable[[], object]) -> None:
@@ -172,7 +172,7 @@ def _call(consumer: str, callback: Callable[[], object], pooled: str | None = No
     return True
 
 
-class Afterwards(NamedTuple):
+class AfterTransactionCallbacks(NamedTuple):
     """The callbacks that one handler run has registered, to be called when its transaction has ended."""
 
     on_commit: list[Callable[[], object]]
@@ -190,21 +190,21 @@ class Afterwards(NamedTuple):
             forget_session(connection)
 
 
-class DjangoOrm(Orm):
+class DjangoOrm(OrmAdapter):
     """Runs each handler as a view runs with ``ATOMIC_REQUESTS``, in the transaction that the worker has begun."""
 
     in_worker = True
     """False in a test harness, which does not report its dead letters."""
     _pooled = False
     _lent: Any = None
-    _clean: Snapshot
+    _clean: ConnectionAttributesSnapshot
     """The attributes of ``_lent`` as each run must find them."""
 
     def __init__(self, consumer: str, alias: str) -> None:
         self._consumer = consumer
         self._alias = alias
         self._block = transaction.Atomic(alias, savepoint=False, durable=False)
-        self._afterwards: list[Afterwards] = []
+        self._afterwards: list[AfterTransactionCallbacks] = []
         self._displaced: Any = None
         """Django's own connection object, kept here while the alias points to ``_lent``."""
 
@@ -238,7 +238,7 @@ class DjangoOrm(Orm):
 
     def _take(self, connection: Any) -> None:
         forget_session(connection)
-        self._lent, self._clean = connection, Snapshot(connection)
+        self._lent, self._clean = connection, ConnectionAttributesSnapshot(connection)
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         def run() -> None:
@@ -320,7 +320,7 @@ class DjangoOrm(Orm):
         def bound(callbacks: list[Callable[[], object]]) -> list[Callable[[], object]]:
             return [partial(context.run, _call, self._consumer, callback, pooled) for callback in callbacks]
 
-        self._afterwards.append(Afterwards(bound(on_commit), bound(always), self._clean.choices()))
+        self._afterwards.append(AfterTransactionCallbacks(bound(on_commit), bound(always), self._clean.choices()))
 
     def release(self) -> None:
         if self._lent is not None:
@@ -414,7 +414,7 @@ class DjangoOrm(Orm):
             )
 
 
-class _Refusing(Orm):
+class _AsyncHandlerOrmGuard(OrmAdapter):
     """Refuses the use of Django's ORM in ``async def`` handlers, since Django has no asynchronous transactions."""
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:

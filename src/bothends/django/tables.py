@@ -14,7 +14,7 @@ from bothends.stores.django_connections import DjangoExecutor, dialect_of
 __all__ = ["migrate"]
 
 
-class _Migrating(DjangoExecutor):
+class _DjangoMigrationExecutor(DjangoExecutor):
     """Adapts a Django connection for ``schema.apply``, with transactions implemented by ``atomic()``."""
 
     _block: Any = None
@@ -38,4 +38,4 @@ def migrate(connection: Any, version: int | None = None) -> None:
     """Migrates the tables of bothends to ``version``, by default the newest, if ``connection`` has the service's alias."""
     if connection.alias == configured().alias:
         store = open_store(f"{dialect_of(connection)}://", project_service().schema)
-        schema.apply(store, version, connection=cast("Connection", _Migrating(connection)))
+        schema.apply(store, version, connection=cast("Connection", _DjangoMigrationExecutor(connection)))

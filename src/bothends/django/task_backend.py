@@ -16,11 +16,11 @@ from bothends.contexts import Context
 from bothends.django import task_bands, task_logging, task_modules, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service
-from bothends.django.task_calls import SentCall, TaskCall, arg_names, extras_of, plain
+from bothends.django.task_calls import EnqueuedTaskCall, TaskCall, arg_names, extras_of, plain
 from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
 from bothends.django.task_limits import read_argument
 from bothends.django.task_on_dead import call_on_dead
-from bothends.django.task_options import BackendOptions, TaskOptions
+from bothends.django.task_options import TaskBackendOptions, TaskOptions
 from bothends.django.task_runs import TaskRun, find_cancelled
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.message import Message
@@ -45,8 +45,8 @@ class Backend(BaseTaskBackend):
         self.supports_get_result = isinstance(self.options, Mapping) and self.options.get("results") is True
 
     @cached_property
-    def _options(self) -> BackendOptions:
-        return BackendOptions(self.alias, self.options)
+    def _options(self) -> TaskBackendOptions:
+        return TaskBackendOptions(self.alias, self.options)
 
     def declare_queues(self) -> None:
         """Declares the consumer ``tasks.<queue>`` for each queue. Raises ConfigError for wrong ``QUEUES`` and ``OPTIONS``."""
@@ -132,13 +132,15 @@ class Backend(BaseTaskBackend):
         if not self.supports_get_result:
             raise NotImplementedError(f"TASKS[{self.alias!r}] stores no calls; add 'results': True to its OPTIONS")
 
-    def _call(self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[TaskResult[Any], SentCall]:
+    def _call(
+        self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+    ) -> tuple[TaskResult[Any], EnqueuedTaskCall]:
         declared = task_modules.loaded(task.module_path, Task)
         if declared is None or declared.func is not task.func or task.func.__module__ == "__main__":
             raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
         try:
             result = task_results.ready(task, "", args, kwargs, backend=self.alias)
-            return result, SentCall(
+            return result, EnqueuedTaskCall(
                 task.module_path,
                 plain(result.args),
                 plain(result.kwargs),
@@ -177,7 +179,7 @@ class Backend(BaseTaskBackend):
         """Makes the consumer choose the handler for each task call by that task's options, such as timeout, retry policy and
         limits."""
         [(type_, declared)] = consumer.handlers.items()
-        common = replace(declared, after_dead=task_logging.given_up)
+        common = replace(declared, after_dead=task_logging.report_dead_task)
 
         @cache
         def handler(options: TaskOptions, is_async: bool) -> Handler:

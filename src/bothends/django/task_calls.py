@@ -16,7 +16,7 @@ from bothends.errors import Undecodable
 from bothends.events import event
 from bothends.message import Message
 
-__all__ = ["Extras", "SentCall", "TaskCall", "arg_names", "extras_of", "plain"]
+__all__ = ["TaskCallExtras", "EnqueuedTaskCall", "TaskCall", "arg_names", "extras_of", "plain"]
 
 
 @event("django.task")
@@ -31,7 +31,7 @@ class TaskCall:
 
 @event("django.task")
 @dataclass(frozen=True)
-class SentCall(TaskCall):
+class EnqueuedTaskCall(TaskCall):
     """A task call as it is enqueued, with fields that a message may lack, and that workers of earlier releases do not read.
 
     These fields are therefore not part of the event's contract, which projects keep as a file. All but ``arg_names`` are
@@ -46,7 +46,7 @@ class SentCall(TaskCall):
     has_result: bool
 
 
-class Extras(msgspec.Struct, frozen=True):
+class TaskCallExtras(msgspec.Struct, frozen=True):
     """The optional fields of an ``EnqueuedTaskCall``, which a worker decodes separately from the ``TaskCall``."""
 
     priority: int = 0
@@ -56,17 +56,17 @@ class Extras(msgspec.Struct, frozen=True):
     """Whether the call has a row in ``tasks``."""
 
 
-_EXTRAS = msgspec.json.Decoder(Extras)
+_EXTRAS = msgspec.json.Decoder(TaskCallExtras)
 
 
-def extras_of(message: Message) -> Extras:
+def extras_of(message: Message) -> TaskCallExtras:
     """Decodes the optional fields of a task call from a message. Raises Undecodable if a field has the wrong type."""
     try:
         return _EXTRAS.decode(message.body or b"{}")
     except msgspec.ValidationError as error:
         raise Undecodable(f"the call of a task has a wrong field: {error}", reason="schema") from None
     except msgspec.DecodeError:  # another program's body, which only the event's codec reads
-        return Extras()
+        return TaskCallExtras()
 
 
 def arg_names(task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[str]:

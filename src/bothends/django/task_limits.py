@@ -17,11 +17,11 @@ from bothends.message import Message
 __all__ = ["find_unknown_parameters", "read_argument"]
 
 
-class _Names(msgspec.Struct):
+class _TaskArgumentNames(msgspec.Struct):
     arg_names: list[str] = []
 
 
-_NAMES = msgspec.json.Decoder(_Names)
+_NAMES = msgspec.json.Decoder(_TaskArgumentNames)
 
 
 def read_argument(call: TaskCall, message: Message, by: By) -> object:

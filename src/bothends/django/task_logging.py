@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from django.db import connections
 
-from bothends.core.consuming import Failure
+from bothends.core.consuming import FailureDecision
 from bothends.core.message_names import message_name
 from bothends.core.thread_context import empty_context
 from bothends.django.task_interface import signals
@@ -30,7 +30,7 @@ from bothends.stores import Store, notices
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
-__all__ = ["signalling", "given_up"]
+__all__ = ["signalling", "report_dead_task"]
 
 _WITHIN_S, _CAUSES_MAX = 3600.0, 20
 _ASK_AGAIN_S = 60.0
@@ -65,25 +65,25 @@ def _as_warning(record: logging.LogRecord) -> bool:
 signals.logger.addFilter(_as_warning)
 
 
-class _Death(NamedTuple):
+class _DeadLetteredTask(NamedTuple):
     store: Store
     message: Message
-    failure: Failure
+    failure: FailureDecision
 
 
-class _Reporter:
+class _DeadTaskReporter:
     """Logs the errors for dead tasks on a background thread, since a mail server can block its caller for ever. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._asked_at: dict[str, float] = {}
-        self._waiting: queue.SimpleQueue[_Death] = queue.SimpleQueue()
+        self._waiting: queue.SimpleQueue[_DeadLetteredTask] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
         """The background thread, which runs only while reports are waiting."""
         self._began_at = math.inf
         """When the background thread began its current report (monotonic seconds)."""
 
-    def add(self, death: _Death) -> None:
+    def add(self, death: _DeadLetteredTask) -> None:
         now = time.monotonic()
         cause = death.failure.fingerprint
         with self._lock:
@@ -146,7 +146,7 @@ def _closing_connections() -> Iterator[None]:
         connections.close_all()
 
 
-def _is_first(death: _Death) -> bool:
+def _is_first(death: _DeadLetteredTask) -> bool:
     store = death.store
     try:
         with closing(store.connect(name="bothends notices")) as connection:
@@ -156,15 +156,15 @@ def _is_first(death: _Death) -> bool:
         return True
 
 
-def _note_told(death: _Death) -> None:
+def _note_told(death: _DeadLetteredTask) -> None:
     try:
         with closing(death.store.connect(name="bothends notices")) as connection:
-            run(notices.told(death.store.admin, death.failure.fingerprint), connection)
+            run(notices.mark_notified(death.store.admin, death.failure.fingerprint), connection)
     except Exception as error:  # the cause may get another mail
         _log.debug("notice_not_noted", error=error)
 
 
-def _report(death: _Death) -> None:
+def _report(death: _DeadLetteredTask) -> None:
     """Logs the error for a dead task, using the dead letter's redacted texts. The log message becomes the mail's subject, and
     the traceback goes into its body."""
     failure = death.failure
@@ -186,11 +186,11 @@ def _report(death: _Death) -> None:
     logger.handle(record)
 
 
-_reporter = _Reporter()
+_reporter = _DeadTaskReporter()
 atexit.register(_reporter.finish)
 
 
-def given_up(store: Store, message: Message, failure: Failure) -> None:
+def report_dead_task(store: Store, message: Message, failure: FailureDecision) -> None:
     """Queues the error report for a task that has become a dead letter. It is the ``after_dead`` hook of each task queue."""
     if signals.logger.isEnabledFor(logging.ERROR):
-        _reporter.add(_Death(store, message, failure))
+        _reporter.add(_DeadLetteredTask(store, message, failure))

@@ -16,7 +16,7 @@ from bothends.django.task_limits import find_unknown_parameters
 from bothends.errors import ConfigError
 from bothends.service.handlers import TASK_TIMEOUT_S
 
-__all__ = ["BackendOptions", "TaskOptions"]
+__all__ = ["TaskBackendOptions", "TaskOptions"]
 
 _TIMEOUT_MAX_S = 86_400
 _KEEP_MIN, _KEEP_MAX = timedelta(minutes=1), timedelta(days=3_650)
@@ -69,7 +69,7 @@ class TaskOptions:
         return tuple(map(_error_class, self.ignore))
 
 
-class BackendOptions:
+class TaskBackendOptions:
     """The validated ``OPTIONS`` of the Django tasks backend ``alias``. Raises ConfigError for invalid options, and imports
     nothing."""
 

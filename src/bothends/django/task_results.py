@@ -15,17 +15,17 @@ from django.conf import settings
 from django.db import connections, transaction
 from django.utils import timezone
 
-from bothends.core.start_markers import goes_on
+from bothends.core.start_markers import is_run_in_progress
 from bothends.django import task_modules
 from bothends.django.conf import configured, project_service
 from bothends.django.orm import HANDLER, is_before_begin, within_transaction
-from bothends.django.task_calls import SentCall
+from bothends.django.task_calls import EnqueuedTaskCall
 from bothends.django.task_interface import Task, TaskError, TaskResult, TaskResultDoesNotExist, TaskResultStatus
 from bothends.outbox import AddOptions
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import join
 from bothends.stores.common import tasks
-from bothends.stores.common.running import Begun
+from bothends.stores.common.running import HandlerRunInProgress
 from bothends.stores.django_connections import dialect_of, in_transaction
 from bothends.stores.steps import Sql, Steps
 
@@ -75,7 +75,7 @@ def callers_transaction() -> Iterator[bool]:
         yield is_own
 
 
-def unique_key(topic: str, call: SentCall) -> bytes:
+def unique_key(topic: str, call: EnqueuedTaskCall) -> bytes:
     named = [project_service().source, topic, call.task, call.args, call.kwargs]
     return hashlib.sha256(json.dumps(named, sort_keys=True, default=repr).encode()).digest()
 
@@ -86,10 +86,12 @@ def joined(task: Task[..., Any], key: bytes, *, in_turn: bool) -> TaskResult[Any
     if is_before_begin():  # without a transaction, nothing could keep that call from starting
         return None
     row = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task), in_turn=in_turn))
-    return None if row is None else _result(task, row, tasks.Progress())
+    return None if row is None else _result(task, row, tasks.TaskCallProgress())
 
 
-def store_with_event(result: TaskResult[Any], call: SentCall, added: AddOptions, *, keep: timedelta) -> TaskResult[Any] | None:
+def store_with_event(
+    result: TaskResult[Any], call: EnqueuedTaskCall, added: AddOptions, *, keep: timedelta
+) -> TaskResult[Any] | None:
     """Adds a task call's event and its result row in one SQL statement, which needs no transaction around it. Returns None, and
     does nothing, where that is impossible."""
     if HANDLER.get() is not None or not _store(dialect_of(connections[configured().alias])).dialect.inserts_in_with:
@@ -102,7 +104,7 @@ def store_with_event(result: TaskResult[Any], call: SentCall, added: AddOptions,
 
 
 def store(
-    result: TaskResult[Any], call: SentCall, topic: str, *, key: bytes | None, keep: timedelta, event: Sql | None = None
+    result: TaskResult[Any], call: EnqueuedTaskCall, topic: str, *, key: bytes | None, keep: timedelta, event: Sql | None = None
 ) -> None:
     """Inserts the result row of a task call in the caller's transaction. ``event`` is as in ``tasks.add``."""
     service = project_service()
@@ -115,7 +117,7 @@ def store(
         "run_after": _text(task.run_after),
         "enqueued_at": _text(result.enqueued_at),
     }
-    row = tasks.Call(result.id, service.source, f"{service.name}.tasks.{task.queue_name}", topic, json.dumps(text))
+    row = tasks.TaskCallRow(result.id, service.source, f"{service.name}.tasks.{task.queue_name}", topic, json.dumps(text))
     add = partial(tasks.add, call=row, unique_key=key, after_s=_after_s(task), keep_s=keep.total_seconds(), event=event)
     within_transaction(lambda: _run(lambda store: add(store.admin)))
 
@@ -136,8 +138,8 @@ def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], f
     return replace(_result(task, row, running), status=TaskResultStatus.RUNNING)
 
 
-def _is_still_running(marker: Begun, longest_s: float) -> bool:
-    return goes_on(
+def _is_still_running(marker: HandlerRunInProgress, longest_s: float) -> bool:
+    return is_run_in_progress(
         worker_lives=marker.worker_lives, names_call=True, handled=marker.handled, age_s=marker.age_s, longest_s=longest_s
     )
 
@@ -154,7 +156,7 @@ def cancel(queues: set[str], id: object) -> bool:
         return _run(lambda store: tasks.cancel(store, source, known, at=now_text()))
 
 
-def _result(task: Task[..., Any], row: tasks.Call, progress: tasks.Progress) -> TaskResult[Any]:
+def _result(task: Task[..., Any], row: tasks.TaskCallRow, progress: tasks.TaskCallProgress) -> TaskResult[Any]:
     call = json.loads(row.call)
     failed = list(progress.history)
     # The history keeps only the first failed run and the latest ones, so fill the gap with empty entries.
@@ -195,7 +197,7 @@ def worker_id(process: str) -> str:
     return ":".join([host, *rest.split(":")[1:2]])
 
 
-def _queue_of(row: tasks.Call) -> str:
+def _queue_of(row: tasks.TaskCallRow) -> str:
     return row.consumer.removeprefix(f"{project_service().name}.tasks.")
 
 

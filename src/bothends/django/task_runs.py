@@ -22,7 +22,7 @@ from bothends.core.consuming import class_path
 from bothends.django import task_logging, task_modules
 from bothends.django.conf import configured
 from bothends.django.orm import ORM, after_transaction, refuse_broken
-from bothends.django.task_calls import Extras, TaskCall, extras_of
+from bothends.django.task_calls import TaskCall, TaskCallExtras, extras_of
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import in_order, now_text, ready, worker_id
@@ -56,7 +56,7 @@ class TaskRun:
     """One attempt to run a Django task, inside the handler of its queue. ``sender`` is the backend's class, which sends the
     signals."""
 
-    def __init__(self, sender: type, options: TaskOptions, extras: Extras) -> None:
+    def __init__(self, sender: type, options: TaskOptions, extras: TaskCallExtras) -> None:
         self._sender = sender
         self._options = options
         self._extras = extras
@@ -148,7 +148,7 @@ class TaskRun:
         delivery = self._delivery
         if self._extras.has_result:
             history = failed_runs(delivery.history)
-            _store(self._scope, tasks.Progress("succeeded", delivery.attempts, history, self._run, finished_at, value))
+            _store(self._scope, tasks.TaskCallProgress("succeeded", delivery.attempts, history, self._run, finished_at, value))
         done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=self._end(finished_at))
         object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
         transaction.on_commit(lambda: self._finished(done), using=self._alias)
@@ -162,7 +162,7 @@ class TaskRun:
             signals.task_finished.send_robust(self._sender, task_result=result)
 
 
-def _store(scope: HandlerScope, progress: tasks.Progress | None) -> None:
+def _store(scope: HandlerScope, progress: tasks.TaskCallProgress | None) -> None:
     """Stores the outcome of a task call in the handler's transaction, so that it commits with the inbox row."""
     if not scope.begun:
         scope.begin()

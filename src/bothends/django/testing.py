@@ -8,11 +8,11 @@ from typing import Any, NoReturn, Self
 from asgiref.sync import sync_to_async
 
 from bothends.django.conf import project_service
-from bothends.django.testing_stage import DjangoStage
+from bothends.django.testing_stage import DjangoTestEnvironment
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.testing import harness
-from bothends.testing.http import Answering
+from bothends.testing.http import FakeHttpServer
 
 __all__ = ["Harness"]
 
@@ -31,14 +31,14 @@ class Harness(harness.Harness):
         self,
         *,
         resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (),
+        servers: Sequence[str | FakeHttpServer] = (),
         deliver_twice: bool = False,
         guard: bool = True,
     ) -> None:
         super().__init__(project_service(), resources=resources, servers=servers, deliver_twice=deliver_twice, guard=guard)
 
-    def _new_stage(self) -> DjangoStage:
-        return DjangoStage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
+    def _new_stage(self) -> DjangoTestEnvironment:
+        return DjangoTestEnvironment(self._services, self._urls, self._resources, self._servers, guard=self._guard)
 
     async def __aenter__(self) -> Self:
         return await sync_to_async(self.__enter__)()

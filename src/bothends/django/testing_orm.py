@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 from django.db import DatabaseError, connections, transaction
 
 from bothends.contexts import RUNNING
-from bothends.django.leftovers import Snapshot
+from bothends.django.leftovers import ConnectionAttributesSnapshot
 from bothends.django.orm import DjangoOrm, call_after_commit
 from bothends.django.threads import other_threads_watched
 from bothends.errors import EffectNotAllowed
@@ -23,10 +23,10 @@ from bothends.handling.running.handler_scope import HandlerScope
 from bothends.stores import open_store, steps
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import DjangoExecutor, dialect_of, forget_session
-from bothends.stores.django_tests import InnerTransaction, borrowed, kept_open
-from bothends.stores.guard import Phase, guard_of
+from bothends.stores.django_tests import NestedTestTransaction, borrowed, kept_open
+from bothends.stores.guard import ConnectionGuardPhase, guard_of
 
-__all__ = ["BorrowingOrm"]
+__all__ = ["DjangoTestConnectionOrm"]
 
 T = TypeVar("T")
 _SAVEPOINTS = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.I)
@@ -34,7 +34,7 @@ _ENDS = re.compile(r"\s*(commit|end|rollback|abort)\b", re.I)
 _CALLBACKS_MAX = 100_000
 
 
-class BorrowingOrm(DjangoOrm):
+class DjangoTestConnectionOrm(DjangoOrm):
     """Runs handlers by the rules of ``DjangoOrm``, but on the Django connection of a test, which is given as ``own``."""
 
     in_worker = False
@@ -42,7 +42,7 @@ class BorrowingOrm(DjangoOrm):
     def __init__(self, consumer: str, own: Any) -> None:
         super().__init__(consumer, own.alias)
         self._own = own
-        self._transaction: InnerTransaction | None = None
+        self._transaction: NestedTestTransaction | None = None
         self._keeping_open = ExitStack()
 
     def attach(self, driver: object) -> None:
@@ -51,7 +51,7 @@ class BorrowingOrm(DjangoOrm):
 
     def enter(self) -> None:
         if self._transaction is None:
-            self._transaction = InnerTransaction(self._own)
+            self._transaction = NestedTestTransaction(self._own)
 
     def around(self, call: Callable[[], Any], ctx: object) -> Callable[[], Any]:
         connection = borrowed(self._own)
@@ -129,7 +129,7 @@ class BorrowingOrm(DjangoOrm):
         if ended is not None:
             ended.end(committed=committed)
         for run in runs:
-            before = Snapshot(self._own)
+            before = ConnectionAttributesSnapshot(self._own)
             run.choose(self._own)
             try:
                 self._call_all(deque(run.due(committed=committed)))
@@ -165,13 +165,13 @@ class BorrowingOrm(DjangoOrm):
         guard = self._guard
         text = sql if isinstance(sql, str) else ""
         guard.admit()
-        if guard.phase is Phase.OUTSIDE and text and is_write(text):
+        if guard.phase is ConnectionGuardPhase.OUTSIDE and text and is_write(text):
             raise EffectNotAllowed("a handler writes within ctx.reading(); write after ctx.begin()")
         savepoint = _SAVEPOINTS.match(text)
         if not savepoint and (ends := _ENDS.match(text)):
             guard.refuse(f"sent {ends[1].upper()}")
         result = execute(sql, *rest)
-        if savepoint and guard.phase is Phase.HANDLER:
+        if savepoint and guard.phase is ConnectionGuardPhase.HANDLER:
             self._worker.execute(text)
         return result
 

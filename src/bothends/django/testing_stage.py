@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from django.db import connections
 
 from bothends.django.conf import configured
-from bothends.django.testing_orm import BorrowingOrm
+from bothends.django.testing_orm import DjangoTestConnectionOrm
 from bothends.errors import ConfigError
 from bothends.stores import open_store
 from bothends.stores.common import tasks
@@ -18,14 +18,14 @@ from bothends.stores.steps import Steps, run
 from bothends.testing.clock import clock_forward, forget_expired
 from bothends.testing.relay_driver import take_events
 from bothends.testing.snapshots import Snapshot, snapshot
-from bothends.testing.stage import Stage
+from bothends.testing.stage import HarnessEnvironment
 
-__all__ = ["DjangoStage"]
+__all__ = ["DjangoTestEnvironment"]
 
 T = TypeVar("T")
 
 
-class DjangoStage(Stage):
+class DjangoTestEnvironment(HarnessEnvironment):
     """Runs the Django project's service for one test. Only the thread that opens it may use it, as with Django's connection."""
 
     def _admit(self) -> list[str]:
@@ -45,7 +45,9 @@ class DjangoStage(Stage):
         real = service.orm
         assert real is not None
         self._kept.callback(setattr, service, "orm", real)
-        service.orm = lambda consumer: real(consumer) if consumer.is_async else BorrowingOrm(consumer.name, connection)
+        service.orm = lambda consumer: (
+            real(consumer) if consumer.is_async else DjangoTestConnectionOrm(consumer.name, connection)
+        )
         super()._open(resources)
 
     def publish(self) -> bool:

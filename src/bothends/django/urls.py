@@ -17,10 +17,10 @@ from bothends.django.conf import project_service
 from bothends.django.exchange import query_of, response_of
 from bothends.errors import ConfigError
 from bothends.web import User
-from bothends.web.hosted import Hosted
+from bothends.web.hosted import SyncDashboardAdapter
 from bothends.web.inputs import REQUEST_MAX
 
-_hosted = Hosted(lambda: observed(project_service()))
+_hosted = SyncDashboardAdapter(lambda: observed(project_service()))
 
 
 @csrf_protect  # also in a project without that middleware

@@ -18,7 +18,7 @@ from django.http import HttpRequest, HttpResponseBase, RawPostDataException
 from bothends.django.conf import configured, project_service
 from bothends.django.exchange import query_of, response_of
 from bothends.endpoints import http_calls
-from bothends.endpoints.calls import KEY, Answer, Call, Caller, Refused
+from bothends.endpoints.calls import KEY, Caller, IdempotentCall, ReplayableResponse, RequestRefused
 from bothends.errors import ConfigError, HandlerEndedTransaction
 
 __all__ = ["idempotent"]
@@ -76,7 +76,7 @@ def idempotent(
                     keep=keep,
                 )
                 return _run(request, call, partial(view, request, *arguments, **named))
-            except Refused as refused:
+            except RequestRefused as refused:
                 return response_of(http_calls.problem(refused))
 
         return cast("View", once)
@@ -100,7 +100,7 @@ def _fingerprint(request: HttpRequest, limit: int) -> list[str]:
         body = request.body
         size = len(body)
     except RequestDataTooBig as error:
-        raise Refused(413, "Send a smaller body.") from error
+        raise RequestRefused(413, "Send a smaller body.") from error
     except RawPostDataException:
         if request.content_type != "multipart/form-data" or not (request.POST or request.FILES):
             raise
@@ -126,7 +126,7 @@ def _parsed_form(request: HttpRequest) -> tuple[bytes, int]:
     return json.dumps(parts).encode(), size
 
 
-def _run(request: HttpRequest, call: Call, view: Callable[[], Any]) -> HttpResponseBase:
+def _run(request: HttpRequest, call: IdempotentCall, view: Callable[[], Any]) -> HttpResponseBase:
     if getattr(request, _RUNNING, False):
         raise ConfigError("this request has its transaction already: use idempotent() once for each view")
     alias = configured().alias
@@ -162,7 +162,7 @@ def _rendered(response: Any) -> HttpResponseBase:
     return response
 
 
-def _answer(response: Any) -> Answer:
+def _answer(response: Any) -> ReplayableResponse:
     """Reads the whole response. A stream is read here, within the transaction, and is then sent from memory."""
     if getattr(response, "is_async", False):
         raise ConfigError(_ASYNC)
@@ -174,4 +174,4 @@ def _answer(response: Any) -> Answer:
     if response.streaming:
         response.streaming_content = [bytes(body)]
     headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in response.items()]
-    return Answer(int(response.status_code), headers, bytes(body))
+    return ReplayableResponse(int(response.status_code), headers, bytes(body))

@@ -26,7 +26,7 @@ _tasks: set[asyncio.Task[Any]] = set()
 
 
 @dataclass(frozen=True)
-class Answer:
+class ReplayableResponse:
     """An HTTP or gRPC response that is stored and replayed to retries. It is stored as JSON, so a new field needs a default."""
 
     status: int
@@ -34,7 +34,7 @@ class Answer:
     body: bytes
 
 
-class Refused(Exception):
+class RequestRefused(Exception):
     """An idempotent request is rejected without running. ``status`` is the HTTP status, and the message is meant for the
     client."""
 
@@ -43,11 +43,11 @@ class Refused(Exception):
         self.status = status
 
 
-class RollBack(Exception):
+class RollBackRequestTransaction(Exception):
     """Raised to leave a transaction's ``with`` block without committing, when the response reports a failure."""
 
 
-class Call:
+class IdempotentCall:
     """An HTTP or gRPC request with an idempotency key, and the inbox row that deduplicates it. Keys are scoped by ``caller``
     and ``target``, so the same key from another user or for another endpoint is a different request."""
 
@@ -68,33 +68,35 @@ class Call:
                 f"this {type(caller).__name__} is not. Use a constant only if all clients may read each other's answers"
             )
         if len(keys) != 1 or not _VALID_KEY.fullmatch(keys[0]):
-            raise Refused(400, "Send one Idempotency-Key of 1 to 255 ASCII characters, and the same one with each retry.")
+            raise RequestRefused(
+                400, "Send one Idempotency-Key of 1 to 255 ASCII characters, and the same one with each retry."
+            )
         source = sha256(json.dumps([str(caller), target]).encode()).hexdigest()
         self._row: dict[str, Any] = {"consumer": consumer, "source": source, "id": keys[0]}
         self._inbox = inbox
         self._request = request
         self._keep = keep
 
-    def claim(self, tx: Any) -> Answer | None:
+    def claim(self, tx: Any) -> ReplayableResponse | None:
         """Inserts the request's inbox row in ``tx``. Returns None if the request is new and must run, or the stored response if
         it is a retry. Raises ``RequestRefused`` if the key is in use or cannot be replayed."""
         with _refusing():
             if self._inbox.add(tx, **self._row, body=self._request, keep=self._keep, wait=False):
                 return None
-            return self._inbox.result(tx, **self._row, type=Answer)
+            return self._inbox.result(tx, **self._row, type=ReplayableResponse)
 
-    async def claim_async(self, tx: Any) -> Answer | None:
+    async def claim_async(self, tx: Any) -> ReplayableResponse | None:
         with _refusing():
             if await self._inbox.add_async(tx, **self._row, body=self._request, keep=self._keep, wait=False):
                 return None
-            return await self._inbox.result_async(tx, **self._row, type=Answer)
+            return await self._inbox.result_async(tx, **self._row, type=ReplayableResponse)
 
-    def store(self, tx: Any, answer: Answer) -> None:
+    def store(self, tx: Any, answer: ReplayableResponse) -> None:
         """Stores the response in the request's inbox row. Fails if the transaction of ``claim`` was rolled back, so that a
         false success is never sent."""
         self._inbox.set_result(tx, **self._row, result=answer)
 
-    async def store_async(self, tx: Any, answer: Answer) -> None:
+    async def store_async(self, tx: Any, answer: ReplayableResponse) -> None:
         await self._inbox.set_result_async(tx, **self._row, result=answer)
 
 
@@ -103,18 +105,22 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except InProgress as error:
-        raise Refused(409, "The first request with this Idempotency-Key is still running. Retry with the same key.") from error
+        raise RequestRefused(
+            409, "The first request with this Idempotency-Key is still running. Retry with the same key."
+        ) from error
     except PayloadConflict as error:
-        raise Refused(422, "This Idempotency-Key was used for another request. Give each request its own key.") from error
+        raise RequestRefused(
+            422, "This Idempotency-Key was used for another request. Give each request its own key."
+        ) from error
     except NoResult as error:
-        raise Refused(
+        raise RequestRefused(
             500,
             "The first request with this Idempotency-Key took effect, but the application committed before its answer "
             "was stored. Do not repeat it with a new key.",
         ) from error
 
 
-def retire(begin: object, tx: Any) -> None:
+def disable_autobegin(begin: object, tx: Any) -> None:
     """Turns off autobegin on a session from ``sessionmaker.begin``, so that using it later cannot start a transaction that
     nothing would commit. A session or connection from any other ``begin`` may be shared, so it is left unchanged."""
     session = getattr(tx, "sync_session", tx)

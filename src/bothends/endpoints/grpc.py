@@ -12,10 +12,20 @@ from hashlib import sha256
 from typing import Any
 from uuid import UUID
 
-from bothends.endpoints.calls import KEY, REPLAYED, Answer, Call, Refused, RollBack, outcome, retire, start
+from bothends.endpoints.calls import (
+    KEY,
+    REPLAYED,
+    IdempotentCall,
+    ReplayableResponse,
+    RequestRefused,
+    RollBackRequestTransaction,
+    disable_autobegin,
+    outcome,
+    start,
+)
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
-from bothends.stores.begins import Strict, check_begin, check_commits
+from bothends.stores.begins import NonSuppressingContextManager, check_begin, check_commits
 from bothends.telemetry import logs
 
 try:
@@ -50,7 +60,7 @@ def current_transaction() -> Any:
     return held[0]
 
 
-class _Interceptor:
+class _IdempotencyInterceptorBase:
     """The shared base of the synchronous and asynchronous gRPC idempotency interceptors."""
 
     _warned = False
@@ -84,7 +94,7 @@ class _Interceptor:
             raise ConfigError(f"{method} streams, and only a single answer can be stored: remove it from methods=")
         return grpc.unary_unary_rpc_method_handler(partial(run, method, handler), handler.request_deserializer)
 
-    def _call(self, method: str, caller: object, request: Any, context: Any) -> Call:
+    def _call(self, method: str, caller: object, request: Any, context: Any) -> IdempotentCall:
         if not self._warned and isinstance(caller, str) and caller.startswith(("ipv4:", "ipv6:")) and caller == context.peer():
             self._warned = True
             _log.warning(
@@ -99,10 +109,12 @@ class _Interceptor:
             keys = [_text(self._key(request))]
         if hasattr(request, "SerializeToString"):  # not the received bytes, in which a map's entries come in any order
             request = sha256(request.SerializeToString(deterministic=True)).hexdigest()
-        return Call(self._service.inbox, "grpc", caller=caller, target=method, keys=keys, request=request, keep=self._keep)
+        return IdempotentCall(
+            self._service.inbox, "grpc", caller=caller, target=method, keys=keys, request=request, keep=self._keep
+        )
 
 
-class IdempotencyInterceptor(_Interceptor, grpc.ServerInterceptor):
+class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor):
     """Runs methods of a ``grpc.server`` once per key, and gives each retry the first answer with its trailing metadata.
 
     A status other than OK rolls back, so that a retry runs again. A method goes on after its caller's deadline. List this
@@ -129,16 +141,16 @@ class IdempotencyInterceptor(_Interceptor, grpc.ServerInterceptor):
     def _run(self, method: str, handler: Any, request: Any, context: Any) -> Any:
         try:
             call = self._call(method, self._caller(context), request, context)
-            with Strict(block := self._begin()) as tx, _providing(self._begin, tx):
+            with NonSuppressingContextManager(block := self._begin()) as tx, _providing(self._begin, tx):
                 check_commits(block)
                 if (stored := call.claim(tx)) is not None:
                     return _replay(stored, context)
                 answer = _answer(handler, handler.unary_unary(request, context), context)
                 call.store(tx, answer)
                 return answer.body
-        except Refused as refused:
+        except RequestRefused as refused:
             context.abort(_CODES[refused.status], str(refused))
-        except RollBack:
+        except RollBackRequestTransaction:
             return b""  # the context has the status
         except Exception:
             if context.code() is grpc.StatusCode.OK:  # set by the method; this server would send it although the commit failed
@@ -146,7 +158,7 @@ class IdempotencyInterceptor(_Interceptor, grpc.ServerInterceptor):
             raise
 
 
-class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
+class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerInterceptor):
     """Does the same for ``async def`` methods of a ``grpc.aio.server``, with the parameters of ``IdempotencyInterceptor``
     and its ConfigError. ``begin`` must be asynchronous, and ``caller`` may be."""
 
@@ -163,7 +175,7 @@ class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
         try:
             caller = self._caller(context)
             call = self._call(method, await caller if inspect.isawaitable(caller) else caller, request, context)
-            async with Strict(block := self._begin()) as tx:
+            async with NonSuppressingContextManager(block := self._begin()) as tx:
                 check_commits(block)
                 if (stored := await call.claim_async(tx)) is not None:
                     return _replay(stored, context)
@@ -171,13 +183,13 @@ class AsyncIdempotencyInterceptor(_Interceptor, grpc.aio.ServerInterceptor):
                     answer = _answer(handler, await _respond(method, handler, request, context), context)
                 await call.store_async(tx, answer)
                 return answer.body
-        except Refused as refused:
+        except RequestRefused as refused:
             await context.abort(_CODES[refused.status], str(refused))
-        except RollBack:
+        except RollBackRequestTransaction:
             return b""  # the context has the status
 
 
-class _Watched:
+class _AbortRecordingGrpcContext:
     """A proxy for the gRPC context of an ``async def`` method that records the method's calls of ``abort``."""
 
     def __init__(self, context: Any) -> None:
@@ -196,7 +208,7 @@ class _Watched:
 async def _respond(method: str, handler: Any, request: Any, context: Any) -> Any:
     """Runs an ``async def`` gRPC method and returns its response. Raises TypeError if the method called ``context.abort``
     without ``await``, since it would then continue and commit a request that it meant to refuse."""
-    response = handler.unary_unary(request, watched := _Watched(context))
+    response = handler.unary_unary(request, watched := _AbortRecordingGrpcContext(context))
     if not inspect.isawaitable(response):
         raise ConfigError(f"{method} is a plain function: write `async def`, or use grpc.server with IdempotencyInterceptor")
     response = await response
@@ -226,20 +238,20 @@ def _providing(begin: object, tx: Any) -> Iterator[None]:
     finally:
         held.clear()
         _current.reset(token)
-        retire(begin, tx)
+        disable_autobegin(begin, tx)
 
 
-def _answer(handler: Any, response: Any, context: Any) -> Answer:
+def _answer(handler: Any, response: Any, context: Any) -> ReplayableResponse:
     if context.code() not in _OK:
-        raise RollBack
+        raise RollBackRequestTransaction
     trailers = [
         (name.encode(), value if isinstance(value, bytes) else value.encode())
         for name, value in context.trailing_metadata() or ()
     ]
-    return Answer(0, trailers, (handler.response_serializer or bytes)(response))
+    return ReplayableResponse(0, trailers, (handler.response_serializer or bytes)(response))
 
 
-def _replay(answer: Answer, context: Any) -> bytes:
+def _replay(answer: ReplayableResponse, context: Any) -> bytes:
     trailers = [(name.decode(), value if name.endswith(b"-bin") else value.decode()) for name, value in answer.headers]
     context.set_trailing_metadata((*trailers, (REPLAYED, "true")))
     return answer.body

@@ -17,10 +17,20 @@ from functools import partial
 from typing import Any
 
 from bothends.endpoints import dependencies, http_calls
-from bothends.endpoints.calls import KEY, Answer, Call, Caller, Refused, RollBack, outcome, retire, start
+from bothends.endpoints.calls import (
+    KEY,
+    Caller,
+    IdempotentCall,
+    ReplayableResponse,
+    RequestRefused,
+    RollBackRequestTransaction,
+    disable_autobegin,
+    outcome,
+    start,
+)
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
-from bothends.stores.begins import Strict, check_begin, check_commits
+from bothends.stores.begins import NonSuppressingContextManager, check_begin, check_commits
 
 try:
     from fastapi import Depends, FastAPI
@@ -80,7 +90,7 @@ class IdempotencyMiddleware:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] != "http" or scope["method"] in http_calls.SAFE_METHODS:
             return await self.app(scope, receive, send)
-        exchange = scope[_SCOPE] = _Exchange(self, receive, send)
+        exchange = scope[_SCOPE] = _IdempotentHttpExchange(self, receive, send)
         task = start(exchange.run(scope))
         try:
             await outcome(task)
@@ -108,7 +118,7 @@ async def transaction(request: Request, *, caller: Caller, required: bool = True
         ConfigError: Without ``IdempotencyMiddleware``, at a second use in one request, and if ``caller`` is no id.
         HTTPException: Ends the route when the middleware answers in its place. Let it pass.
     """
-    exchange: _Exchange | None = request.scope.get(_SCOPE)
+    exchange: _IdempotentHttpExchange | None = request.scope.get(_SCOPE)
     if exchange is None:
         raise ConfigError("an idempotent route needs app.add_middleware(IdempotencyMiddleware, ...), and a method such as POST")
     if exchange.transaction is not None:
@@ -142,7 +152,7 @@ def idempotent(*, caller: Callable[..., Caller | Awaitable[Caller]], required: b
     return dependency
 
 
-class _Body:
+class _BufferedRequestBody:
     """Keeps a copy of the request's body, whether the application reads it before or after its transaction begins."""
 
     def __init__(self, receive: Receive, limit: int) -> None:
@@ -167,7 +177,7 @@ class _Body:
     def is_too_large(self) -> bool:
         return len(self._copy) > self._limit
 
-    def refusal(self) -> Refused:
+    def refusal(self) -> RequestRefused:
         return http_calls.request_too_large(self._limit)
 
     async def _next(self) -> Message:
@@ -178,28 +188,28 @@ class _Body:
         return message
 
 
-class _Transaction:
+class _HttpRequestTransaction:
     """The database transaction of an idempotent HTTP request. It is held in its own task, so that a cancellation in the
     application cannot interrupt its begin, commit or rollback."""
 
-    def __init__(self, middleware: IdempotencyMiddleware, call: Call) -> None:
+    def __init__(self, middleware: IdempotencyMiddleware, call: IdempotentCall) -> None:
         self._middleware = middleware
         self._call = call
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
         self._claimed: asyncio.Future[Any] = self._loop.create_future()
-        self._answer: asyncio.Future[Answer | None] = self._loop.create_future()
+        self._answer: asyncio.Future[ReplayableResponse | None] = self._loop.create_future()
         self._task = start(self._hold())
 
     def ended(self) -> bool:
         return self._task.done()
 
-    async def claim(self) -> tuple[Any, Answer | None]:
+    async def claim(self) -> tuple[Any, ReplayableResponse | None]:
         """Waits until the idempotency key is claimed. Returns (session or connection, None) for a new request, and (None,
         stored response) for a retry. Raises ``RequestRefused``."""
         await asyncio.wait([self._claimed, self._task], return_when=asyncio.FIRST_COMPLETED)
         return (None, self._task.result()) if self._task.done() else (self._claimed.result(), None)
 
-    async def commit(self, answer: Answer) -> None:
+    async def commit(self, answer: ReplayableResponse) -> None:
         self._answer.set_result(answer)
         await outcome(self._task)
 
@@ -210,51 +220,51 @@ class _Transaction:
         if not self._task.done():
             await outcome(self._task)
 
-    async def _hold(self) -> Answer | None:
+    async def _hold(self) -> ReplayableResponse | None:
         block, (opening, closing) = self._middleware.begin(), self._middleware._threads()
         asynchronous = hasattr(block, "__aenter__")
-        with suppress(RollBack):
+        with suppress(RollBackRequestTransaction):
             async with AsyncExitStack() as stack:
                 if asynchronous:
-                    tx = await stack.enter_async_context(Strict(block))
+                    tx = await stack.enter_async_context(NonSuppressingContextManager(block))
                     stored = await self._call.claim_async(tx)
                 else:
                     entered = ExitStack()
                     stack.push_async_exit(partial(self._in_thread, closing, entered.__exit__))
                     tx, stored = await self._in_thread(opening, self._enter_and_claim, entered, block)
-                stack.callback(retire, self._middleware.begin, tx)
+                stack.callback(disable_autobegin, self._middleware.begin, tx)
                 check_commits(block)
                 if stored is not None:
                     return stored
                 self._claimed.set_result(tx)
                 if (answer := await self._answer) is None:
-                    raise RollBack
+                    raise RollBackRequestTransaction
                 store = self._call.store_async if asynchronous else partial(self._in_thread, closing, self._call.store)
                 await store(tx, answer)
         return None
 
-    def _enter_and_claim(self, entered: ExitStack, block: Any) -> tuple[Any, Answer | None]:
+    def _enter_and_claim(self, entered: ExitStack, block: Any) -> tuple[Any, ReplayableResponse | None]:
         """Begins the transaction and claims the key in a single thread pool job. As two jobs, a request that has a connection
         would queue behind those that are waiting for one."""
-        tx = entered.enter_context(Strict(block))
+        tx = entered.enter_context(NonSuppressingContextManager(block))
         return tx, self._call.claim(tx)
 
     async def _in_thread(self, pool: ThreadPoolExecutor, function: Callable[..., Any], *arguments: Any) -> Any:
         return await self._loop.run_in_executor(pool, self._context.run, function, *arguments)
 
 
-class _Exchange:
+class _IdempotentHttpExchange:
     """One HTTP request and its response in the idempotency middleware. Both pass through unchanged until the route asks for a
     transaction; the response is then held back until the commit."""
 
     def __init__(self, middleware: IdempotencyMiddleware, receive: Receive, send: Send) -> None:
         self._middleware = middleware
         self._outer_send = send
-        self._request = _Body(receive, middleware.request_max_bytes)
+        self._request = _BufferedRequestBody(receive, middleware.request_max_bytes)
         self._start: Message | None = None
         self._response = bytearray()
-        self.transaction: _Transaction | None = None
-        self.substitute: Answer | None = None
+        self.transaction: _HttpRequestTransaction | None = None
+        self.substitute: ReplayableResponse | None = None
         """A replay or a refusal, which is sent in place of the application's response."""
         self.failed = self.abandoned = False
         self.writing = False
@@ -286,7 +296,7 @@ class _Exchange:
             fingerprint = http_calls.fingerprint(
                 request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole()
             )
-            self.transaction = _Transaction(
+            self.transaction = _HttpRequestTransaction(
                 self._middleware,
                 http_calls.call(
                     self._middleware.service.inbox,
@@ -300,7 +310,7 @@ class _Exchange:
                 ),
             )
             tx, stored = await self.transaction.claim()
-        except Refused as refused:
+        except RequestRefused as refused:
             self.substitute = http_calls.problem(refused)
             return None
         except BaseException:
@@ -326,7 +336,7 @@ class _Exchange:
             raise http_calls.response_too_large()
         if not message.get("more_body", False):
             await self._end_writing()
-            answer = Answer(int(self._start["status"]), list(self._start.get("headers", ())), bytes(self._response))
+            answer = ReplayableResponse(int(self._start["status"]), list(self._start.get("headers", ())), bytes(self._response))
             await self.transaction.commit(http_calls.stored(answer))
             await self._send_whole(answer)
 
@@ -339,7 +349,7 @@ class _Exchange:
                 "FastAPI 0.121 or newer; if you do, give the session's dependency and those that take it scope='function'"
             )
 
-    async def _send_whole(self, answer: Answer) -> None:
+    async def _send_whole(self, answer: ReplayableResponse) -> None:
         await self._send({"type": "http.response.start", "status": answer.status, "headers": answer.headers})
         await self._send({"type": "http.response.body", "body": answer.body})
 

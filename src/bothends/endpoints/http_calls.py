@@ -10,7 +10,7 @@ from http import HTTPStatus
 from uuid import uuid4
 
 from bothends.core.content_hash import content_hash
-from bothends.endpoints.calls import REPLAYED, Answer, Call, Refused
+from bothends.endpoints.calls import REPLAYED, IdempotentCall, ReplayableResponse, RequestRefused
 from bothends.errors import InvalidEvent
 from bothends.inbox import Inbox
 
@@ -42,11 +42,11 @@ def call(
     fingerprint: list[str],
     required: bool,
     keep: timedelta | None,
-) -> Call:
+) -> IdempotentCall:
     """Builds the ``IdempotentCall`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
     ``RequestRefused`` if the key is invalid, or missing although it is required."""
     keys = [key.removeprefix('"').removesuffix('"') for key in keys]
-    return Call(
+    return IdempotentCall(
         inbox,
         "http",
         caller=caller,
@@ -65,27 +65,27 @@ def fingerprint(query: bytes, content_type: str, body: bytes) -> list[str]:
     return [query.hex(), content_hash(body).hex()]
 
 
-def stored(answer: Answer) -> Answer:
+def stored(answer: ReplayableResponse) -> ReplayableResponse:
     """Returns the response as it is stored, without the headers that must not be replayed, such as ``Set-Cookie`` and
     ``Date``."""
     headers = [(name, value) for name, value in answer.headers if name.lower() not in _NOT_STORED]
-    return Answer(answer.status, headers, answer.body)
+    return ReplayableResponse(answer.status, headers, answer.body)
 
 
-def replayed(answer: Answer) -> Answer:
-    return Answer(answer.status, [*answer.headers, (REPLAYED.encode(), b"true")], answer.body)
+def replayed(answer: ReplayableResponse) -> ReplayableResponse:
+    return ReplayableResponse(answer.status, [*answer.headers, (REPLAYED.encode(), b"true")], answer.body)
 
 
-def problem(refused: Refused) -> Answer:
+def problem(refused: RequestRefused) -> ReplayableResponse:
     body = json.dumps({"title": HTTPStatus(refused.status).phrase, "status": refused.status, "detail": str(refused)}).encode()
     headers = [(b"content-type", b"application/problem+json"), (b"content-length", b"%d" % len(body))]
     if refused.status == 409:
         headers.append((b"retry-after", b"1"))
-    return Answer(refused.status, headers, body)
+    return ReplayableResponse(refused.status, headers, body)
 
 
-def request_too_large(limit: int) -> Refused:
-    return Refused(413, f"Send a body of at most {limit} bytes.")
+def request_too_large(limit: int) -> RequestRefused:
+    return RequestRefused(413, f"Send a body of at most {limit} bytes.")
 
 
 def response_too_large() -> InvalidEvent:

@@ -20,7 +20,7 @@ _SIGNATURE = re.compile(r"(?<![^\s,])v1,([^\s,]+)")  # a proxy joins repeated he
 _ID = re.compile(r"[!-~]{1,255}")
 
 
-class _Verifier:
+class _WebhookVerifier:
     """The base of the webhook verifiers: checks a webhook's HMAC signature and the age of its timestamp."""
 
     def __init__(self, *secrets: str, tolerance_s: float = 300, clock: Callable[[], float] = time.time) -> None:
@@ -55,7 +55,7 @@ class _Verifier:
             raise InvalidWebhook(f"the timestamp is more than {self._tolerance_s:g} s from now: a replay, or a wrong clock")
 
 
-class StandardWebhooks(_Verifier):
+class StandardWebhooks(_WebhookVerifier):
     """Verifies symmetric (``v1``) signatures of the Standard Webhooks specification.
 
     Args:
@@ -91,7 +91,7 @@ class _StripeEvent(msgspec.Struct):
     id: str
 
 
-class StripeWebhooks(_Verifier):
+class StripeWebhooks(_WebhookVerifier):
     """Verifies the header ``Stripe-Signature``, with the parameters of ``StandardWebhooks`` and its ConfigError."""
 
     def verify(self, body: bytes, headers: Mapping[str, str]) -> str:

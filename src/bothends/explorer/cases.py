@@ -11,7 +11,7 @@ from typing_extensions import TypeVar
 
 from bothends.errors import ConfigError
 
-__all__ = ["CASE_MARK", "Case", "case", "cases_in"]
+__all__ = ["CASE_MARK", "CheckCase", "case", "cases_in"]
 
 C = TypeVar("C", bound=Callable[..., Sequence[object] | Awaitable[Sequence[object]]])
 
@@ -20,7 +20,7 @@ CASE_MARK = "__bothends_case__"
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class CheckCase:
     """A function that is decorated with ``@case``, and the options given to the decorator."""
 
     name: str
@@ -69,16 +69,16 @@ def _mark(fn: Any, invariant: Callable[[Any], object] | None, calls: Any, loop: 
     if not callable(fn):
         raise ConfigError(f"@case stands above a function that returns events, not {fn!r}")
     name = getattr(fn, "__name__", type(fn).__name__)
-    setattr(fn, CASE_MARK, Case(name, fn, invariant, getattr(fn, "__module__", ""), calls, loop))
+    setattr(fn, CASE_MARK, CheckCase(name, fn, invariant, getattr(fn, "__module__", ""), calls, loop))
     return fn
 
 
-def cases_in(modules: Iterable[ModuleType]) -> list[Case]:
+def cases_in(modules: Iterable[ModuleType]) -> list[CheckCase]:
     """Returns the ``@case`` functions that these modules hold, without duplicates, in order of definition."""
-    cases: dict[int, Case] = {}
+    cases: dict[int, CheckCase] = {}
     for module in modules:
         for value in vars(module).values():
             marked = getattr(value, "__dict__", {}).get(CASE_MARK) if callable(value) else None
-            if isinstance(marked, Case):
+            if isinstance(marked, CheckCase):
                 cases[id(value)] = marked
     return list(cases.values())

@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import Any, Literal, NamedTuple
 
 from bothends.errors import ConfigError
-from bothends.explorer.cases import Case, cases_in
+from bothends.explorer.cases import CheckCase, cases_in
 from bothends.explorer.exploration import BUDGET, explore
 from bothends.explorer.findings.reports import Report
 from bothends.explorer.functions.applications import is_view
@@ -22,24 +22,24 @@ from bothends.explorer.functions.callables import is_command, is_model, is_task,
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.layouts import explaining, module_named
-from bothends.explorer.functions.plain_caller import Caller
-from bothends.explorer.functions.samples import Arguments, Request, parsed, sample_of
+from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, parsed, sample_of
 from bothends.explorer.world.frameworks import framework_of
 from bothends.service import Service
 
-__all__ = ["Named", "Names", "cases_of", "check"]
+__all__ = ["CheckTarget", "CheckTargetResolver", "cases_of", "check"]
 
 _AS_ARGUMENT = "name Class.method, and give the instance as the first argument of --call"
 
 
-class Named(NamedTuple):
+class CheckTarget(NamedTuple):
     """The code that a ``module:name`` argument refers to, and the module that was imported to find it."""
 
     code: Any
     module: ModuleType
 
 
-class Names:
+class CheckTargetResolver:
     """Resolves command-line names such as ``module:Class.method`` and ``module:create_app().cli`` to the code to check.
 
     A factory is called once, however many names contain it. That call is not guarded, so a call that looks like the real work
@@ -49,7 +49,7 @@ class Names:
     def __init__(self) -> None:
         self._made: dict[tuple[ModuleType, str], object] = {}
 
-    def code(self, name: str, calls: Sequence[str] = ()) -> Named | None:
+    def code(self, name: str, calls: Sequence[str] = ()) -> CheckTarget | None:
         """Imports and returns the code that ``name`` refers to, or None if it names an application with services. ``calls`` are
         the texts of ``--call``."""
         place, _, attribute = name.partition(":")
@@ -60,9 +60,9 @@ class Names:
             return _management_command(attribute)
         tree = _tree(name)
         target = self._application(tree, module, calls) if isinstance(tree, ast.Call) else self._value(tree, module)
-        return Named(target, module) if is_code(target) and not isinstance(target, Service) else None
+        return CheckTarget(target, module) if is_code(target) and not isinstance(target, Service) else None
 
-    def caller(self, named: Named, calls: Sequence[str], user: str | None, within: str | None) -> Caller:
+    def caller(self, named: CheckTarget, calls: Sequence[str], user: str | None, within: str | None) -> FunctionCaller:
         """Builds the object that calls the target with the sample ``calls`` (the texts of ``--call``). ``user`` and ``within``
         are the values of ``--user`` and ``--within``."""
         module = named.module
@@ -79,14 +79,14 @@ class Names:
         caller.within = caller.within if context is None else context
         return caller
 
-    def afterwards(self, name: str, caller: Caller) -> Callable[[], object]:
+    def afterwards(self, name: str, caller: FunctionCaller) -> Callable[[], object]:
         """Resolves the name given to ``--then``, and returns that function wrapped to run in the same context as the checked
         calls."""
         if (named := self.code(name)) is None:
             raise ConfigError(f"--then {name} is no function; write module:function")
         return caller.in_context(plain_function(named.code))
 
-    def _context(self, name: str) -> tuple[Caller, ModuleType]:
+    def _context(self, name: str) -> tuple[FunctionCaller, ModuleType]:
         """Resolves the name given to ``--within``. Returns a caller that creates the context manager, and the module of the
         name.
 
@@ -107,13 +107,13 @@ class Names:
             return self._value(path, module)(*positional, **named)
 
         arguments = [*tree.args, *tree.keywords] if isinstance(tree, ast.Call) else []
-        maker = Caller(make, [parsed(", ".join(map(ast.unparse, arguments)), None, module, "--within")])
+        maker = FunctionCaller(make, [parsed(", ".join(map(ast.unparse, arguments)), None, module, "--within")])
         return maker, module
 
     def _application(self, call: ast.Call, module: ModuleType, calls: Sequence[str]) -> object:
         """Calls the application factory that a target name ends with, as in ``create_app()``. Raises ConfigError if no sample
         call is an HTTP request or the callable is a view, since the call would then do real work."""
-        has_requests = any(isinstance(sample_of(text), Request) for text in calls)
+        has_requests = any(isinstance(sample_of(text), SampleHttpRequest) for text in calls)
         if not has_requests or is_view(factory := self._value(call.func, module)):
             raise ConfigError(
                 f"{ast.unparse(call)} would really run, outside the check; name {ast.unparse(call.func)} without parentheses, "
@@ -155,23 +155,23 @@ def _tree(name: str) -> ast.expr:
         raise ConfigError(f"{name} is no name; write module:function, module:Class.method or 'module:create_app()'") from error
 
 
-def _literals(call: ast.Call) -> Arguments:
+def _literals(call: ast.Call) -> SampleCallArguments:
     try:
         named = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
-        return Arguments(tuple(map(ast.literal_eval, call.args)), named)
+        return SampleCallArguments(tuple(map(ast.literal_eval, call.args)), named)
     except (TypeError, ValueError) as error:
         wrong = f"the arguments of {ast.unparse(call)} are no literals"
         raise ConfigError(f"{wrong}; put text in quotes, or {_AS_ARGUMENT}") from error
 
 
-def _words(text: str) -> Arguments:
+def _words(text: str) -> SampleCallArguments:
     try:
-        return Arguments(tuple(shlex.split(text)))
+        return SampleCallArguments(tuple(shlex.split(text)))
     except ValueError as error:
         raise ConfigError(f"--call {text!r} is no command line ({error}); write it as after the command's name") from error
 
 
-def _management_command(name: str) -> Named:
+def _management_command(name: str) -> CheckTarget:
     from django.core.management import get_commands
 
     commands = get_commands()
@@ -179,7 +179,7 @@ def _management_command(name: str) -> Named:
         app_commands = ", ".join(command for command, app in sorted(commands.items()) if not app.startswith("django."))
         raise ConfigError(f"manage.py has no command {name!r}; the installed apps have {app_commands or 'none'}")
     module = module_named(f"{commands[name]}.management.commands.{name}", f"the command {name}")
-    return Named(module.Command, module)
+    return CheckTarget(module.Command, module)
 
 
 def _names_in(owner: ModuleType | type) -> Iterator[str]:
@@ -196,7 +196,7 @@ def _is_defined_in(value: object, module: ModuleType) -> bool:
     return module.__name__ in homes or is_task(value)
 
 
-def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
+def cases_of(app: str, services: Sequence[Service]) -> list[CheckCase]:
     """Finds the cases in the module of ``app``, in the modules that its services include, and in ``<app>.cases`` if the app
     is a package.
 
@@ -221,7 +221,7 @@ def cases_of(app: str, services: Sequence[Service]) -> list[Case]:
 def check(
     app: str,
     services: Sequence[Service],
-    cases: Sequence[Case],
+    cases: Sequence[CheckCase],
     *,
     depth: Literal[1, 2] = 1,
     budget: int = BUDGET,

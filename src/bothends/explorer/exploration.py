@@ -11,24 +11,24 @@ from time import time
 from typing import Any, Literal, cast
 
 from bothends.errors import ConfigError
-from bothends.explorer.databases import ExploredDatabase, own_url
+from bothends.explorer.databases import ScratchDatabase, own_url
 from bothends.explorer.databases.snapshots import TooManyRows
 from bothends.explorer.files.scratch_folders import scratch_folder
 from bothends.explorer.findings.baseline import BaselineOptions
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
-from bothends.explorer.functions.project import Project
-from bothends.explorer.loops.code import OwnCode
-from bothends.explorer.rehearsal import Rehearsal, RehearsalRefused
-from bothends.explorer.search import Search
+from bothends.explorer.functions.project import CheckedProject
+from bothends.explorer.loops.code import StandaloneUserCode
+from bothends.explorer.rehearsal import SandboxRehearsal, SandboxRehearsalRefused
+from bothends.explorer.search import FaultSearch
 from bothends.explorer.simulations import Simulation
 from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.jobs import job_of
 from bothends.service import Service
-from bothends.testing.callers import RefusingCaller, asking_through
-from bothends.testing.guard import Action
+from bothends.testing.callers import RefusingRequestCaller, asking_through
+from bothends.testing.guard import SideEffectKind
 from bothends.testing.kernel.guard import KERNEL
 
 __all__ = ["BUDGET", "explore"]
@@ -111,7 +111,7 @@ def explore(
         raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
     options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
-    rehearsal = Rehearsal(is_wanted=rehearse)
+    rehearsal = SandboxRehearsal(is_wanted=rehearse)
     try:
         with ExitStack() as stack:
 
@@ -120,7 +120,7 @@ def explore(
 
             if isinstance(service, Service) or not is_code(service):
                 services = [service] if isinstance(service, Service) else list(cast("Sequence[Service]", service))
-                simulation = _of_services(services, events, start, database, OwnCode.of(calls, loop), scratch_file)
+                simulation = _of_services(services, events, start, database, StandaloneUserCode.of(calls, loop), scratch_file)
             elif any(argument is not None for argument in (start, database, calls, loop)):
                 raise ConfigError(
                     "a function starts from the database that it connects to: leave out start=, database=, calls= "
@@ -136,10 +136,10 @@ def explore(
             simulation.ignore = [ignore] if isinstance(ignore, str) else ignore
             report = rehearsal.before(lambda: _search(simulation, name, depth, budget, options, repeat_is_new))
         return options.write(rehearsal.with_guard(report))
-    except RehearsalRefused:
+    except SandboxRehearsalRefused:
         return rehearsal.report_of_refusals(name or _name_of(service), depth, seed)
     except TooManyRows as error:
-        reason = Finding(Cause.TOO_MANY_ROWS, "", (), None, (), (str(error),))
+        reason = Finding(FindingCause.TOO_MANY_ROWS, "", (), None, (), (str(error),))
         return rehearsal.with_guard(Report(name or _name_of(service), 0, 0, 0, (), depth, seed, True, unchecked=(reason,)))
 
 
@@ -155,7 +155,7 @@ def _search(
     with _opened(simulation):
         consumers = {consumer.name: consumer for service in simulation.services for consumer in service.consumers.values()}
         own_name = simulation.own.name if simulation.project and simulation.own else simulation.services[0].name
-        search = Search(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
+        search = FaultSearch(simulation, consumers, depth, budget, options.baseline(simulation, name), repeat_is_new)
         return search.report(name or own_name)
 
 
@@ -169,7 +169,7 @@ def _opened(simulation: Simulation) -> Iterator[None]:
     with ExitStack() as stack:
         for service in simulation.services:
             stack.enter_context(service.outbox.kept())
-            stack.enter_context(asking_through(service, RefusingCaller()))
+            stack.enter_context(asking_through(service, RefusingRequestCaller()))
         stack.enter_context(simulation.opened())
         yield
 
@@ -179,7 +179,7 @@ def _of_services(
     events: Sequence[object],
     start: Callable[[Any], Any] | None,
     database: str | None,
-    own: OwnCode | None,
+    own: StandaloneUserCode | None,
     scratch_file: Callable[[], str],
 ) -> Simulation:
     for included in dict.fromkeys(module for service in services for module in service.include):
@@ -189,7 +189,7 @@ def _of_services(
             "explore() needs a service with a handler; are its modules named in include=? For other code, pass calls= or loop="
         )
 
-    def prepare(session: Any, opened: ExploredDatabase) -> None:
+    def prepare(session: Any, opened: ScratchDatabase) -> None:
         more = simulation.call(start, session) if start is not None else None
         jobs = [(item, job_of(services, item)) for item in (*(more or ()), *events)]
         simulation.jobs += {job.name: job for _, job in jobs if job is not None}.values()
@@ -215,12 +215,12 @@ def _of_function(
     then: Callable[[], object] | None,
     stand_ins: Sequence[object],
     scratch_file: Callable[[], str],
-    rehearsal: Rehearsal,
+    rehearsal: SandboxRehearsal,
 ) -> Simulation:
     """Builds the simulation for a plain function. A trial run, which stops where the function connects, finds the database to
     copy."""
     caller = caller_of(function, calls)
-    project = Project(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
+    project = CheckedProject(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
     scout = Simulation(
         project.services,
         project.prepare,
@@ -240,7 +240,7 @@ def _of_function(
     refused = [
         attempt for attempt in scout.guard.attempts if attempt.text.startswith("a call ")
     ]  # databases get stand-ins only now
-    refused += [attempt for attempt in scout.guard.attempts if attempt.action is Action.LASTS]
+    refused += [attempt for attempt in scout.guard.attempts if attempt.action is SideEffectKind.LASTS]
     simulation = replace(scout, url=url or scratch_file(), modules=project.module_names(), refused_before=refused)
     project.scene = simulation
     return simulation

@@ -19,11 +19,11 @@ from time import perf_counter  # which the simulation leaves alone
 from types import FrameType
 from typing import NamedTuple, TextIO
 
-from bothends.core.terminal import inert
+from bothends.core.terminal import escape_for_terminal
 from bothends.explorer.findings.stories import relative
-from bothends.testing.guard import Where, is_users
+from bothends.testing.guard import SourceLocation, is_user_file
 
-__all__ = ["Progress", "current", "shown_on"]
+__all__ = ["CheckProgressDisplay", "current", "shown_on"]
 
 QUIET_S = 1.0
 """Seconds from the start of a check until its progress is first shown and sampled."""
@@ -39,13 +39,13 @@ _WAITING = ("threading", "selectors", "queue")
 _HASHING = re.compile(r"pbkdf2|scrypt|bcrypt|argon2|hashpw|checkpw|passlib|pwdlib|werkzeug\.security|auth\.hashers")
 _DJANGOS_HASHERS = "django.contrib.auth.hashers"
 
-_shown: ContextVar[Progress | None] = ContextVar("bothends_progress", default=None)
+_shown: ContextVar[CheckProgressDisplay | None] = ContextVar("bothends_progress", default=None)
 
 
-class Call(NamedTuple):
+class StackSample(NamedTuple):
     """A profiling sample: what one thread is executing at one moment."""
 
-    where: Where | None
+    where: SourceLocation | None
     """The innermost line of the user's code."""
     modules: tuple[str, ...]
     """The library modules that this line has called into, from the innermost."""
@@ -58,7 +58,7 @@ class Call(NamedTuple):
         return _HASHING.search(" ".join((*self.modules, line))) is not None
 
 
-def call_in(innermost: FrameType) -> Call | None:
+def call_in(innermost: FrameType) -> StackSample | None:
     """Returns a sample of what the thread with the ``innermost`` frame is executing, or None if it waits or does the check's
     own work."""
     frame: FrameType | None = innermost
@@ -68,18 +68,18 @@ def call_in(innermost: FrameType) -> Call | None:
             break
         code = frame.f_code
         module = str(frame.f_globals.get("__name__"))
-        if is_users(code.co_filename):
-            where = Where(code.co_filename, frame.f_lineno, code.co_name)
-            return Call(where, tuple(modules), innermost.f_code.co_name if modules else "")
+        if is_user_file(code.co_filename):
+            where = SourceLocation(code.co_filename, frame.f_lineno, code.co_name)
+            return StackSample(where, tuple(modules), innermost.f_code.co_name if modules else "")
         if module.startswith("bothends.") or (frame is innermost and module in _WAITING):
             break
         modules[module] = None
         frame = frame.f_back
-    call = Call(None, tuple(modules), innermost.f_code.co_name)
+    call = StackSample(None, tuple(modules), innermost.f_code.co_name)
     return call if call.is_hashing else None  # such as a framework's own view that logs in
 
 
-class Progress:
+class CheckProgressDisplay:
     """Prints the progress of a check, and names a call that takes most of its time. The search sets ``runs``, and ``expected``,
     the smallest number of runs that it will take."""
 
@@ -92,7 +92,7 @@ class Progress:
         self._live_text = ""
         self._next_line_s = FIRST_LINE_S
         self._samples = 0
-        self._calls: Counter[Call] = Counter()
+        self._calls: Counter[StackSample] = Counter()
         self.has_named_a_call = False
 
     def show(self, passed_s: float) -> None:
@@ -100,12 +100,12 @@ class Progress:
         text = f"run {self.runs}{expected}" if self.runs else "prepares the first run"
         text = f"{text}, {passed_s:.0f} s"
         if self._is_live:
-            self._replace_live_line(inert(self._prefix + text)[: shutil.get_terminal_size().columns - 1])
+            self._replace_live_line(escape_for_terminal(self._prefix + text)[: shutil.get_terminal_size().columns - 1])
         elif passed_s >= self._next_line_s:
             self._next_line_s = passed_s + min(passed_s, LINES_APART_MAX_S)
             self._say(text)
 
-    def add_sample(self, calls: set[Call]) -> None:
+    def add_sample(self, calls: set[StackSample]) -> None:
         """Adds one profiling sample of all threads. The first call that appears in more than half of all samples is reported to
         the user."""
         self._samples += 1
@@ -128,7 +128,7 @@ class Progress:
 
     def _say(self, text: str) -> None:
         self.clear()
-        self._write(inert(self._prefix + text) + "\n")
+        self._write(escape_for_terminal(self._prefix + text) + "\n")
 
     def _write(self, text: str) -> None:
         if self._stream is not None:
@@ -136,7 +136,7 @@ class Progress:
             self._stream.flush()
 
 
-def _describe(call: Call) -> str:
+def _describe(call: StackSample) -> str:
     place = f" at {relative(call.where)}" if call.where else ""
     if not call.is_hashing:
         what = f"{call.modules[0]}.{call.function}" if call.modules else "the call"
@@ -148,15 +148,15 @@ def _describe(call: Call) -> str:
     return f"most of the time goes into hashing a password{place}; {act}"
 
 
-def current() -> Progress:
+def current() -> CheckProgressDisplay:
     """Returns the progress display of the current check, or a silent one if no progress is shown."""
-    return _shown.get() or Progress()
+    return _shown.get() or CheckProgressDisplay()
 
 
 @contextmanager
 def shown_on(stream: TextIO, name: str) -> Iterator[None]:
     """Shows the progress of the exploration within the block."""
-    progress = Progress(name, stream)
+    progress = CheckProgressDisplay(name, stream)
     going_on = threading.Lock()  # the simulation changes how an Event waits
     going_on.acquire()
     other_threads = set(sys._current_frames()) - {threading.get_ident()}
@@ -172,7 +172,7 @@ def shown_on(stream: TextIO, name: str) -> Iterator[None]:
         progress.clear()
 
 
-def _follow(progress: Progress, going_on: threading.Lock, other_threads: set[int]) -> None:
+def _follow(progress: CheckProgressDisplay, going_on: threading.Lock, other_threads: set[int]) -> None:
     begun_s = perf_counter()
     wait_s = QUIET_S
     while not going_on.acquire(timeout=wait_s):
@@ -182,7 +182,7 @@ def _follow(progress: Progress, going_on: threading.Lock, other_threads: set[int
             progress.add_sample(_sample_calls(other_threads))
 
 
-def _sample_calls(other_threads: set[int]) -> set[Call]:
+def _sample_calls(other_threads: set[int]) -> set[StackSample]:
     """Samples what each thread is executing, except for ``other_threads``. No frame is kept, since that would keep the checked
     code's objects alive."""
     calls = (call_in(frame) for thread, frame in sys._current_frames().items() if thread not in other_threads)

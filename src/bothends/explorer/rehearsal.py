@@ -26,16 +26,16 @@ from typing import NoReturn, TypeVar
 
 from bothends.explorer.databases import abandon_scratch
 from bothends.explorer.files.open_files import flush_open_files
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.ledger import FINDINGS_MAX
 from bothends.explorer.findings.reports import Finding, Report
-from bothends.explorer.findings.stories import Line
+from bothends.explorer.findings.stories import FindingStoryLine
 from bothends.explorer.world.interrupts import ending_at_once
-from bothends.testing.guard import Action, Attempt
+from bothends.testing.guard import RefusedSideEffect, SideEffectKind
 from bothends.testing.kernel import seccomp
 from bothends.testing.kernel.guard import KERNEL, read_refusals
 
-__all__ = ["Rehearsal", "RehearsalRefused", "as_reason"]
+__all__ = ["SandboxRehearsal", "SandboxRehearsalRefused", "as_reason"]
 
 T = TypeVar("T")
 
@@ -47,12 +47,12 @@ _ATTEMPTS_MAX = 100
 _PR_SET_PDEATHSIG = 1
 
 
-class RehearsalRefused(Exception):
+class SandboxRehearsalRefused(Exception):
     """Raised if the kernel sandbox refused an action in a rehearsal, so that the code must not run without the sandbox."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Result:
+class _SandboxRehearsalResult:
     """The result that the forked rehearsal process sends to its parent at the end."""
 
     course: tuple[int, ...] = ()
@@ -60,14 +60,14 @@ class _Result:
     """Why the rehearsal does not show what the code would do. Empty if it does."""
 
 
-class Rehearsal:
+class SandboxRehearsal:
     """Runs an exploration's work in a sandboxed child process first, before it runs in this process. Nothing is rehearsed
     unless ``is_wanted``, or if the kernel already guards this process."""
 
     def __init__(self, *, is_wanted: bool) -> None:
         self._is_wanted = is_wanted and bool(KERNEL.reason)
         self._failure = "" if self._is_wanted else KERNEL.reason
-        self._attempts: dict[Attempt, None] = {}
+        self._attempts: dict[RefusedSideEffect, None] = {}
 
     def before(self, work: Callable[[], T]) -> T:
         """Runs ``work`` in a sandboxed child process, then in this process, and returns the second result. Raises
@@ -76,7 +76,7 @@ class Rehearsal:
             return work()
         rehearsed = _rehearse(work, self._attempts)
         if self._attempts:
-            raise RehearsalRefused
+            raise SandboxRehearsalRefused
         result = work()
         if rehearsed.failure or rehearsed.course != _course_of(result):
             self._failure = rehearsed.failure or "the rehearsal under the kernel's guard took another course"
@@ -95,9 +95,9 @@ class Rehearsal:
         return Report(name, 0, 0, 0, (), depth, seed, True, (note,), unchecked=unchecked, guard="kernel")
 
 
-def as_reason(attempt: Attempt) -> Finding:
-    cause = Cause.REAL_CALL if attempt.action is Action.CALL else Cause.REAL_WRITE
-    story = (Line(attempt.consumer, attempt.text, attempt.where),)
+def as_reason(attempt: RefusedSideEffect) -> Finding:
+    cause = FindingCause.REAL_CALL if attempt.action is SideEffectKind.CALL else FindingCause.REAL_WRITE
+    story = (FindingStoryLine(attempt.consumer, attempt.text, attempt.where),)
     return Finding(cause, attempt.consumer, (), attempt.where, story, (), advice=attempt.advice)
 
 
@@ -108,13 +108,13 @@ def _course_of(result: object) -> tuple[int, ...]:
 # The caller's process
 
 
-def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Result:
+def _rehearse(work: Callable[[], object], attempts: dict[RefusedSideEffect, None]) -> _SandboxRehearsalResult:
     """Runs ``work`` in a forked process under the kernel sandbox, and returns the outcome. Actions that the kernel refuses are
     added to ``attempts``."""
     try:
         seccomp.check_platform()
-    except seccomp.Unavailable as error:
-        return _Result(failure=str(error))
+    except seccomp.SeccompUnavailable as error:
+        return _SandboxRehearsalResult(failure=str(error))
     gc.collect()  # else the finalizers of what earlier tests have left would run in both processes, and be refused in one
     with ExitStack() as stack:
         pipe = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -140,17 +140,19 @@ def _rehearse(work: Callable[[], object], attempts: dict[Attempt, None]) -> _Res
     return result
 
 
-def _listen(receiver: Connection, limit_s: float | None, attempts: dict[Attempt, None]) -> _Result:
+def _listen(receiver: Connection, limit_s: float | None, attempts: dict[RefusedSideEffect, None]) -> _SandboxRehearsalResult:
     try:
         while receiver.poll(limit_s):
-            message: _Result | list[Attempt] = receiver.recv()
-            if isinstance(message, _Result):
+            message: _SandboxRehearsalResult | list[RefusedSideEffect] = receiver.recv()
+            if isinstance(message, _SandboxRehearsalResult):
                 receiver.poll(_END_S)  # until it has exited
                 return message
             attempts |= dict.fromkeys(message[: _ATTEMPTS_MAX - len(attempts)])
     except EOFError:
-        return _Result(failure="the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork")
-    return _Result(
+        return _SandboxRehearsalResult(
+            failure="the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork"
+        )
+    return _SandboxRehearsalResult(
         failure="the rehearsal under the kernel's guard waited for a thread that a fork lacks; rehearse=False skips it"
     )
 
@@ -195,18 +197,18 @@ def _run_child(work: Callable[[], object], parent: int, pipe: tuple[int, int], s
             _leave_terminal()
             _reset_pools()
             KERNEL.start(pipe, sender.send)
-            sender.send(_Result(failure=KERNEL.reason) if KERNEL.reason else _perform(work))
+            sender.send(_SandboxRehearsalResult(failure=KERNEL.reason) if KERNEL.reason else _perform(work))
             KERNEL.stop()
     finally:
         os._exit(0)
 
 
-def _perform(work: Callable[[], object]) -> _Result:
+def _perform(work: Callable[[], object]) -> _SandboxRehearsalResult:
     try:
         with ending_at_once(abandon_scratch), _removing_new_folders():
-            return _Result(_course_of(work()))
+            return _SandboxRehearsalResult(_course_of(work()))
     except BaseException as error:  # the caller's process usually meets it too, and raises it
-        return _Result(failure=f"the rehearsal under the kernel's guard ended with {type(error).__name__}")
+        return _SandboxRehearsalResult(failure=f"the rehearsal under the kernel's guard ended with {type(error).__name__}")
 
 
 def _leave_terminal() -> None:

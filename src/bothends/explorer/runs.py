@@ -14,29 +14,35 @@ from itertools import count
 from typing import Any, Protocol
 
 from bothends.errors import ConfigError
-from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.databases.connections import Scene
+from bothends.explorer.databases import ScratchDatabase
+from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.redrive import redrive_dead
-from bothends.explorer.databases.saved_states import ERRORS, SavedState, texts
-from bothends.explorer.loops.code import Calls, OwnCode, OwnRun
-from bothends.explorer.loops.loop import Loop
-from bothends.explorer.timers import ExploredTimers
-from bothends.explorer.world.boundaries import RELAY, WORKER, Boundary, Crash, Fault
-from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
-from bothends.explorer.world.follow_ups import FollowUps, due_s
-from bothends.explorer.world.jobs import Timetable
-from bothends.explorer.world.meetings import AFTERWARDS, Forgetting, Handling, InOrder, Meeting
-from bothends.explorer.world.memory import Memory
-from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recorder import Recording, Runaway
-from bothends.explorer.world.workers import ExploredIntake, Relaying, defined_at
+from bothends.explorer.databases.saved_states import ERRORS, SavedRunState, texts
+from bothends.explorer.loops.code import FunctionCallRunner, StandaloneCodeRunner, StandaloneUserCode
+from bothends.explorer.loops.loop import ConsumerLoopRunner
+from bothends.explorer.timers import SimulatedTimers
+from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault, FaultBoundary
+from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
+from bothends.explorer.world.follow_ups import FollowUpTaskTracker, due_s
+from bothends.explorer.world.jobs import SimulatedJobSchedule
+from bothends.explorer.world.meetings import (
+    AFTERWARDS,
+    ConsumerMessagePair,
+    FixedDeliveryOrderPlan,
+    MemoryResetPlan,
+    MessageRacePlan,
+)
+from bothends.explorer.world.memory import ProcessMemorySnapshot
+from bothends.explorer.world.outside import OutsideCallRecorder
+from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.workers import SimulatedConsumer, SimulatedRelay, defined_at
 from bothends.handling.transactions.job_runs import plan as plan_job
 from bothends.service import Consumer, Service
 from bothends.service.lifespans import call_lifespan
 from bothends.stores import Store
 from bothends.testing.clock import seconds_to_next_retry
 
-__all__ = ["ENDLESS_DELAYS", "ROUNDS_MAX", "Moot", "Published", "Run"]
+__all__ = ["ENDLESS_DELAYS", "ROUNDS_MAX", "RunAbandoned", "PostPublishCheckpoint", "SimulatedRun"]
 
 ROUNDS_MAX = 200
 """Largest number of rounds of publishing and delivering in one run."""
@@ -52,18 +58,18 @@ _RESTART_S = 4.0
 """Seconds until a process without leases is back. A request that is signed with its time must still be valid then."""
 
 
-class Setting(Scene, Protocol):
+class SharedRunContext(SimulationContext, Protocol):
     """The parts of a simulation that all of its runs share: the services, the database, the user's code and its memory."""
 
     services: Sequence[Service]
     jobs: list[Consumer]
-    own: OwnCode | None
-    own_run: OwnRun | None
+    own: StandaloneUserCode | None
+    own_run: StandaloneCodeRunner | None
     then: Callable[[], object] | None
-    database: ExploredDatabase
-    memory: Memory
+    database: ScratchDatabase
+    memory: ProcessMemorySnapshot
     detailed: bool
-    usual: Sequence[Boundary] | None
+    usual: Sequence[FaultBoundary] | None
     ignore: Sequence[str]
 
     def end_users_process(self) -> None: ...
@@ -73,32 +79,32 @@ class Setting(Scene, Protocol):
     def cancel_the_other_loop(self) -> None: ...
 
 
-class Moot(BaseException):
+class RunAbandoned(BaseException):
     """Raised to abandon a simulated run without a result, as when two messages cannot run concurrently."""
 
 
 @dataclass(frozen=True, slots=True)
-class Published:
+class PostPublishCheckpoint:
     """A checkpoint of a run after the relay's first pass, when only the database and the broker hold data. Later runs can
     resume from it."""
 
-    recording: Recording
-    log: ExploredLog
+    recording: RunRecording
+    log: FaultInjectingBrokerLog
     copy: Any
     passed_s: float
     chance: Any
     random: Any
 
 
-class Run:
+class SimulatedRun:
     """One simulated run: it lets the relay and the worker take steps, and restarts them after injected crashes."""
 
     def __init__(
         self,
-        simulation: Setting,
-        recording: Recording,
-        outside: OutsideWorld,
-        published: Published | None,
+        simulation: SharedRunContext,
+        recording: RunRecording,
+        outside: OutsideCallRecorder,
+        published: PostPublishCheckpoint | None,
         late_s: float,
     ) -> None:
         self._simulation = simulation
@@ -106,30 +112,34 @@ class Run:
         self._outside = outside
         self._clock = simulation.clock
         self._database = simulation.database
-        self.log = ExploredLog(recording) if published is None else published.log.copy(recording)
-        self._broker = ExploredBroker(self.log)
+        self.log = FaultInjectingBrokerLog(recording) if published is None else published.log.copy(recording)
+        self._broker = FaultInjectingBroker(self.log)
         self._resumed = published is not None
         if published is not None:
             recording.resume(published.recording)
-        self._intakes: list[ExploredIntake] = []
+        self._intakes: list[SimulatedConsumer] = []
         self._lifespans: list[AbstractAsyncContextManager[Any]] = []
         self._lives = self._deaths = 0
         self._delays = 0
         """How often the clock has moved to a delayed event."""
         self._redriven = False
         plan = recording.plan
-        self._order = deque(plan.order if isinstance(plan, InOrder) else ())
+        self._order = deque(plan.order if isinstance(plan, FixedDeliveryOrderPlan) else ())
         """Messages that are delivered ahead of their turn."""
         self._errors: list[tuple[str, str]] = []
-        usual = None if isinstance(plan, Meeting) and plan.task is not None and not plan.is_of_follow_up else simulation.usual
-        self._follow_ups = None if usual is None else FollowUps(outside, usual, simulation.ignore)
+        usual = (
+            None
+            if isinstance(plan, MessageRacePlan) and plan.task is not None and not plan.is_of_follow_up
+            else simulation.usual
+        )
+        self._follow_ups = None if usual is None else FollowUpTaskTracker(outside, usual, simulation.ignore)
         self._follow_before_s = math.inf if simulation.then is None else _AFTERWARDS_S
-        jobs = () if isinstance(plan, InOrder) and not plan.jobs else simulation.jobs
-        self._timetable = Timetable(jobs, recording, self._clock, self._plan_job, late_s)
-        self._timers = ExploredTimers(self._database, self._clock, recording)
+        jobs = () if isinstance(plan, FixedDeliveryOrderPlan) and not plan.jobs else simulation.jobs
+        self._timetable = SimulatedJobSchedule(jobs, recording, self._clock, self._plan_job, late_s)
+        self._timers = SimulatedTimers(self._database, self._clock, recording)
         recording.passed_s = lambda: simulation.clock.passed_s
         recording.fire_timers = self._timers.fire_all
-        if isinstance(plan, Forgetting):
+        if isinstance(plan, MemoryResetPlan):
             recording.between_attempts = simulation.memory.forget
         self._consumers = [
             consumer
@@ -143,37 +153,41 @@ class Run:
         if (own := simulation.own) is not None:
             changed = simulation.memory.changed if simulation.detailed else list
             simulation.own_run = (
-                Loop(own, simulation, changed, self._broker) if own.is_loop else Calls(own, simulation, changed)
+                ConsumerLoopRunner(own, simulation, changed, self._broker)
+                if own.is_loop
+                else FunctionCallRunner(own, simulation, changed)
             )
 
-    def play(self, published: Callable[[Run], None] | None) -> None:
+    def play(self, published: Callable[[SimulatedRun], None] | None) -> None:
         """Runs relay and worker until no work is left. Calls ``published`` after the relay's first pass. Raises EndlessRun and
         RunAbandoned."""
         self._settle(published)
         plan = self.recording.plan
         then = self._simulation.then
-        if isinstance(plan, Meeting) and plan.task is not None and self.recording.beside is None:
+        if isinstance(plan, MessageRacePlan) and plan.task is not None and self.recording.beside is None:
             self._living(WORKER, lambda: self._run_task(plan))
         if then is None:
             return
         if self._follow_ups is not None and self._follow_ups.let_pass(_AFTERWARDS_S):
             # The function of ``then`` is periodic, so it also runs after the last follow-up task.
             self.recording.sweeps = 2
-        elif isinstance(plan, Meeting | InOrder):
+        elif isinstance(plan, MessageRacePlan | FixedDeliveryOrderPlan):
             self.recording.sweeps = plan.sweeps
         for _ in range(self.recording.sweeps):
             self._clock.forward(_AFTERWARDS_S)
-            self._living(WORKER, lambda: self._run_aside(Handling(getattr(then, "__name__", "then"), AFTERWARDS), then))
+            self._living(
+                WORKER, lambda: self._run_aside(ConsumerMessagePair(getattr(then, "__name__", "then"), AFTERWARDS), then)
+            )
             self._follow_before_s = math.inf
             self._settle(None)
 
-    def _settle(self, published: Callable[[Run], None] | None) -> None:
+    def _settle(self, published: Callable[[SimulatedRun], None] | None) -> None:
         self._timers.begin_generations()
         for round in count():
             if round >= ROUNDS_MAX + _ROUNDS_PER_TIMER * self._timers.fired_count:
                 if self._delays * _ROUNDS_PER_DELAY >= round:
-                    raise Runaway(ENDLESS_DELAYS)
-                raise Runaway(f"nothing comes to rest in {round} rounds: do two consumers answer each other?")
+                    raise EndlessRun(ENDLESS_DELAYS)
+                raise EndlessRun(f"nothing comes to rest in {round} rounds: do two consumers answer each other?")
             resumed = round == 0 and self._resumed
             moved = resumed or self._living(RELAY, self._relay)
             if round == 0 and moved and published is not None:
@@ -198,13 +212,13 @@ class Run:
             except BaseException as error:
                 # A dead process may raise other errors than Crash, for example from its closed driver. They count as the crash.
                 if self.recording.is_moot:
-                    raise Moot from None
+                    raise RunAbandoned from None
                 if not (isinstance(error, Crash) or (self.recording.dead and isinstance(error, Exception))):
                     raise
                 died = True
                 self._deaths += 1
                 if self._deaths > DEATHS_MAX:
-                    raise Runaway("the process dies again and again") from None
+                    raise EndlessRun("the process dies again and again") from None
                 self._clean_up(process)
 
     def _clean_up(self, process: str) -> None:
@@ -227,27 +241,27 @@ class Run:
         has_leases = process == RELAY or bool(self._consumers)
         self._clock.forward((self._database.lease_s if has_leases else _RESTART_S) + (DAY_S if is_late else 1.0))
         if self._deaths == 1 and recording.last_fault is Fault.CRASH_MEETS:
-            assert isinstance(recording.plan, Meeting)
+            assert isinstance(recording.plan, MessageRacePlan)
             self._order.append(recording.plan.other)
 
     def meet(self) -> None:
         """Handles the second of two concurrent messages, as another worker would."""
         plan = self.recording.plan
         runner = self._simulation.own_run
-        assert isinstance(plan, Meeting)
+        assert isinstance(plan, MessageRacePlan)
         if changed := self._simulation.memory.changed():
             self.recording.note("shares", ", ".join(changed[:3]))
         with self._simulation.with_another_loop():
             if plan.task is not None:
                 self._run_task(plan)
-            elif isinstance(runner, Calls) and plan.other.consumer == runner.code.name:
+            elif isinstance(runner, FunctionCallRunner) and plan.other.consumer == runner.code.name:
                 runner.deliver_beside(plan.other.message)
             else:
                 next(intake for intake in self._intakes if intake.consumer.name == plan.other.consumer).deliver_beside(
                     plan.other.message
                 )
 
-    def _run_task(self, plan: Meeting) -> bool:
+    def _run_task(self, plan: MessageRacePlan) -> bool:
         step = self.recording.boundaries[plan.task or 0]
         user_code = self._simulation.own
         if step.call is None or (task := step.call.task) is None:
@@ -270,7 +284,7 @@ class Run:
             assert step.call is not None
             assert step.call.task is not None
             self._clock.forward(max(began_s + delay_s - self._clock.passed_s, 0.0))
-            recording.consumer, recording.message = name = Handling(step.consumer, step.message)
+            recording.consumer, recording.message = name = ConsumerMessagePair(step.consumer, step.message)
             recording.note("retries", f"the queued task {step.call.name.removesuffix('.delay')} runs")
             steps = len(recording.boundaries)
             task = step.call.task if user_code is None else user_code.in_context(step.call.task)
@@ -281,7 +295,7 @@ class Run:
                 self._simulation.end_users_process()
         return True
 
-    def _run_aside(self, name: Handling, function: Callable[[], object]) -> bool:
+    def _run_aside(self, name: ConsumerMessagePair, function: Callable[[], object]) -> bool:
         """Runs a ``function`` of the user's that is not disturbed itself, such as a queued task. An error that it raises
         becomes part of the run's result."""
         recording = self.recording
@@ -313,7 +327,7 @@ class Run:
         for topic in database.topics(store):
             self._broker.create_topic(topic, 1)
         publish = next(service.publish for service in self._simulation.services if database.store_of(service) is store)
-        Relaying(store, self._broker, publish, self._clock).relay(lambda: database.due(store) == 0)
+        SimulatedRelay(store, self._broker, publish, self._clock).relay(lambda: database.due(store) == 0)
         return True
 
     # The worker
@@ -325,7 +339,7 @@ class Run:
             return False
         recording.consumer = runner.code.name
         recording.message = ""
-        if isinstance(runner, Calls) and self._order and self._order[0].consumer == runner.code.name:
+        if isinstance(runner, FunctionCallRunner) and self._order and self._order[0].consumer == runner.code.name:
             runner.prefer(self._order.popleft().message)
         if moved := runner.work():
             self._simulation.end_users_process()
@@ -354,10 +368,10 @@ class Run:
         self._lives += 1
         simulation = self._simulation
         resources = {service.name: self._enter(service) for service in simulation.services}
-        intakes: list[ExploredIntake] = self._intakes
+        intakes: list[SimulatedConsumer] = self._intakes
         for consumer in self._consumers:
             intakes.append(
-                ExploredIntake(
+                SimulatedConsumer(
                     consumer,
                     self._database.store_of(consumer.service),
                     self._broker,
@@ -428,7 +442,7 @@ class Run:
 
     # The end
 
-    def saved_state(self) -> SavedState:
+    def saved_state(self) -> SavedRunState:
         saved_state = self._database.saved_state(self._consumers, self._broker, self._outside.calls)
         saved_state.rows.pop("django_session", None)  # a client that got no answer has no cookie, and begins another
         saved_state.put(ERRORS, ("in", "error"), map(texts, self._errors))

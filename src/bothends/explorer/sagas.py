@@ -13,28 +13,28 @@ from typing import Any
 from bothends.core.display import amount
 from bothends.core.error_texts import describe_error
 from bothends.core.redaction import Redactor
-from bothends.core.sagas import Packed
-from bothends.explorer.findings.causes import Cause
+from bothends.core.sagas import EncodedSagaValue
+from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
-from bothends.explorer.findings.stories import Line
-from bothends.explorer.rehearsal import Rehearsal, as_reason
-from bothends.sagas.search import Flaw, Outcome, search_from_row, search_from_samples
-from bothends.service.sagas.definition import Definition
-from bothends.service.sagas.machine import Answer, Event
+from bothends.explorer.findings.stories import FindingStoryLine
+from bothends.explorer.rehearsal import SandboxRehearsal, as_reason
+from bothends.sagas.search import SagaCheckResult, SagaFlaw, search_from_row, search_from_samples
+from bothends.service.sagas.definition import SagaDefinition
+from bothends.service.sagas.machine import SagaEventSignal, SagaReplySignal
 from bothends.service.sagas.saga import Saga
 from bothends.stores.common.sagas import SagaRow
 from bothends.testing.clients import watched
-from bothends.testing.guard import OutsideGuard, Where, is_users
+from bothends.testing.guard import SideEffectGuard, SourceLocation, is_user_file
 from bothends.testing.kernel.guard import KERNEL
 
 __all__ = ["check_rows", "check_samples", "explore_saga"]
 
 _CAUSES = {
-    "raises": Cause.SAGA_RAISES,
-    "never_ends": Cause.SAGA_NEVER_ENDS,
-    "undo": Cause.SAGA_UNDO,
-    "impure": Cause.SAGA_IMPURE,
-    "invariant": Cause.SAGA_INVARIANT,
+    "raises": FindingCause.SAGA_RAISES,
+    "never_ends": FindingCause.SAGA_NEVER_ENDS,
+    "undo": FindingCause.SAGA_UNDO,
+    "impure": FindingCause.SAGA_IMPURE,
+    "invariant": FindingCause.SAGA_INVARIANT,
 }
 _NOT_TRIED = (
     "other values than those of the samples",
@@ -52,9 +52,9 @@ def explore_saga(saga: Saga[Any]) -> Report:
     return check_samples(saga.definition)
 
 
-def check_samples(saga: Definition) -> Report:
+def check_samples(saga: SagaDefinition) -> Report:
     saga.check()
-    guard = OutsideGuard()
+    guard = SideEffectGuard()
     with _refusing(guard):
         outcome = search_from_samples(saga)
     names = Counter(type(event).__qualname__ for group in saga.samples for event in group.messages)
@@ -64,12 +64,12 @@ def check_samples(saga: Definition) -> Report:
     return _build_report(saga, outcome, [_as_finding(saga, flaw) for flaw in outcome.flaws.values()], guard)
 
 
-def check_rows(saga: Definition, rows: Iterable[SagaRow], redactor: Redactor, advance: Callable[[int], object]) -> Report:
+def check_rows(saga: SagaDefinition, rows: Iterable[SagaRow], redactor: Redactor, advance: Callable[[int], object]) -> Report:
     """Checks a saga from the state of each stored instance in ``rows`` that has started. ``rows`` is read outside of the guard,
     and ``advance`` is called with the size of each finished page."""
     saga.check()
-    guard = OutsideGuard()
-    total = Outcome()
+    guard = SideEffectGuard()
+    total = SagaCheckResult()
     findings: dict[str, tuple[str, Finding]] = {}
     counts: Counter[str] = Counter()
     searched = 0
@@ -100,7 +100,7 @@ def check_rows(saga: Definition, rows: Iterable[SagaRow], redactor: Redactor, ad
 
 
 @contextmanager
-def _refusing(guard: OutsideGuard) -> Iterator[None]:
+def _refusing(guard: SideEffectGuard) -> Iterator[None]:
     with watched(guard), KERNEL.beneath(guard), guard.up():
         guard.begin()
         try:
@@ -109,11 +109,11 @@ def _refusing(guard: OutsideGuard) -> Iterator[None]:
             guard.end()
 
 
-def _build_report(saga: Definition, outcome: Outcome, findings: list[Finding], guard: OutsideGuard) -> Report:
-    unchecked = [replace(as_reason(attempt), advice=Cause.SAGA_IMPURE.remedy) for attempt in guard.attempts]
+def _build_report(saga: SagaDefinition, outcome: SagaCheckResult, findings: list[Finding], guard: SideEffectGuard) -> Report:
+    unchecked = [replace(as_reason(attempt), advice=FindingCause.SAGA_IMPURE.remedy) for attempt in guard.attempts]
     for gap in sorted(outcome.gaps):
         what, _, advice = gap.partition("; ")
-        unchecked.append(Finding(Cause.SAGA_UNPROVEN, saga.name, (), None, (), (what,), advice=advice))
+        unchecked.append(Finding(FindingCause.SAGA_UNPROVEN, saga.name, (), None, (), (what,), advice=advice))
     report = Report(
         name=saga.name,
         boundaries=0,
@@ -128,10 +128,10 @@ def _build_report(saga: Definition, outcome: Outcome, findings: list[Finding], g
         unchecked=tuple(unchecked),
         states=outcome.states,
     )
-    return Rehearsal(is_wanted=False).with_guard(report)
+    return SandboxRehearsal(is_wanted=False).with_guard(report)
 
 
-def _as_finding(saga: Definition, flaw: Flaw, *, shows_content: bool = True) -> Finding:
+def _as_finding(saga: SagaDefinition, flaw: SagaFlaw, *, shows_content: bool = True) -> Finding:
     ending = [flaw.text]
     instance = flaw.visit.node.instance
     if flaw.kind == "invariant" and instance.state is not None:
@@ -144,26 +144,26 @@ def _as_finding(saga: Definition, flaw: Flaw, *, shows_content: bool = True) -> 
         if shows_content:
             ending.append(describe_error(flaw.error))
         for frame, line in traceback.walk_tb(flaw.error.__traceback__):
-            if is_users(frame.f_code.co_filename):
-                where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
+            if is_user_file(frame.f_code.co_filename):
+                where = SourceLocation(frame.f_code.co_filename, line, frame.f_code.co_name)
     return Finding(_CAUSES[flaw.kind], saga.name, (), where, tuple(_build_story(saga, flaw, shows_content)), tuple(ending))
 
 
-def _describe(packed: Packed, shows_content: bool) -> str:
+def _describe(packed: EncodedSagaValue, shows_content: bool) -> str:
     return f"{packed.type} {packed.body.decode(errors='replace'):.200}" if shows_content else packed.type
 
 
-def _build_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[Line]:
+def _build_story(saga: SagaDefinition, flaw: SagaFlaw, shows_content: bool) -> Iterator[FindingStoryLine]:
     for visit in reversed(list(flaw.visit.path())):
         instance = visit.node.instance
         if visit.move is None or visit.before is None:
             if instance.stage != "unstarted":
-                yield Line(saga.name, f"is stored at {instance.phase}")
+                yield FindingStoryLine(saga.name, f"is stored at {instance.phase}")
             continue
         text = visit.move.text
-        if shows_content and isinstance(signal := visit.move.signal, Event | Answer):
+        if shows_content and isinstance(signal := visit.move.signal, SagaEventSignal | SagaReplySignal):
             text = text.replace(type(signal.value).__qualname__, f"{signal.value!r:.200}")
-        yield Line("outside", text)
+        yield FindingStoryLine("outside", text)
         if visit.change is not None:
             acts = [
                 f"{_VERBS[outgoing.role]} {_describe(outgoing.message, shows_content)}" for outgoing in visit.change.outgoing
@@ -174,4 +174,4 @@ def _build_story(saga: Definition, flaw: Flaw, shows_content: bool) -> Iterator[
             if instance.stage not in ("running", visit.before.node.instance.stage):
                 acts.insert(0, "finishes" if instance.stage == "finished" else "aborts")
             if acts or visit.change.handled:
-                yield Line(saga.name, ", ".join(acts) or "sends nothing")
+                yield FindingStoryLine(saga.name, ", ".join(acts) or "sends nothing")

@@ -7,32 +7,40 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer import progress
-from bothends.explorer.databases.saved_states import ERRORS, Masks, SavedState, masks_of
-from bothends.explorer.fault_order import Candidate, pairs, singles
-from bothends.explorer.findings.baseline import Baseline
+from bothends.explorer.databases.saved_states import ERRORS, SavedRunState, VaryingColumnMasks, masks_of
+from bothends.explorer.fault_order import FaultCandidate, pairs, singles
+from bothends.explorer.findings.baseline import AcceptedHarmsBaseline
 from bothends.explorer.findings.calls import effect_of, is_effect
-from bothends.explorer.findings.causes import Cause, Evidence
-from bothends.explorer.findings.damage import Assessor, Damage
-from bothends.explorer.findings.found import Found
-from bothends.explorer.findings.harms import Harm, How
-from bothends.explorer.findings.ledger import FINDINGS_MAX, Ledger
+from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
+from bothends.explorer.findings.damage import FailedRunDamage, RunDamageAssessor
+from bothends.explorer.findings.found import FindingCandidate
+from bothends.explorer.findings.harms import HarmKind, ObservedHarm
+from bothends.explorer.findings.ledger import FINDINGS_MAX, FindingCollector
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
-from bothends.explorer.findings.references import References
-from bothends.explorer.findings.refusals import Refusals, RunRefused, ThreadLasts
+from bothends.explorer.findings.references import ReferenceRunComparer
+from bothends.explorer.findings.refusals import GuardRefusalTracker, LongLivedThreadEnded, RunRefusedByGuard
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
-from bothends.explorer.findings.traits import Trait, traits_of_simulation
-from bothends.explorer.findings.trials import Trials
+from bothends.explorer.findings.traits import RemedyTrait, traits_of_simulation
+from bothends.explorer.findings.trials import DiagnosticRuns
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
-from bothends.explorer.findings.verdict import Verdict, judge, processed, wrongly_accepted
-from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, Ending, Simulation
-from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
+from bothends.explorer.findings.verdict import RunVerdict, judge, processed, wrongly_accepted
+from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, SimulatedRunResult, Simulation
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary, Plan
 from bothends.explorer.world.follow_ups import early_follow_ups
-from bothends.explorer.world.meetings import COPY, GETS, Handling, InOrder, Meeting, early_tasks, meetings
+from bothends.explorer.world.meetings import (
+    COPY,
+    GETS,
+    ConsumerMessagePair,
+    FixedDeliveryOrderPlan,
+    MessageRacePlan,
+    early_tasks,
+    meetings,
+)
 from bothends.service import Consumer
 
-__all__ = ["Search"]
+__all__ = ["FaultSearch"]
 
 REPEAT_FROM = 20
 """Smallest budget with which the explorer also checks that the undisturbed run repeats exactly, and does so without batches."""
@@ -41,26 +49,26 @@ _OF_ONE_REQUEST = frozenset({Fault.DELAYED_COPY, Fault.CRASH_MEETS, Fault.CRASH_
 
 
 @dataclass(slots=True)
-class Search:
+class FaultSearch:
     """Tries faults and races on a simulation, one run at a time within ``budget``, and builds the report."""
 
     simulation: Simulation
     consumers: Mapping[str, Consumer]
     depth: int
     budget: int
-    baseline: Baseline = field(default_factory=Baseline)
+    baseline: AcceptedHarmsBaseline = field(default_factory=AcceptedHarmsBaseline)
     repeat_is_new: bool = False
     runs: int = 0
     failed: int = 0
     complete: bool = True
-    undisturbed: Ending = field(init=False)
-    references: References = field(init=False)
-    trials: Trials = field(init=False)
-    refusals: Refusals = field(init=False)
-    traits: Trait = field(init=False)
-    assessor: Assessor = field(init=False)
-    ledger: Ledger = field(init=False)
-    _in_a_row: dict[tuple[object, ...], Ending] = field(default_factory=dict)
+    undisturbed: SimulatedRunResult = field(init=False)
+    references: ReferenceRunComparer = field(init=False)
+    trials: DiagnosticRuns = field(init=False)
+    refusals: GuardRefusalTracker = field(init=False)
+    traits: RemedyTrait = field(init=False)
+    assessor: RunDamageAssessor = field(init=False)
+    ledger: FindingCollector = field(init=False)
+    _in_a_row: dict[tuple[object, ...], SimulatedRunResult] = field(default_factory=dict)
     """The cached runs that handle two messages one after the other, with which races are compared."""
     met: int = 0
     moot: int = 0
@@ -75,9 +83,11 @@ class Search:
     def report(self, name: str) -> Report:
         try:
             return self._report(name)
-        except ThreadLasts:
+        except LongLivedThreadEnded:
             reasons = [
-                finding for finding in refused(self.refusals, self.simulation.own) if finding.cause is Cause.LASTING_THREAD
+                finding
+                for finding in refused(self.refusals, self.simulation.own)
+                if finding.cause is FindingCause.LASTING_THREAD
             ]
             return Report(name, 0, self.runs, 0, (), self.depth, self.simulation.seed, True, unchecked=tuple(reasons[:1]))
 
@@ -138,7 +148,7 @@ class Search:
     def _begin(self) -> None:
         """Does the undisturbed run, and repeats it at another simulated time to find the values that vary and must not be
         compared."""
-        self.refusals = Refusals(self.simulation.guard)
+        self.refusals = GuardRefusalTracker(self.simulation.guard)
         noise_s = ANOTHER_DAY_S
         noise, _ = self._watch({}, noise_s=noise_s)  # the first run also creates objects that exist once per process
         self.undisturbed, _ = self._watch({}, detailed=True)
@@ -148,41 +158,43 @@ class Search:
             self.undisturbed, _ = self._watch({}, detailed=True)  # the one before may have had steps that come once per process
         self.simulation.usual = self.undisturbed.recording.boundaries
         masks = self._make_masks(self.undisturbed, noise, noise_s)
-        self.trials = Trials(self.undisturbed, masks, lambda plan: self._watch(plan)[0])
-        self.references = References(
+        self.trials = DiagnosticRuns(self.undisturbed, masks, lambda plan: self._watch(plan)[0])
+        self.references = ReferenceRunComparer(
             self.undisturbed,
             masks,
             self._run,
             has_invariant=self.simulation.invariant is not None,
             passing=frozenset(name for name, consumer in self.consumers.items() if consumer.gap == "pass"),
         )
-        self.assessor = Assessor(self.references, self.simulation.start, self._masks_for)
-        self.ledger = Ledger(self.baseline, self.simulation.own, self.repeat_is_new)
+        self.assessor = RunDamageAssessor(self.references, self.simulation.start, self._masks_for)
+        self.ledger = FindingCollector(self.baseline, self.simulation.own, self.repeat_is_new)
 
-    def _masks_for(self, plan: Plan, ending: Ending) -> Masks:
+    def _masks_for(self, plan: Plan, ending: SimulatedRunResult) -> VaryingColumnMasks:
         """Repeats the run of ``plan`` a moment later, and returns masks for the values that differ from its first result,
         ``ending``."""
         noise, _ = self._watch(plan, noise_s=A_MOMENT_S)
         return self._make_masks(ending, noise, A_MOMENT_S)
 
-    def _make_masks(self, ending: Ending, noise: Ending, noise_s: float) -> Masks:
-        def repeat(plan: Plan) -> SavedState:
+    def _make_masks(self, ending: SimulatedRunResult, noise: SimulatedRunResult, noise_s: float) -> VaryingColumnMasks:
+        def repeat(plan: Plan) -> SavedRunState:
             return self._watch(plan, noise_s=noise_s)[0].saved_state
 
         return masks_of(ending.saved_state, noise.saved_state, self.simulation.start, repeat)
 
-    def _watch(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> tuple[Ending, bool]:
+    def _watch(
+        self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False
+    ) -> tuple[SimulatedRunResult, bool]:
         """Does one run with the faults of ``plan``. Returns its result, and whether the guard refused an action in it."""
         self.runs += 1
         progress.current().runs = self.runs
         return self.refusals.watch(lambda: self.simulation.run(plan, detailed=detailed, noise_s=noise_s, afresh=afresh))
 
-    def _run(self, plan: Plan, *, detailed: bool = False, afresh: bool = False) -> Ending:
+    def _run(self, plan: Plan, *, detailed: bool = False, afresh: bool = False) -> SimulatedRunResult:
         """Does one run with the faults of ``plan``, and returns its result. Raises RunRefusedByGuard if the guard refused an
         action in it."""
         ending, is_refused = self._watch(plan, detailed=detailed, afresh=afresh)
         if is_refused:
-            raise RunRefused
+            raise RunRefusedByGuard
         self.not_followed |= ending.recording.not_followed
         return ending
 
@@ -203,17 +215,19 @@ class Search:
         batch = next((b for b in recording.boundaries if b.users and len(recording.members(b.message)) > 1), None)
         if batch is None or self.budget <= REPEAT_FROM:
             return []
-        ending, is_refused = self._watch(InOrder(Handling(*pair) for pair in processed(self.undisturbed)))
+        ending, is_refused = self._watch(
+            FixedDeliveryOrderPlan(ConsumerMessagePair(*pair) for pair in processed(self.undisturbed))
+        )
         if is_refused or (verdict := judge(ending, self.undisturbed, self.references.masks)).ok:
             return []
         self.failed += 1
         lines = [line for difference in verdict.differences for line in describe(difference, "one by one")]
-        return [Finding(Cause.BATCHING, batch.consumer, (), batch.where, tuple(story_of(recording, {})), tuple(lines))]
+        return [Finding(FindingCause.BATCHING, batch.consumer, (), batch.where, tuple(story_of(recording, {})), tuple(lines))]
 
     def _search(self) -> None:
         recording = self.undisturbed.recording
-        sound: list[tuple[Candidate, Sequence[Boundary]]] = []
-        wrong: list[tuple[Candidate, Sequence[Boundary]]] = []
+        sound: list[tuple[FaultCandidate, Sequence[FaultBoundary]]] = []
+        wrong: list[tuple[FaultCandidate, Sequence[FaultBoundary]]] = []
         open_ = [b for b in recording.boundaries if b.number < recording.last_runs.get(b.consumer, b.number + 1)]
         candidates = list(singles(open_, self._lossy, recording.versions))
         progress.current().expected = min(self.runs + len(candidates), self.budget)
@@ -232,7 +246,7 @@ class Search:
         firsts = sound + wrong
         for (number, fault), _ in firsts if self.references.masks.varying else ():  # else nothing depends on the date
             b = recording.boundaries[number]
-            if fault is Fault.CRASH_AFTER and b.durable and b.message and b.kind is not Kind.ACK and self._may_run():
+            if fault is Fault.CRASH_AFTER and b.durable and b.message and b.kind is not BoundaryKind.ACK and self._may_run():
                 self._try({number: Fault.CRASH_FOR_A_DAY})
         for first, boundaries in firsts:
             for second in pairs(first, boundaries, self._lossy):
@@ -240,7 +254,7 @@ class Search:
                     return
                 self._try({first.number: first.fault, second.number: second.fault})
 
-    def _try(self, plan: Plan) -> Ending | None:
+    def _try(self, plan: Plan) -> SimulatedRunResult | None:
         """Does one run with the faults of ``plan``, and records its harms. Returns its result, or None if no further fault can
         be tried after it."""
         if not self._applies(plan):
@@ -248,7 +262,7 @@ class Search:
         try:
             ending = self._run(plan)
             verdict = self.references.verdict(ending, plan)
-        except RunRefused:
+        except RunRefusedByGuard:
             return None
         if ending.runaway is None:  # also if it has a harm, since that may be accepted
             self._try_follow_ups_early(ending)
@@ -257,20 +271,20 @@ class Search:
         duplicate_fails = False
         if list(plan.values()) == [Fault.DELAYED_COPY]:
             at_once = dict.fromkeys(plan, Fault.DUPLICATE)
-            with suppress(RunRefused):
+            with suppress(RunRefusedByGuard):
                 duplicate_fails = not self.references.verdict(self._run(at_once), at_once).ok
         evidence = self._evidence(plan, self.undisturbed, ending, verdict, duplicate_fails)
         if self.ledger.note(self.assessor.of_fault(evidence)):
             self.failed += 1
         return ending if ending.runaway is None else None
 
-    def _try_follow_ups_early(self, late: Ending) -> None:
+    def _try_follow_ups_early(self, late: SimulatedRunResult) -> None:
         calls = (late.recording.boundaries[number].call for number in late.recording.followed)
         self.followed.update(call.name.removesuffix(".delay") for call in calls if call is not None)
         for meeting in early_follow_ups(late.recording):
             if not self._may_run():
                 return
-            with suppress(RunRefused):
+            with suppress(RunRefusedByGuard):
                 early = self._run(meeting)
                 if not early.recording.is_moot and not self.references.verdict(early, late.recording.plan).ok:
                     self._judge_early_task(meeting, early, late)
@@ -295,21 +309,24 @@ class Search:
                     continue
                 if not self._may_run(2):
                     return
-                with suppress(RunRefused):
+                with suppress(RunRefusedByGuard):
                     self._try_meeting(base, meeting, after)
 
-    def _bases(self) -> Iterator[tuple[Ending, Handling | None]]:
+    def _bases(self) -> Iterator[tuple[SimulatedRunResult, ConsumerMessagePair | None]]:
         yield self.undisturbed, None
         gets = [b for b in self.undisturbed.recording.boundaries if b.kind in GETS and b.consumer not in self._lossy]
-        kinds = {(b.consumer, b.message) if b.kind is Kind.RECEIVE else Handling(b.consumer, b.message).kind for b in gets}
+        kinds = {
+            (b.consumer, b.message) if b.kind is BoundaryKind.RECEIVE else ConsumerMessagePair(b.consumer, b.message).kind
+            for b in gets
+        }
         for b in gets if len(kinds) > 1 else ():
             if not self._may_run():
                 return
             base, is_refused = self._watch({b.number: Fault.REORDER})
             if base.runaway is None and not is_refused:
-                yield base, Handling(b.consumer, b.message)
+                yield base, ConsumerMessagePair(b.consumer, b.message)
 
-    def _try_meeting(self, base: Ending, meeting: Meeting, after: Meeting) -> None:
+    def _try_meeting(self, base: SimulatedRunResult, meeting: MessageRacePlan, after: MessageRacePlan) -> None:
         """Runs two messages at the same time. The result must equal that of one after the other, in either order."""
         ending = self._run(meeting)
         if ending.recording.is_moot:
@@ -334,7 +351,7 @@ class Search:
         if self.ledger.note(self.assessor.of_meeting(evidence, follows)):
             self.failed += 1
 
-    def _other_first(self, after: Meeting) -> Ending:
+    def _other_first(self, after: MessageRacePlan) -> SimulatedRunResult:
         """Returns the run in which the other message of a race is handled completely first.
 
         It starts at the first message's first step, and so stalls if that step is inside a lock of the process. If it is a
@@ -348,10 +365,12 @@ class Search:
             self._in_a_row[key] = ending
         return self._in_a_row[key]
 
-    def _judge_meeting(self, reference: Ending, ending: Ending, masks: Masks) -> Verdict:
+    def _judge_meeting(
+        self, reference: SimulatedRunResult, ending: SimulatedRunResult, masks: VaryingColumnMasks
+    ) -> RunVerdict:
         verdict = judge(reference, ending, masks)
         if verdict.ok:
-            verdict = Verdict(wrongly_accepted(reference, ending))
+            verdict = RunVerdict(wrongly_accepted(reference, ending))
         if reference.violation is not None:  # the order is to blame
             verdict = replace(verdict, violation=None)
         kinds = {occurrence.kind for occurrence in ending.recording.occurrences}
@@ -375,24 +394,31 @@ class Search:
             if not ending.recording.is_moot:
                 self._judge_early_task(meeting, ending, reference)
 
-    def _judge_early_task(self, meeting: Meeting, early: Ending, late: Ending) -> None:
+    def _judge_early_task(self, meeting: MessageRacePlan, early: SimulatedRunResult, late: SimulatedRunResult) -> None:
         if self._judge_meeting(late, early, self.references.masks).ok:
             return
         masks = self._masks_for(late.recording.plan, late)  # the task may write times and random values of its own
         if not (verdict := self._judge_meeting(late, early, masks)).ok:
             evidence = replace(self._evidence(meeting, late, early, verdict), masks=masks)
-            harm = Harm((f"call {meeting.other.consumer}.delay",), "", How.EARLY)
-            if self.ledger.note([Damage(evidence, {harm})]):
+            harm = ObservedHarm((f"call {meeting.other.consumer}.delay",), "", HarmKind.EARLY)
+            if self.ledger.note([FailedRunDamage(evidence, {harm})]):
                 self.failed += 1
 
     # The findings
 
-    def _evidence(self, plan: Plan, base: Ending, ending: Ending, verdict: Verdict, duplicate_fails: bool = False) -> Evidence:
+    def _evidence(
+        self,
+        plan: Plan,
+        base: SimulatedRunResult,
+        ending: SimulatedRunResult,
+        verdict: RunVerdict,
+        duplicate_fails: bool = False,
+    ) -> FailedRunEvidence:
         code_name = None if self.simulation.own is None else self.simulation.own.name
         remembering = {
             occurrence.consumer for occurrence in self.undisturbed.recording.occurrences if occurrence.kind == "remembers"
         }
-        return Evidence(
+        return FailedRunEvidence(
             plan,
             base,
             ending,
@@ -405,30 +431,30 @@ class Search:
             remembering,
         )
 
-    def _finding(self, candidate: Found) -> Finding | None:
+    def _finding(self, candidate: FindingCandidate) -> Finding | None:
         """Repeats the run of ``candidate`` in detail, and builds its finding. Returns None if the difference does not show
         again."""
         plan = candidate.evidence.plan
         try:
             ending = self._run(plan, detailed=True, afresh=True)
-            if isinstance(plan, Meeting):
+            if isinstance(plan, MessageRacePlan):
                 again = self._judge_meeting(candidate.evidence.undisturbed, ending, candidate.evidence.masks)
             else:
                 again = self.references.verdict(ending, plan)
-        except RunRefused:
+        except RunRefusedByGuard:
             return None
         return (
             None if again.ok else candidate.told(ending.recording, self.undisturbed.recording, self.simulation.own, self.traits)
         )
 
 
-def _tables(verdict: Verdict) -> set[str]:
+def _tables(verdict: RunVerdict) -> set[str]:
     return {difference.table for difference in verdict.differences}
 
 
-def _steps(ending: Ending) -> list[tuple[Kind, str]]:
+def _steps(ending: SimulatedRunResult) -> list[tuple[BoundaryKind, str]]:
     return [(b.kind, effect_of(b)) for b in ending.recording.boundaries]
 
 
-def _effects(ending: Ending) -> list[str]:
+def _effects(ending: SimulatedRunResult) -> list[str]:
     return [effect_of(b) for b in ending.recording.boundaries if is_effect(b)]

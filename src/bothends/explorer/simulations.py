@@ -18,34 +18,34 @@ from types import ModuleType
 from typing import Any
 
 from bothends.explorer import databases
-from bothends.explorer.databases.saved_states import SavedState
-from bothends.explorer.files.functions import Files
-from bothends.explorer.functions.project import Project
-from bothends.explorer.loops.code import OwnCode, OwnRun
-from bothends.explorer.loops.sqlite import OwnSqlite, files_of
-from bothends.explorer.runs import DAY_S, Moot, Published, Run
+from bothends.explorer.databases.saved_states import SavedRunState
+from bothends.explorer.files.functions import SimulatedFileSystem
+from bothends.explorer.functions.project import CheckedProject
+from bothends.explorer.loops.code import StandaloneCodeRunner, StandaloneUserCode
+from bothends.explorer.loops.sqlite import SqliteConnectionRedirector, files_of
+from bothends.explorer.runs import DAY_S, PostPublishCheckpoint, RunAbandoned, SimulatedRun
 from bothends.explorer.world import libraries
-from bothends.explorer.world.boundaries import Boundary, Kind, Plan
-from bothends.explorer.world.brokers import ExploredBroker, ExploredLog
-from bothends.explorer.world.clock import EPOCH_S, Clock, IdleSelector, installed
-from bothends.explorer.world.frameworks import Framework
-from bothends.explorer.world.invariants import Violation, violation_of
-from bothends.explorer.world.memory import Memory, modules_of
-from bothends.explorer.world.outside import OutsideWorld
-from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary, Plan
+from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
+from bothends.explorer.world.clock import EPOCH_S, ClockAdvancingSelector, SimulatedClock, installed
+from bothends.explorer.world.frameworks import FrameworkAdapter
+from bothends.explorer.world.invariants import InvariantViolation, violation_of
+from bothends.explorer.world.memory import ProcessMemorySnapshot, modules_of
+from bothends.explorer.world.outside import OutsideCallRecorder
+from bothends.explorer.world.recorder import EndlessRun, RunRecording
 from bothends.explorer.world.threads import scheduling
 from bothends.explorer.world.workers import is_outage
 from bothends.service import Consumer, Service
 from bothends.testing.clients import watched
 from bothends.testing.databases import memory_url
-from bothends.testing.guard import Attempt, OutsideGuard, Where, is_users
+from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SourceLocation, is_user_file
 from bothends.testing.http import http_answered
 from bothends.testing.kernel.guard import KERNEL
 from bothends.testing.opened import open_now
 from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import WATCHING
 
-__all__ = ["ANOTHER_DAY_S", "A_MOMENT_S", "Ending", "Simulation"]
+__all__ = ["ANOTHER_DAY_S", "A_MOMENT_S", "SimulatedRunResult", "Simulation"]
 
 _STEPS_MAX = 2_000
 """Boundaries of a function's run. Fewer than a handler's, since it may poll a default stand-in for ever."""
@@ -54,12 +54,12 @@ ANOTHER_DAY_S, A_MOMENT_S = 40 * DAY_S + 4_321.0, 7.3
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class SimulatedRunResult:
     """The result of one simulated run: its recording and its final state."""
 
-    recording: Recording
-    saved_state: SavedState
-    violation: Violation | None = None
+    recording: RunRecording
+    saved_state: SavedRunState
+    violation: InvariantViolation | None = None
     """The violation that the user's invariant reported."""
     runaway: str | None = None
     """The reason why the run did not end."""
@@ -74,14 +74,14 @@ class Simulation:
     """
 
     services: Sequence[Service]
-    prepare: Callable[[Any, databases.ExploredDatabase], None]
+    prepare: Callable[[Any, databases.ScratchDatabase], None]
     invariant: Callable[[Any], object] | None = None
     url: str | None = None
     seed: int = 0
     modules: Sequence[str] = ()
-    own: OwnCode | None = None
-    framework: Framework | None = None
-    project: Project | None = None
+    own: StandaloneUserCode | None = None
+    framework: FrameworkAdapter | None = None
+    project: CheckedProject | None = None
     """Set if code is checked without a case. It is the ``framework`` too."""
     then: Callable[[], object] | None = None
     stand_ins: Sequence[object] = ()
@@ -89,31 +89,31 @@ class Simulation:
     """Tables, columns, calls and paths that are not compared."""
     jobs: list[Consumer] = field(default_factory=list)
     """The scheduled jobs that run. ``prepare`` adds them."""
-    refused_before: Sequence[Attempt] = ()
+    refused_before: Sequence[RefusedSideEffect] = ()
     """Outside calls that the guard refused in the trial run. A client that was refused there may not try again."""
     start_s: float = EPOCH_S
-    clock: Clock = field(default_factory=Clock)
-    recording: Recording = field(default_factory=lambda: Recording({}))
-    files: Files = field(default_factory=Files)
+    clock: SimulatedClock = field(default_factory=SimulatedClock)
+    recording: RunRecording = field(default_factory=lambda: RunRecording({}))
+    files: SimulatedFileSystem = field(default_factory=SimulatedFileSystem)
 
-    guard: OutsideGuard = field(init=False)
+    guard: SideEffectGuard = field(init=False)
     open_before: Sequence[str] = field(init=False, default=())
     """Files and connections that were open before the exploration."""
-    start: SavedState = field(init=False)
+    start: SavedRunState = field(init=False)
     """The state with which each run begins."""
     ignored: set[str] = field(init=False, default_factory=set)
     """The names in ``ignore`` that matched something in some run."""
     littered: dict[str, None] = field(init=False, default_factory=dict)
     """Folders of the user's in which a run has left temporary files."""
-    usual: Sequence[Boundary] | None = field(init=False, default=None)
+    usual: Sequence[FaultBoundary] | None = field(init=False, default=None)
     """The steps of the undisturbed run, once the search has them."""
     detailed: bool = field(init=False, default=False)
-    own_run: OwnRun | None = field(init=False, default=None)
-    _own_sqlite: OwnSqlite | None = field(init=False, default=None)
+    own_run: StandaloneCodeRunner | None = field(init=False, default=None)
+    _own_sqlite: SqliteConnectionRedirector | None = field(init=False, default=None)
     _begin: Any = field(init=False, default=None)
-    _published: Published | None = field(init=False, default=None)
-    database: databases.ExploredDatabase = field(init=False)
-    memory: Memory = field(init=False)
+    _published: PostPublishCheckpoint | None = field(init=False, default=None)
+    database: databases.ScratchDatabase = field(init=False)
+    memory: ProcessMemorySnapshot = field(init=False)
     _states: list[tuple[Any, dict[str, Any]]] = field(init=False, default_factory=list)
     _runners: dict[bool, asyncio.Runner] = field(init=False, default_factory=dict)
     """Event loops, by whether they serve the second of two simultaneous messages."""
@@ -138,8 +138,8 @@ class Simulation:
             self.open_before = [place for place in self.open_before if not project.has_moved(place)]
         if user_code is not None and not databases.is_postgresql(url):
             names = files_of(self.services) if project is None else project.sqlite_names()
-            self._own_sqlite = OwnSqlite(names, url, self, self.open_before)
-        self.guard = OutsideGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True)
+            self._own_sqlite = SqliteConnectionRedirector(names, url, self, self.open_before)
+        self.guard = SideEffectGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True)
         self.guard.attempts |= dict.fromkeys(self.refused_before)
         simulated = installed(self.clock, self._chance, user_modules, self.guard.is_own_thread, self._pause)
         with (
@@ -153,12 +153,12 @@ class Simulation:
             self._standing_in(user_modules, database.stores[0].url),
         ):
             self.database = database
-            self.memory = Memory(user_modules, self.services, functions)
+            self.memory = ProcessMemorySnapshot(user_modules, self.services, functions)
             with (self.framework or database).session() as session:
                 self.prepare(session, database)
-            self.memory = Memory(user_modules, self.services, functions)
+            self.memory = ProcessMemorySnapshot(user_modules, self.services, functions)
             self._states = [(port, port.state()) for port in self.memory.ports]
-            self.start = database.saved_state((), ExploredBroker(ExploredLog(self.recording)), ())
+            self.start = database.saved_state((), FaultInjectingBroker(FaultInjectingBrokerLog(self.recording)), ())
             self._begin = database.keep()
             try:
                 with (
@@ -198,7 +198,7 @@ class Simulation:
         original = SourceFileLoader.exec_module
 
         def exec_module(loader: SourceFileLoader, module: ModuleType) -> None:
-            if not is_users(loader.path):
+            if not is_user_file(loader.path):
                 return original(loader, module)
             with self.memory.importing(), self.files.importing():
                 original(loader, module)
@@ -222,7 +222,7 @@ class Simulation:
         if self.own_run is not None:
             self.own_run.forget()
 
-    def _handling(self) -> tuple[str, Where | None]:
+    def _handling(self) -> tuple[str, SourceLocation | None]:
         return self.recording.consumer, self.recording.handler
 
     def is_users(self, file: str) -> bool:
@@ -231,12 +231,12 @@ class Simulation:
     def _pause(self) -> None:
         recording = self.recording
         if recording.running and not (self.own is not None and self.own.is_loop):
-            recording.arrive(Kind.PAUSE, "awaits asyncio.sleep", users=True)
+            recording.arrive(BoundaryKind.PAUSE, "awaits asyncio.sleep", users=True)
             recording.take_turns()
 
     # One run
 
-    def run(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> Ending:
+    def run(self, plan: Plan, *, detailed: bool = False, noise_s: float = 0.0, afresh: bool = False) -> SimulatedRunResult:
         """Does one run from the start state, with the faults of ``plan``, until no work is left.
 
         With ``noise_s``, the run starts that many seconds later and has other random numbers, which reveals values that depend
@@ -245,7 +245,7 @@ class Simulation:
         noise = noise_s > 0
         self.recording.over = True
         self.detailed, self.guard.is_disturbed = detailed, bool(plan)
-        self.recording = recording = Recording(plan, detailed=detailed, is_users=self.is_users)
+        self.recording = recording = RunRecording(plan, detailed=detailed, is_users=self.is_users)
         if self.project is not None:
             recording.most = _STEPS_MAX
         self._chance.seed(self.seed + (1_000_003 if noise else 0))
@@ -263,9 +263,9 @@ class Simulation:
         self.memory.begin()
         for port, state in self._states:
             port.put(state)
-        WATCHING.now = outside = OutsideWorld(recording)
+        WATCHING.now = outside = OutsideCallRecorder(recording)
         changes = self.files.start(recording, self.guard, self.ignore, self.ignored)
-        run = Run(self, recording, outside, published, min(noise_s, A_MOMENT_S))
+        run = SimulatedRun(self, recording, outside, published, min(noise_s, A_MOMENT_S))
         if published is not None:
             self._chance.setstate(published.chance)
             random.setstate(published.random)
@@ -274,9 +274,9 @@ class Simulation:
         recording.meet, recording.loop = run.meet, self._loop
         try:
             run.play(self._note_published if type(plan) is dict and not plan and not noise else None)
-        except Runaway as error:
+        except EndlessRun as error:
             runaway = str(error)
-        except Moot:
+        except RunAbandoned:
             pass  # the recording knows that these two messages cannot run at the same time
         except Exception as error:
             if not (plan and is_outage(error)):
@@ -293,17 +293,17 @@ class Simulation:
         changes.save(saved_state)
         saved_state.days = self.clock.days()
         self.ignored.update(filter(saved_state.leave_out, self.ignore))
-        return Ending(recording, saved_state, violation, runaway)
+        return SimulatedRunResult(recording, saved_state, violation, runaway)
 
-    def _note_published(self, run: Run) -> None:
+    def _note_published(self, run: SimulatedRun) -> None:
         """Saves a checkpoint of the undisturbed run after its first events are published. Runs whose faults all come later
         resume from it."""
         copy = self.database.keep()
         if copy is None:
             return
-        recording = Recording({})
+        recording = RunRecording({})
         recording.resume(run.recording)
-        self._published = Published(
+        self._published = PostPublishCheckpoint(
             recording,
             run.log.copy(recording),
             copy,
@@ -312,10 +312,10 @@ class Simulation:
             random.getstate(),
         )
 
-    def _ask_invariant(self) -> Violation | None:
+    def _ask_invariant(self) -> InvariantViolation | None:
         if (invariant := self.invariant) is None:
             return None
-        self.recording = Recording({})  # its connections are not those of a dead process
+        self.recording = RunRecording({})  # its connections are not those of a dead process
         with (self.framework or self.database).session() as session:
             return violation_of(invariant, lambda: self.call(invariant, session))
 
@@ -337,7 +337,7 @@ class Simulation:
         return self.run_async(written(session))
 
     def _make_loop(self) -> asyncio.AbstractEventLoop:
-        loop = asyncio.SelectorEventLoop(IdleSelector(self.clock))
+        loop = asyncio.SelectorEventLoop(ClockAdvancingSelector(self.clock))
         loop.set_task_factory(self.guard.make_task)
         return loop
 

@@ -13,13 +13,13 @@ from collections.abc import Sequence
 from datetime import timedelta
 from typing import NamedTuple
 
-from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recorder import BOUNDARIES_MAX, Recording
+from bothends.explorer.databases import ScratchDatabase
+from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.recorder import BOUNDARIES_MAX, RunRecording
 from bothends.stores import Store
 from bothends.stores.common.timers import TimerName
 
-__all__ = ["ENDLESS", "GENERATIONS_MAX", "ExploredTimers"]
+__all__ = ["ENDLESS", "GENERATIONS_MAX", "SimulatedTimers"]
 
 GENERATIONS_MAX = 12
 ENDLESS = "endless"
@@ -27,17 +27,17 @@ ENDLESS = "endless"
 _MARGIN_S = 0.01
 
 
-class _Timer(NamedTuple):
+class _PendingTimer(NamedTuple):
     store: Store
     name: TimerName
     wait_s: float
     generation: int
 
 
-class ExploredTimers:
+class SimulatedTimers:
     """Fires the timers of one simulated run, and advances the clock to them."""
 
-    def __init__(self, database: ExploredDatabase, clock: Clock, recording: Recording) -> None:
+    def __init__(self, database: ScratchDatabase, clock: SimulatedClock, recording: RunRecording) -> None:
         self._database = database
         self._clock = clock
         self._recording = recording
@@ -71,13 +71,13 @@ class ExploredTimers:
         if timers := self._list_timers():
             self._fire(timers)
 
-    def _fire(self, timers: Sequence[_Timer]) -> None:
+    def _fire(self, timers: Sequence[_PendingTimer]) -> None:
         self._clock.forward(timers[-1].wait_s + _MARGIN_S)
         self._fired_generation = max(timer.generation for timer in timers)
         for timer in timers:
             self.fired_count += self._database.ask_in_transaction(timer.store.timers.fire_inside(only=timer.name))
 
-    def _list_timers(self) -> list[_Timer]:
+    def _list_timers(self) -> list[_PendingTimer]:
         """Returns the waiting timers that may still fire, the earliest first. New timers are assigned their generation."""
         timers = []
         for store in self._database.stores:
@@ -85,7 +85,7 @@ class ExploredTimers:
                 is_new = id not in self._generations
                 generation = self._generations.setdefault(id, self._fired_generation + 1)
                 if generation <= GENERATIONS_MAX:
-                    timers.append(_Timer(store, name, max(0.0, due_in_s), generation))
+                    timers.append(_PendingTimer(store, name, max(0.0, due_in_s), generation))
                 elif is_new:
                     self._recording.note(ENDLESS, name.name)
         return sorted(timers, key=lambda timer: timer.wait_s)

@@ -28,7 +28,7 @@ _TIMER_EFFECTS = {"timers.set": "the timer is not set or moved", "timers.cancel"
 _log = logs.get("outbox")
 
 
-class _Watched:
+class _SessionOutboxState:
     """Tracks which outboxes a SQLAlchemy session's transaction has written to, and which ``add_async`` calls it has not
     awaited."""
 
@@ -55,9 +55,9 @@ def _warn_uncommitted(type: str) -> None:
 
 def watch(session: Session, schema: str, type: str) -> None:
     """Notes that the session's transaction adds an event of ``type`` to the outbox in ``schema``."""
-    watched: _Watched | None = session.info.get(_KEY)
+    watched: _SessionOutboxState | None = session.info.get(_KEY)
     if watched is None:
-        watched = session.info[_KEY] = _Watched(type)
+        watched = session.info[_KEY] = _SessionOutboxState(type)
         if isinstance(session.bind, Connection):  # the connection's owner may commit, as the worker does for a handler
             watched.uncommitted.detach()
     watched.schemas.add(schema)
@@ -78,14 +78,14 @@ def expect(session: Session, name: str) -> Callable[[], None]:
 @event.listens_for(Session, "before_commit")
 @event.listens_for(Session, "after_rollback")
 def _decided(session: Session) -> None:
-    watched: _Watched | None = session.info.get(_KEY)
+    watched: _SessionOutboxState | None = session.info.get(_KEY)
     if watched is not None and not session.in_nested_transaction():
         watched.uncommitted.detach()
 
 
 @event.listens_for(Session, "before_commit")
 def _refuse_forgotten(session: Session) -> None:
-    watched: _Watched | None = session.info.get(_KEY)
+    watched: _SessionOutboxState | None = session.info.get(_KEY)
     if watched is None or not watched.expected:
         return
     error = not_awaited(watched.expected.values())
@@ -95,7 +95,7 @@ def _refuse_forgotten(session: Session) -> None:
 
 @event.listens_for(Session, "after_commit")
 def _notify(session: Session) -> None:
-    watched: _Watched | None = session.info.get(_KEY)
+    watched: _SessionOutboxState | None = session.info.get(_KEY)
     if watched is None or session.in_nested_transaction():
         return
     try:

@@ -19,26 +19,35 @@ from msgspec.structs import replace
 from bothends.brokers.contract import Broker, Lag
 from bothends.core.consuming import ERROR_MAX, fingerprint_of_reason, plain
 from bothends.core.retry import DELAY_MAX_S
-from bothends.core.states import KeyState
+from bothends.core.states import BlockedKeyState
 from bothends.errors import PositionLost
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read_envelope
 from bothends.legacy.formats import as_carried
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import Actor, audit
+from bothends.repairs.audit import AuditActor, audit
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store
-from bothends.stores.carried_over import RETRY, Carried, carried, id_name, keep, latest_source, shorten_keys, with_effects
+from bothends.stores.carried_over import (
+    RETRY,
+    MigratedConsumerState,
+    carried,
+    id_name,
+    keep,
+    latest_source,
+    shorten_keys,
+    with_effects,
+)
 from bothends.stores.connection import Connection
-from bothends.stores.consumers import Recorded
-from bothends.stores.inbox_types import Entry
+from bothends.stores.consumers import StoredConsumer
+from bothends.stores.inbox_types import NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
-from bothends.worker.hooks import Inherited
+from bothends.worker.hooks import InheritedConsumerSettings
 
-__all__ = ["CarryOver"]
+__all__ = ["LegacyConsumerMigration"]
 
 _ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS = (
     "bothends-attempts",
@@ -56,7 +65,7 @@ _SILENT_S = 60.0
 _log = logs.get("worker")
 
 
-class CarryOver:
+class LegacyConsumerMigration:
     """Migrates the consumer ``row`` from the legacy release ``deacb9c``, by parking the unread messages of its retry topics.
     ``group`` is its full name in the code."""
 
@@ -64,7 +73,7 @@ class CarryOver:
         self,
         consumer: Consumer,
         group: str,
-        row: Recorded,
+        row: StoredConsumer,
         store: Store,
         connection: Connection,
         broker: Broker,
@@ -79,10 +88,10 @@ class CarryOver:
         self.note = run(carried(self._admin, row), connection)
         """The stored state of the migration. None if the consumer does not come from the legacy release."""
 
-    def inherited(self) -> Inherited | None:
+    def inherited(self) -> InheritedConsumerSettings | None:
         if self.note is None:
             return None
-        return Inherited(as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then)
+        return InheritedConsumerSettings(as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then)
 
     def steps(self) -> Iterator[None]:
         """Runs the remaining migration steps, and yields between them. Raises PositionLost if unread records may be gone."""
@@ -98,11 +107,11 @@ class CarryOver:
             yield from self._take_over_topic(topic, note)
         self._change_note(self._as_steps(lambda note: replace(note, done=True)))
 
-    def _change_note(self, change: Callable[[Carried], Steps[Carried]]) -> Carried:
+    def _change_note(self, change: Callable[[MigratedConsumerState], Steps[MigratedConsumerState]]) -> MigratedConsumerState:
         """Applies ``change`` to the stored migration note in a transaction, unless another worker has finished the migration.
         Returns the resulting note."""
 
-        def steps() -> Steps[Carried]:
+        def steps() -> Steps[MigratedConsumerState]:
             admitted = yield from self._inbox.admit(self._row.id, (), lock_timeout_ms=None, lease_s=_SILENT_S)
             note = yield from carried(self._admin, self._row, lock=True)
             assert note is not None
@@ -116,8 +125,10 @@ class CarryOver:
         return self.note
 
     @staticmethod
-    def _as_steps(change: Callable[[Carried], Carried]) -> Callable[[Carried], Steps[Carried]]:
-        def steps(note: Carried) -> Steps[Carried]:
+    def _as_steps(
+        change: Callable[[MigratedConsumerState], MigratedConsumerState],
+    ) -> Callable[[MigratedConsumerState], Steps[MigratedConsumerState]]:
+        def steps(note: MigratedConsumerState) -> Steps[MigratedConsumerState]:
             yield from ()
             return change(note)
 
@@ -125,14 +136,14 @@ class CarryOver:
 
     # How messages are named
 
-    def _confirm_naming(self, note: Carried) -> Steps[Carried]:
+    def _confirm_naming(self, note: MigratedConsumerState) -> Steps[MigratedConsumerState]:
         if note.started:
             return note
         yield from shorten_keys(self._admin, self._row.id)
         name = self._consumer.name if self._group == note.group else note.name
         return replace(note, started=True, name=name, foreign=(yield from self._had_format(note)))
 
-    def _had_format(self, note: Carried) -> Steps[bool]:
+    def _had_format(self, note: MigratedConsumerState) -> Steps[bool]:
         """Returns whether the consumer already had its ``format`` in the legacy release. Returns False if it has none, or if
         its latest message shows that the format is new."""
         if (format := self._consumer.format) is None:
@@ -140,7 +151,7 @@ class CarryOver:
         source = yield from latest_source(self._admin, self._row.id)
         return source is None or source in (format.source, *(f"topic:{topic}" for topic in note.topics))
 
-    def _record_topic_ids(self, note: Carried) -> Carried:
+    def _record_topic_ids(self, note: MigratedConsumerState) -> MigratedConsumerState:
         """Stores the broker's ids of the consumer's topics in the migration note. If the broker has none of the topics, only
         remembers that broker: a worker that was given the wrong broker must not determine the ids."""
         broker = self._broker.cluster_id()
@@ -157,11 +168,11 @@ class CarryOver:
 
     # Retry topics
 
-    def _list_retry_topics(self, note: Carried) -> list[str]:
+    def _list_retry_topics(self, note: MigratedConsumerState) -> list[str]:
         """Returns the retry topics to migrate, except those that the consumer declares, since it reads them anyway."""
         return [topic for topic in note.retry_topics() if topic not in self._consumer.topics]
 
-    def _take_over_topic(self, topic: str, note: Carried) -> Iterator[None]:
+    def _take_over_topic(self, topic: str, note: MigratedConsumerState) -> Iterator[None]:
         if not self._broker.topic_ids([topic]):
             _log.warning("retry_topic_missing", consumer=self._group, topic=topic, effect="retries that waited there are lost")
             self._change_note(partial(self._audit_lost_topic, topic))
@@ -181,8 +192,8 @@ class CarryOver:
                 yield
         _log.info("retry_topic_taken_over", consumer=self._group, topic=topic, effect="this consumer does not need it any more")
 
-    def _audit_lost_topic(self, topic: str, note: Carried) -> Steps[Carried]:
-        actor = Actor("worker", "the topic was deleted before its retries were taken over")
+    def _audit_lost_topic(self, topic: str, note: MigratedConsumerState) -> Steps[MigratedConsumerState]:
+        actor = AuditActor("worker", "the topic was deleted before its retries were taken over")
         yield from audit(self._admin, actor, "lost a retry topic", self._group, {"topic": topic})
         return note
 
@@ -192,7 +203,9 @@ class CarryOver:
         record = replace(record, log="")
         return read_envelope(self._consumer, record), read_envelope(self._consumer, _restore_original(record))
 
-    def _record_first_names(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
+    def _record_first_names(
+        self, page: Sequence[tuple[Delivery, Delivery]], note: MigratedConsumerState
+    ) -> Steps[MigratedConsumerState]:
         """Adds inbox rows under the original source and id of messages that the inbox knows only by those of a retry copy, so
         that no other copy runs."""
         known = yield from self._inbox.known(self._row.id, [copy.name for copy, _ in page])
@@ -201,14 +214,16 @@ class CarryOver:
 
     def _admit_messages(self, deliveries: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
         entries = {
-            delivery.name: Entry(*delivery.name, delivery.hash)
+            delivery.name: NewInboxEntry(*delivery.name, delivery.hash)
             for delivery in reversed(deliveries)
             if delivery.decoded is DecodeResult.RUN
         }
         admitted = yield from self._inbox.admit(self._row.id, list(entries.values()), lock_timeout_ms=None, lease_s=_SILENT_S)
         return set(admitted.fresh)
 
-    def _park_page(self, page: Sequence[tuple[Delivery, Delivery]], note: Carried) -> Steps[Carried]:
+    def _park_page(
+        self, page: Sequence[tuple[Delivery, Delivery]], note: MigratedConsumerState
+    ) -> Steps[MigratedConsumerState]:
         topic, partition, last = page[-1][0].record.origin
         begin = note.positions.get(place := f"{topic}:{partition}", 0)
         page = [
@@ -233,7 +248,9 @@ class CarryOver:
         # Lock the blocked keys, so that none is released meanwhile.
         yield from self._inbox.blocked(self._row.id, sorted(delays))
         yield from self._inbox.park(
-            self._row.id, messages, [BlockedKey(key, KeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()]
+            self._row.id,
+            messages,
+            [BlockedKey(key, BlockedKeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()],
         )
         return replace(note, positions=note.positions | {place: max(begin, last + 1)})
 
@@ -262,7 +279,7 @@ class CarryOver:
         return unknown
 
 
-def _find_first_unread(lag: Lag, note: Carried) -> int:
+def _find_first_unread(lag: Lag, note: MigratedConsumerState) -> int:
     """Returns the first offset of a retry topic's partition that was neither read nor migrated. Raises PositionLost if the
     broker no longer has it."""
     begin = max(lag.position, note.positions.get(f"{lag.topic}:{lag.partition}", -1))

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 from bothends.foreign import for_every_record
 from bothends.service import Consumer
-from bothends.stores.carried_over import Carried
+from bothends.stores.carried_over import MigratedConsumerState
 
 __all__ = ["as_carried"]
 
 
-def as_carried(consumer: Consumer, note: Carried | None) -> Consumer:
+def as_carried(consumer: Consumer, note: MigratedConsumerState | None) -> Consumer:
     """Returns the consumer with its ``format`` applied to every record, as in the legacy release, if the migration ``note``
     says that it had a format then. Otherwise returns the consumer unchanged."""
     if note is None or not note.foreign or consumer.format is None:

@@ -12,11 +12,11 @@ from functools import partial
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
-from bothends.relay.broker_receipts import BrokerReceipts
-from bothends.relay.events import BrokerPaused, Fenced, Observe, StoreLost
+from bothends.relay.broker_receipts import BrokerReceiptRecorder
+from bothends.relay.events import Observe, PublishingPaused, RelayDatabaseUnavailable, RelayLeaseLost
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.lease import MakeHooks, RelayLease
-from bothends.relay.pipeline import FencedOff
+from bothends.relay.lease import LeasedRelayLoop, MakeHooks
+from bothends.relay.pipeline import RelayFencedOff
 from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, restores, schema
 from bothends.stores.common.leases import broker_stamp
@@ -24,12 +24,12 @@ from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
 from bothends.stores.meta import BROKER, IDENTITY
-from bothends.stores.refusals import Refusals
-from bothends.stores.restores import Restore
-from bothends.stores.steps import Executor, run
+from bothends.stores.refusals import PermanentErrorReporter
+from bothends.stores.restores import DatabaseRestoreRecord
+from bothends.stores.steps import SqlExecutor, run
 from bothends.stores.troubles import OUTBOX, clear_stops, note_stop
 from bothends.system.processes import this_process
-from bothends.system.wakeup import WakeUp, database_of
+from bothends.system.wakeup import RelayWakeUpListener, database_of
 from bothends.telemetry import logs, outages
 
 __all__ = ["Relay", "RelaySettings"]
@@ -62,8 +62,8 @@ class Relay:
         self._name = name
         self._observe = observe
         self._settings = settings or RelaySettings()
-        self._receipts = BrokerReceipts(store, broker)
-        self._refusals = Refusals(store, OUTBOX, name, "a relay")
+        self._receipts = BrokerReceiptRecorder(store, broker)
+        self._refusals = PermanentErrorReporter(store, OUTBOX, name, "a relay")
         self._previous_id: int | None = None
         """The id of this relay's last registration. None if that registration ended with a clean shutdown."""
         self._has_registered = False
@@ -80,7 +80,7 @@ class Relay:
         Raises ConfigError if the database records another broker for this outbox, or its tables do not fit. Outages of the
         database or the broker don't end the relay: it tries again until they are over.
         """
-        wake_up = WakeUp(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
+        wake_up = RelayWakeUpListener(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
         try:
             self._publish_until_stopped(stop, stop_timeout_s, wake_up, ready)
         except Exception as error:
@@ -90,7 +90,7 @@ class Relay:
             wake_up.close()
 
     def _publish_until_stopped(
-        self, stop: threading.Event, stop_timeout_s: float, wake_up: WakeUp, ready: threading.Event | None = None
+        self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpListener, ready: threading.Event | None = None
     ) -> None:
         """Registers and publishes until ``stop`` is set. After an outage or a lost lease, backs off and registers again."""
         failures = 0
@@ -101,13 +101,13 @@ class Relay:
             try:
                 self._register_and_publish(stop, stop_timeout_s, wake_up, ready or threading.Event())
                 continue
-            except FencedOff:
+            except RelayFencedOff:
                 _log.warning(
                     "relay_fenced",
                     relay=self._previous_id,
                     effect="its lease ran out, so other relays took over its lanes; it registers again",
                 )
-                self._observe(Fenced(self._previous_id or 0))
+                self._observe(RelayLeaseLost(self._previous_id or 0))
             except Exception as error:
                 if not isinstance(error, StoreUnavailable | PublishError) and fault_of(error) is None:
                     raise
@@ -123,20 +123,20 @@ class Relay:
         pause_s = _FAILURE_BACKOFF.after(failures, random.random())
         self._refusals.failed(self._broker.url if isinstance(problem, PublishError) else self._store.url, problem)
         if isinstance(problem, PublishError):
-            self._observe(BrokerPaused(problem.reason, failures))
+            self._observe(PublishingPaused(problem.reason, failures))
         else:
-            self._observe(StoreLost(type(problem).__name__, pause_s))
+            self._observe(RelayDatabaseUnavailable(type(problem).__name__, pause_s))
         stop.wait(pause_s)
 
     def _register_and_publish(
-        self, stop: threading.Event, stop_timeout_s: float, wake_up: WakeUp, ready: threading.Event
+        self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpListener, ready: threading.Event
     ) -> None:
         """Registers, and publishes until ``stop`` is set or the registration is lost."""
         steps = self._store.relay
         connection = self._store.connect(name=f"bothends {self._name}", factory=steps.connection_factory)
         reads_log = self._settings.source != "poll" and self._store.dialect.has_log
         replicate = partial(self._store.replicate, name=f"bothends {self._name} log") if reads_log else None
-        lease: RelayLease | None = None
+        lease: LeasedRelayLoop | None = None
         try:
             self._check_tables(connection)
             self._rewind_cursors_if_restored(steps, connection)
@@ -145,7 +145,7 @@ class Relay:
             executor = steps.executor(connection)
             latest_restores = self._load_restores(steps.executor(connection))
             relay_id = self._register(steps, executor, source="standby" if reads_log else "poll")
-            lease = RelayLease(
+            lease = LeasedRelayLoop(
                 self._store,
                 steps,
                 executor,
@@ -172,7 +172,7 @@ class Relay:
         finally:
             connection.close()
 
-    def _register(self, steps: RelaySteps, executor: Executor, *, source: str) -> int:
+    def _register(self, steps: RelaySteps, executor: SqlExecutor, *, source: str) -> int:
         """Ends this relay's previous registration, creates a new one and returns its id. The id is remembered at once, so that
         the next registration ends this one whatever fails in between."""
         registering = steps.leases.register(
@@ -205,7 +205,7 @@ class Relay:
         finally:
             connection.rollback()
 
-    def _load_restores(self, executor: Executor) -> list[Restore]:
+    def _load_restores(self, executor: SqlExecutor) -> list[DatabaseRestoreRecord]:
         """Returns the most recent recorded restores of the database. A restored SQLite file or disk cannot be detected, so it
         is recorded only when the operator sets ``adopt``."""
         if self._settings.adopt and not self._has_registered:

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING, Literal
 
 from bothends.core.error_texts import uncut
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import BODY_MAX, Hold
+from bothends.core.relay_rules import BODY_MAX, OutboxRowToHold
 from bothends.core.retry import Retry
 from bothends.errors import Blame, PublishError
 from bothends.relay.records import BODY, KEY, SEQ, TOPIC, Row
 
 if TYPE_CHECKING:
-    from bothends.stores.postgresql.wal.pgoutput import LogPage
+    from bothends.stores.postgresql.wal.pgoutput import WalEventPage
 
-__all__ = ["RowBatch", "rejected_rows", "too_large_error", "triage_failed_batches"]
+__all__ = ["OutboxRowBatch", "rejected_rows", "too_large_error", "triage_failed_batches"]
 
 HELD_KEY_BYTES_MAX = 2_400
 """The maximum combined size of a held row's topic and key. A PostgreSQL index entry is limited to 2,700 bytes."""
@@ -25,7 +25,7 @@ NOT_SENT = "not_sent"
 Key = tuple[str, bytes]
 
 
-class RowBatch:
+class OutboxRowBatch:
     """A batch of outbox rows that are published together. ``kind`` names their origin: the outbox table (``stream``), the
     write-ahead log (``log``), or the tables ``held`` and ``delayed``."""
 
@@ -57,7 +57,7 @@ class RowBatch:
         self.segments: list[tuple[int, int, str]] = []
         self.fetched_rows: Sequence[Row] = ()
         """All rows of the page, as they were fetched. Some of them may be held or delayed instead of being sent."""
-        self.holds: list[Hold] = []
+        self.holds: list[OutboxRowToHold] = []
         self.delayed_seqs: list[int] = []
         self.known_seqs: list[int] = []
         """Sequence numbers of rows that an earlier, failed window has already confirmed or held."""
@@ -66,7 +66,7 @@ class RowBatch:
         self.blocked_keys: set[Key] = set()
         """Keys whose later events must wait for a row of this batch."""
         self.blocked_lanes = 0
-        self.log_page: LogPage | None = None
+        self.log_page: WalEventPage | None = None
         self.done = False
         self.given_to_hooks = False
         """Whether the batch's rows have been passed to the ``on_confirmed`` hook."""
@@ -85,7 +85,7 @@ class RowBatch:
         if row[KEY] is not None and state != "passed":
             self.blocked_keys.add((row[TOPIC], row[KEY]))
             self.blocked_lanes |= 1 << lane(row[KEY])
-        self.holds.append(Hold(row[SEQ], state, reason, uncut(error)))
+        self.holds.append(OutboxRowToHold(row[SEQ], state, reason, uncut(error)))
 
     def hold_as_dead(self, row: Row, policy: Retry, reason: str, error: str) -> None:
         """Holds a row that can never be published. ``policy.then`` says whether later events of its key wait."""
@@ -101,7 +101,7 @@ def too_large_error() -> PublishError:
     )
 
 
-def rejected_rows(batch: RowBatch) -> list[tuple[Row, PublishError]]:
+def rejected_rows(batch: OutboxRowBatch) -> list[tuple[Row, PublishError]]:
     """Returns the rows that the broker refused, with its errors."""
     return [
         (batch.rows[index], error)
@@ -110,7 +110,9 @@ def rejected_rows(batch: RowBatch) -> list[tuple[Row, PublishError]]:
     ]
 
 
-def triage_failed_batches(window: Sequence[RowBatch], unavailable: Collection[str]) -> tuple[RowBatch, dict[int, bool]]:
+def triage_failed_batches(
+    window: Sequence[OutboxRowBatch], unavailable: Collection[str]
+) -> tuple[OutboxRowBatch, dict[int, bool]]:
     """Decides which rows to hold after the batches in flight (``window``, all of one kind) have failed. Returns a batch with
     these holds, and the rows whose outcome is now known (True: the broker confirmed the row, False: it is held).
 
@@ -120,7 +122,7 @@ def triage_failed_batches(window: Sequence[RowBatch], unavailable: Collection[st
     """
     refused = {row[SEQ]: error for batch in window for row, error in rejected_rows(batch)}
     suspects = {(row[TOPIC], row[KEY]) for batch in window for row, _ in rejected_rows(batch) if row[KEY] is not None}
-    to_hold = RowBatch(window[0].kind if window else "stream", [])
+    to_hold = OutboxRowBatch(window[0].kind if window else "stream", [])
     to_hold.fetched_rows = [row for batch in window for row in batch.rows]
     outcomes: dict[int, bool] = {}
     for batch in window:

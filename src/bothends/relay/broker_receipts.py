@@ -8,25 +8,25 @@ import uuid
 
 from bothends.brokers.contract import Broker
 from bothends.stores import Store, receipts
-from bothends.stores.receipts import KEPT_S, GivesReceipts, Receipt
+from bothends.stores.receipts import KEPT_S, BrokerPublishReceipt, BrokerWithPublishReceipts
 from bothends.stores.steps import Steps
 
-__all__ = ["BrokerReceipts"]
+__all__ = ["BrokerReceiptRecorder"]
 
 _SUPERSEDED_S = 60.0
 """A stored receipt is deleted once a receipt of the same broker history is this many seconds newer."""
 
 
-class BrokerReceipts:
+class BrokerReceiptRecorder:
     """Stores the broker's receipts (positions of confirmed records) in the database, across all registrations of a relay. Does
     nothing if the broker issues no receipts or needs none."""
 
     def __init__(self, store: Store, broker: Broker) -> None:
-        self._broker = broker if isinstance(broker, GivesReceipts) and broker.add_outbox(store.url) else None
+        self._broker = broker if isinstance(broker, BrokerWithPublishReceipts) and broker.add_outbox(store.url) else None
         self._texts = store.admin
         self._relay_token = uuid.uuid4().hex
         self._latest_receipt = self._broker.receipt() if self._broker else None
-        self._provisional_receipt: Receipt | None = None
+        self._provisional_receipt: BrokerPublishReceipt | None = None
         """The stored receipt while it is provisional, which means that later records may have been confirmed. None once it is
         final."""
         self._next_delete_at = 0.0
@@ -56,7 +56,7 @@ class BrokerReceipts:
         if not final and time.monotonic() >= self._next_delete_at:
             yield from self._delete_old_receipts(self._latest_receipt)
 
-    def _delete_old_receipts(self, new: Receipt) -> Steps[None]:
+    def _delete_old_receipts(self, new: BrokerPublishReceipt) -> Steps[None]:
         self._next_delete_at = time.monotonic() + _SUPERSEDED_S
         stored = yield from receipts.stored(self._texts)
         yield from receipts.remove(

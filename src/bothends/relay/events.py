@@ -7,37 +7,37 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 __all__ = [
-    "BrokerPaused",
-    "BrokerResumed",
-    "DeadLettered",
-    "Fenced",
-    "LanesChanged",
+    "PublishingPaused",
+    "PublishingResumed",
+    "OutboxEventDeadLettered",
+    "RelayLeaseLost",
+    "RelayLanesChanged",
     "Observe",
-    "Published",
-    "Registered",
-    "Rejected",
-    "SourceChanged",
-    "Stopped",
-    "StoreLost",
-    "TopicAway",
-    "TopicBack",
+    "RecordsPublished",
+    "RelayRegistered",
+    "EventRejectedByBroker",
+    "RelaySourceChanged",
+    "RelayStopped",
+    "RelayDatabaseUnavailable",
+    "TopicBecameUnavailable",
+    "TopicBecameAvailable",
 ]
 
 
-class Registered(NamedTuple):
+class RelayRegistered(NamedTuple):
     """The relay has registered in the database, under the id ``relay``."""
 
     relay: int
 
 
-class LanesChanged(NamedTuple):
+class RelayLanesChanged(NamedTuple):
     """The relay has taken or given up lanes, and now owns ``lanes`` of them."""
 
     relay: int
     lanes: int
 
 
-class SourceChanged(NamedTuple):
+class RelaySourceChanged(NamedTuple):
     """The relay has switched to another source of events: ``poll``, ``wal``, ``message``, or ``standby`` (another relay reads
     the write-ahead log)."""
 
@@ -47,13 +47,13 @@ class SourceChanged(NamedTuple):
     """Why the relay does not use the configured source. Must not contain event data."""
 
 
-class Fenced(NamedTuple):
+class RelayLeaseLost(NamedTuple):
     """The relay's lease ran out, so other relays took over its lanes. It registers again."""
 
     relay: int
 
 
-class Published(NamedTuple):
+class RecordsPublished(NamedTuple):
     """The broker has confirmed ``records`` records, and the relay has recorded them as published."""
 
     records: int
@@ -61,7 +61,7 @@ class Published(NamedTuple):
     """The number of published records by topic. Empty unless the setting ``count_topics`` is on."""
 
 
-class Rejected(NamedTuple):
+class EventRejectedByBroker(NamedTuple):
     """The broker refused an event that was sent alone. ``attempts`` includes this attempt."""
 
     topic: str
@@ -69,7 +69,7 @@ class Rejected(NamedTuple):
     attempts: int
 
 
-class DeadLettered(NamedTuple):
+class OutboxEventDeadLettered(NamedTuple):
     """The relay has given up publishing an event. ``holds_key`` says whether later events of its key now wait."""
 
     topic: str
@@ -77,40 +77,40 @@ class DeadLettered(NamedTuple):
     holds_key: bool
 
 
-class TopicAway(NamedTuple):
+class TopicBecameUnavailable(NamedTuple):
     """The relay cannot publish to a topic, and holds that topic's events."""
 
     topic: str
     reason: str
 
 
-class TopicBack(NamedTuple):
+class TopicBecameAvailable(NamedTuple):
     """A topic that was unavailable accepts events again."""
 
     topic: str
 
 
-class BrokerPaused(NamedTuple):
+class PublishingPaused(NamedTuple):
     """The broker failed. The relay publishes nothing until a probe has succeeded."""
 
     reason: str
     failures: int
 
 
-class BrokerResumed(NamedTuple):
+class PublishingResumed(NamedTuple):
     """The broker answers again, and the relay has resumed publishing."""
 
     pass
 
 
-class StoreLost(NamedTuple):
+class RelayDatabaseUnavailable(NamedTuple):
     """The database could not be used. The relay tries again after ``pause_s`` seconds."""
 
     error: str
     pause_s: float
 
 
-class Stopped(NamedTuple):
+class RelayStopped(NamedTuple):
     """The relay has shut down and ended its registration."""
 
     relay: int

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 
-from bothends.core.liveness import SessionWatch
+from bothends.core.liveness import FrozenSessionDetector
 from bothends.stores import warnings
 from bothends.stores.contract import SessionSteps
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.steps import Run
-from bothends.stores.troubles import OUTBOX, Trouble
+from bothends.stores.steps import StepFunctionRunner
+from bothends.stores.troubles import OUTBOX, HealthProblem
 from bothends.telemetry import logs
 
 __all__ = ["FrozenWorkerWatch"]
@@ -19,7 +19,7 @@ _log = logs.get("relay")
 
 _PAUSE_AFTER_REFUSAL_S = 300.0
 """Seconds until the next try after the database has refused."""
-_WARNING = Trouble(
+_WARNING = HealthProblem(
     "workers_not_watched",
     "a relay publishes, but the database does not let it end frozen workers",
     "run `bothends doctor` with the relay's database URL",
@@ -29,10 +29,10 @@ _WARNING = Trouble(
 class FrozenWorkerWatch:
     """Ends the database sessions of workers whose heartbeats have stopped. Runs in the relay's thread, on one connection."""
 
-    def __init__(self, sessions: SessionSteps, texts: SqlTexts, run: Run, lease_s: float) -> None:
+    def __init__(self, sessions: SessionSteps, texts: SqlBuilder, run: StepFunctionRunner, lease_s: float) -> None:
         self._sessions = sessions
         self._run = run
-        self._session_watch = SessionWatch(lease_s)
+        self._session_watch = FrozenSessionDetector(lease_s)
         self._texts = texts
         self._next_try_at = 0.0
 

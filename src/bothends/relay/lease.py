@@ -12,39 +12,47 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from bothends.brokers.contract import Broker
-from bothends.core.backoff import Breaker
-from bothends.core.linger import Linger
+from bothends.core.backoff import BrokerCircuitBreaker
+from bothends.core.linger import RelayLingerPolicy
 from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
 from bothends.errors import Blame, PublishError
-from bothends.relay.batches import NOT_SENT, RowBatch
-from bothends.relay.broker_receipts import BrokerReceipts
-from bothends.relay.events import BrokerPaused, BrokerResumed, LanesChanged, Observe, Published, Registered, Stopped
+from bothends.relay.batches import NOT_SENT, OutboxRowBatch
+from bothends.relay.broker_receipts import BrokerReceiptRecorder
+from bothends.relay.events import (
+    Observe,
+    PublishingPaused,
+    PublishingResumed,
+    RecordsPublished,
+    RelayLanesChanged,
+    RelayRegistered,
+    RelayStopped,
+)
 from bothends.relay.frozen_workers import FrozenWorkerWatch
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.pipeline import FencedOff, Pipeline
+from bothends.relay.pipeline import PublishPipeline, RelayFencedOff
 from bothends.relay.records import LANE, TOPIC
-from bothends.relay.retries import BROKER_TIMEOUT_S, Retries
+from bothends.relay.retries import BROKER_TIMEOUT_S, HeldEventPublisher
 from bothends.relay.settings import RelaySettings
-from bothends.relay.table_source import TableSource
+from bothends.relay.table_source import OutboxTableSource
 from bothends.relay.timer_firing import TimerFiring
 from bothends.stores import Store
-from bothends.stores.common.leases import Survey
+from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import is_pooled
 from bothends.stores.contract import RelaySteps
-from bothends.stores.receipts import GivesReceipts
-from bothends.stores.refusals import Refusals
-from bothends.stores.restores import Restore
-from bothends.stores.steps import Executor
+from bothends.stores.receipts import BrokerWithPublishReceipts
+from bothends.stores.refusals import PermanentErrorReporter
+from bothends.stores.restores import DatabaseRestoreRecord
+from bothends.stores.steps import SqlExecutor
 from bothends.system.processes import lives
-from bothends.system.wakeup import WakeUp
+from bothends.system.wakeup import RelayWakeUpListener
 from bothends.telemetry import logs, outages
 
 if TYPE_CHECKING:
-    from bothends.stores.postgresql.wal.replication import Replication
+    from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
-__all__ = ["MakeHooks", "RelayLease"]
+__all__ = ["MakeHooks", "LeasedRelayLoop"]
 
-MakeHooks = Callable[[Store, Pipeline], RelayHooks]
+MakeHooks = Callable[[Store, PublishPipeline], RelayHooks]
 
 _log = logs.get("relay")
 
@@ -55,7 +63,7 @@ _WAIT_MIN_S = 0.001
 _SILENCE_TOPICS_MAX = 20
 
 
-class RelayLease:
+class LeasedRelayLoop:
     """The main loop of a relay for as long as one registration, with the id ``me``, keeps its lease. ``replicate`` opens a
     connection to the write-ahead log, and is None if the relay only polls."""
 
@@ -63,17 +71,17 @@ class RelayLease:
         self,
         store: Store,
         steps: RelaySteps,
-        executor: Executor,
+        executor: SqlExecutor,
         broker: Broker,
         settings: RelaySettings,
         name: str,
-        wake_up: WakeUp,
+        wake_up: RelayWakeUpListener,
         observe: Observe,
         me: int,
-        replicate: Callable[[], Replication] | None,
-        receipts: BrokerReceipts,
-        refusals: Refusals,
-        restores: Sequence[Restore],
+        replicate: Callable[[], ReplicationConnection] | None,
+        receipts: BrokerReceiptRecorder,
+        refusals: PermanentErrorReporter,
+        restores: Sequence[DatabaseRestoreRecord],
         make_hooks: MakeHooks,
     ) -> None:
         self._steps = steps
@@ -83,40 +91,40 @@ class RelayLease:
         self._settings = settings
         self._wake_up = wake_up
         self._observe = observe
-        self._breaker = Breaker()
-        self._linger = Linger(settings.batch_max)
-        self._may_linger = isinstance(broker, GivesReceipts)
+        self._breaker = BrokerCircuitBreaker()
+        self._linger = RelayLingerPolicy(settings.batch_max)
+        self._may_linger = isinstance(broker, BrokerWithPublishReceipts)
         """Whether the relay may wait briefly to collect fuller pages. That pays off only if the broker is a database server:
         the clients of other brokers batch by themselves, or a page costs them little."""
         self.me = me
         renew = self._renew_lease_if_due
-        self._pipeline = Pipeline(self.me, store.admin, steps, executor, broker, settings, name, renew, receipts)
+        self._pipeline = PublishPipeline(self.me, store.admin, steps, executor, broker, settings, name, renew, receipts)
         self._receipts = receipts
         self._refusals = refusals
         self._run = self._pipeline.run
         self._pipeline.restores = restores
-        self._retries = Retries(self._pipeline, observe)
+        self._retries = HeldEventPublisher(self._pipeline, observe)
         self._timers = TimerFiring(store.timers, settings.lease_s)
         self._frozen_workers = FrozenWorkerWatch(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
-        self._source = TableSource(self._pipeline)
+        self._source = OutboxTableSource(self._pipeline)
         if replicate is not None:
             from bothends.relay.wal.source import WalSource
 
             self._source = WalSource(self._pipeline, replicate, observe, pooled=is_pooled(executor))
         self._watch_unused_slot: Callable[[float], None] = lambda now: None
         if steps.dialect.has_log and settings.source != "wal":
-            from bothends.relay.wal.source import UnusedSlotWatch
+            from bothends.relay.wal.source import UnusedReplicationSlotWatch
 
-            self._watch_unused_slot = UnusedSlotWatch(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
+            self._watch_unused_slot = UnusedReplicationSlotWatch(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
         self._renewed_at = time.monotonic()
         self._stored_source = ""
         """The name of the event source that the last lease renewal stored."""
         self._next_renewal_at = 0.0
         self._next_rotation_at = time.monotonic() + _ROTATE_S
         self._leaving_lanes = 0
-        self._leaving_batches: list[RowBatch] = []
-        observe(Registered(self.me))
+        self._leaving_batches: list[OutboxRowBatch] = []
+        observe(RelayRegistered(self.me))
 
     # The loop
 
@@ -225,7 +233,7 @@ class RelayLease:
             records = self._pipeline.published_count
             self._pipeline.published_count = 0
             self._refusals.succeeded()
-            self._observe(Published(records, tuple(self._pipeline.published_by_topic.items())))
+            self._observe(RecordsPublished(records, tuple(self._pipeline.published_by_topic.items())))
             self._pipeline.published_by_topic.clear()
 
     def _stop_and_deregister(self, drained: bool) -> None:
@@ -235,7 +243,7 @@ class RelayLease:
         self._pipeline.close(0.5)
         self._run(self._receipts.store_latest(last=True))
         self._run(self._steps.leases.leave(self.me))
-        self._observe(Stopped(self.me, drained))
+        self._observe(RelayStopped(self.me, drained))
 
     def abandon(self) -> None:
         """Closes the publishers and the event source without waiting. Call it when the registration or the database connection
@@ -285,7 +293,7 @@ class RelayLease:
             self._next_rotation_at = now + _ROTATE_S
             self._run(self._steps.rows.free())
 
-    def _renew_lease(self, now: float) -> Survey:
+    def _renew_lease(self, now: float) -> RelayLeaseRenewalResult:
         settings = self._settings
         unavailable = self._pipeline.unavailable_topics
         detail = (
@@ -312,7 +320,7 @@ class RelayLease:
             )
         )
         if survey is None:
-            raise FencedOff
+            raise RelayFencedOff
         if settings.fires_timers:
             self._timers.schedule.record_probe(time.monotonic(), timers_back_s, survey.timer_in_s)
         self._renewed_at = now
@@ -346,7 +354,7 @@ class RelayLease:
         self._pipeline.hooks.on_lanes_gained()
         self._retries.on_lanes_gained()
         self._source.request_fetch()
-        self._observe(LanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
+        self._observe(RelayLanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     def _give_up_leaving_lanes(self) -> None:
         self._pipeline.hooks.before_settling()
@@ -354,7 +362,7 @@ class RelayLease:
         self._retries.reset_cached_work()
         self._leaving_lanes = 0
         self._leaving_batches = []
-        self._observe(LanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
+        self._observe(RelayLanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     # Failures
 
@@ -392,7 +400,7 @@ class RelayLease:
         if error.lasts:
             self._breaker.failures = max(self._breaker.failures, self._refusals.count - 1)
         self._breaker.fail(time.monotonic(), random.random(), f"{error.reason}: {error}"[:500])
-        self._observe(BrokerPaused(error.reason, self._breaker.failures))
+        self._observe(PublishingPaused(error.reason, self._breaker.failures))
 
     def _resume_if_broker_answers(self, now: float) -> None:
         if not self._breaker.due(now):
@@ -406,7 +414,7 @@ class RelayLease:
         self._breaker.close()
         self._pipeline.last_report_at = time.monotonic()
         self._source.request_fetch()
-        self._observe(BrokerResumed())
+        self._observe(PublishingResumed())
 
     def _diagnose_silent_publisher(self, now: float) -> None:
         """Finds out why the publisher confirms nothing: because of the broker, a topic, or the publisher itself."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import BLOCKED, Cursor, Page, Stream, merge
+from bothends.core.relay_rules import BLOCKED, FetchedOutboxPage, LaneGroupCursor, OutboxCursor, merge
 from bothends.relay.records import FLAG, KEY, TOPIC, Row
 from bothends.relay.settings import RelaySettings
 from bothends.stores.contract import RelaySteps
-from bothends.stores.steps import Executor, Run, begin, run
+from bothends.stores.steps import SqlExecutor, StepFunctionRunner, begin, run
 
-__all__ = ["BlockedKeys", "PageFetcher"]
+__all__ = ["BlockedKeyFinder", "OutboxPageFetcher"]
 
 FREE_KEYS_MAX = 50_000
 """The maximum number of unblocked keys that ``BlockedKeyFinder`` caches."""
@@ -20,19 +20,19 @@ STREAMS_MAX = 4
 """The maximum number of streams (groups of lanes that share a cursor) that one statement reads."""
 
 
-class PageFetcher:
+class OutboxPageFetcher:
     """Reads this relay's lanes of the outbox table page by page, and prefetches one page. Lanes that are at the same position
     share a cursor, called a stream."""
 
-    def __init__(self, steps: RelaySteps, executor: Executor, settings: RelaySettings) -> None:
+    def __init__(self, steps: RelaySteps, executor: SqlExecutor, settings: RelaySettings) -> None:
         self._steps = steps
         self._executor = executor
         self._settings = settings
-        self.streams: list[Stream] = []
+        self.streams: list[LaneGroupCursor] = []
         self.caught_up = False
         """Whether the last page reached the end of the table."""
-        self._streams_before_page: list[Stream] = []
-        self._prefetched: tuple[list[Stream], Callable[[], Page]] | None = None
+        self._streams_before_page: list[LaneGroupCursor] = []
+        self._prefetched: tuple[list[LaneGroupCursor], Callable[[], FetchedOutboxPage]] | None = None
         """The prefetched page, with the streams at the time of the request. The page is used only if the streams are
         unchanged."""
 
@@ -40,9 +40,9 @@ class PageFetcher:
     def lanes(self) -> int:
         return sum(stream.lanes for stream in self.streams)  # streams share no lane, so the sum is the union of the bit masks
 
-    def add_lanes(self, cursors: dict[int, Cursor]) -> None:
+    def add_lanes(self, cursors: dict[int, OutboxCursor]) -> None:
         self.caught_up = False
-        self.streams = merge([*self.streams, *(Stream(1 << lane, c.hwm, c.snapshot) for lane, c in cursors.items())])
+        self.streams = merge([*self.streams, *(LaneGroupCursor(1 << lane, c.hwm, c.snapshot) for lane, c in cursors.items())])
 
     def remove_lanes(self, lanes: int) -> None:
         self.streams = merge([s._replace(lanes=s.lanes & ~lanes) for s in self.streams])
@@ -55,7 +55,7 @@ class PageFetcher:
             self.streams = []
             self.add_lanes(run(self._steps.leases.cursors(lanes), self._executor))
 
-    def next_page(self) -> tuple[Page, bool] | None:
+    def next_page(self) -> tuple[FetchedOutboxPage, bool] | None:
         """Returns the next page, and whether more rows may be there already. Returns None if this relay has no lanes."""
         if self._prefetched is None or self._prefetched[0] != self.streams:
             self.prefetch_page()
@@ -84,14 +84,14 @@ class PageFetcher:
             self._prefetched = list(self.streams), begin(steps, self._executor)
 
 
-class BlockedKeys:
+class BlockedKeyFinder:
     """Finds the keys that are blocked because they have rows in the ``held`` table. Caches the keys that are not blocked.
 
     Only the relay that owns a lane moves its rows to ``held``, so an unblocked key stays so until this relay holds a row.
     ``HeldEventPublisher`` also clears the cache every 0.25 s while keys are held.
     """
 
-    def __init__(self, steps: RelaySteps, run: Run) -> None:
+    def __init__(self, steps: RelaySteps, run: StepFunctionRunner) -> None:
         self._steps = steps
         self._run = run
         self.lanes = 0

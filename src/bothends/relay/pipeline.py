@@ -13,28 +13,28 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Literal, TypeVar
 
 from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
-from bothends.core.backoff import Breaker
+from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
-from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, Cursor, Segment, newest
+from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, LaneProgress, OutboxCursor, newest
 from bothends.errors import Blame, PublishError
-from bothends.relay.batches import NOT_SENT, RowBatch, rejected_rows, too_large_error, triage_failed_batches
-from bothends.relay.broker_receipts import BrokerReceipts
+from bothends.relay.batches import NOT_SENT, OutboxRowBatch, rejected_rows, too_large_error, triage_failed_batches
+from bothends.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.page_fetcher import BlockedKeys, PageFetcher
-from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, outgoing, with_read_errors
+from bothends.relay.page_fetcher import BlockedKeyFinder, OutboxPageFetcher
+from bothends.relay.records import FLAG, KEY, SEQ, TOPIC, Row, rows_to_records, with_read_errors
 from bothends.relay.restored_events import mark_restored
 from bothends.relay.schema_ids import SchemaIdPublisher
-from bothends.relay.settings import PublishPolicies, RelaySettings
+from bothends.relay.settings import PublishRetryPolicies, RelaySettings
 from bothends.relay.spans import TracedPublisher
 from bothends.stores.contract import AdminSteps, RelaySteps
-from bothends.stores.restores import Restore
-from bothends.stores.steps import Executor, Steps, begin, run
+from bothends.stores.restores import DatabaseRestoreRecord
+from bothends.stores.steps import SqlExecutor, Steps, begin, run
 from bothends.telemetry import traces
 
 if TYPE_CHECKING:
-    from bothends.stores.postgresql.wal.pgoutput import LogPage
+    from bothends.stores.postgresql.wal.pgoutput import WalEventPage
 
-__all__ = ["FencedOff", "Pipeline"]
+__all__ = ["RelayFencedOff", "PublishPipeline"]
 
 T = TypeVar("T")
 
@@ -45,11 +45,11 @@ SMALL_PAGES_MAX = 256
 _LAST_REPORTS_WAIT_S = 2.0
 
 
-class FencedOff(Exception):
+class RelayFencedOff(Exception):
     """This relay's lease is lost, and another relay may have its lanes."""
 
 
-class Pipeline:
+class PublishPipeline:
     """Sends a relay's batches to the broker and settles them, which means recording in the database that their rows are
     published, held or delayed.
 
@@ -61,12 +61,12 @@ class Pipeline:
         me: int,
         admin: AdminSteps,
         steps: RelaySteps,
-        executor: Executor,
+        executor: SqlExecutor,
         broker: Broker,
         settings: RelaySettings,
         name: str,
         renew_lease: Callable[[], None],
-        receipts: BrokerReceipts | None = None,
+        receipts: BrokerReceiptRecorder | None = None,
     ) -> None:
         self.me = me
         self.steps = steps
@@ -79,18 +79,18 @@ class Pipeline:
         self._receipts = receipts
         self._publisher: Publisher | None = None
         self._last_batch_number = 0
-        self.fetcher = PageFetcher(steps, executor, settings)
-        self.policies = PublishPolicies(steps.leases, self.run, settings)
+        self.fetcher = OutboxPageFetcher(steps, executor, settings)
+        self.policies = PublishRetryPolicies(steps.leases, self.run, settings)
         self.hooks = RelayHooks()
-        self.restores: Sequence[Restore] = ()
+        self.restores: Sequence[DatabaseRestoreRecord] = ()
         """The most recent restores of this database. Events that were waiting in a restored backup get a header that says
         so."""
         self.rows_sent_alone: Callable[[], list[Row]] = list
-        """Returns the rows that ``Retries`` has in flight."""
-        self.window: deque[RowBatch] = deque()
-        self.unavailable_topics: dict[str, Breaker] = {}
+        """Returns the rows that ``HeldEventPublisher`` has in flight."""
+        self.window: deque[OutboxRowBatch] = deque()
+        self.unavailable_topics: dict[str, BrokerCircuitBreaker] = {}
         """Unavailable topics. Their rows are held without an attempt to publish them."""
-        self.blocked_keys = BlockedKeys(steps, self.run)
+        self.blocked_keys = BlockedKeyFinder(steps, self.run)
         self.has_new_delayed_rows = False
         """Whether rows were moved to the ``delayed`` table since ``HeldEventPublisher`` last read it."""
         self._known_outcomes: dict[int, bool] = {}
@@ -100,13 +100,13 @@ class Pipeline:
         self.published_count = 0
         """Number of records confirmed and recorded since the relay last reported them."""
         self.published_by_topic: Counter[str] = Counter()
-        self.log_pages_to_resend: deque[LogPage] = deque()
+        self.log_pages_to_resend: deque[WalEventPage] = deque()
         """Pages of the log whose batches failed. They must be sent again before any later page."""
         self.log_position = 0
         """The position in the write-ahead log up to which all events are settled."""
         self.log_published_count = 0
         """The number of records confirmed since the position was last stored."""
-        self.log_cursor: Cursor | None = None
+        self.log_cursor: OutboxCursor | None = None
         """The newest table cursor that the log reader has passed, and that has not been stored yet."""
         self.publisher_is_full = False
         """Whether the publisher's buffer was full at the last send, and it has reported nothing since."""
@@ -124,7 +124,7 @@ class Pipeline:
         self._store_broker_receipt()
         self.hooks.before_settling()
         if not self.run(steps):
-            raise FencedOff
+            raise RelayFencedOff
 
     def begin_fenced(self, steps: Steps[bool]) -> Callable[[], None]:
         """Sends statements like ``run_fenced``, but without waiting. Returns a function that waits for their result, and raises
@@ -133,7 +133,7 @@ class Pipeline:
 
         def wait() -> None:
             if not answer():
-                raise FencedOff
+                raise RelayFencedOff
 
         return wait
 
@@ -182,7 +182,7 @@ class Pipeline:
             self.fetcher.undo_last_page()
         return more
 
-    def make_log_batch(self, page: LogPage) -> RowBatch:
+    def make_log_batch(self, page: WalEventPage) -> OutboxRowBatch:
         batch = self._triage_rows("log", page.rows)
         batch.log_page = page
         batch.fetched_rows = page.rows
@@ -198,9 +198,9 @@ class Pipeline:
         """Returns the keys of rows that a batch in flight will move to ``held``. These rows are not in that table yet."""
         return set().union(*[batch.blocked_keys for batch in self.window])
 
-    def _triage_rows(self, kind: Literal["stream", "log"], rows: list[Row]) -> RowBatch:
+    def _triage_rows(self, kind: Literal["stream", "log"], rows: list[Row]) -> OutboxRowBatch:
         """Builds a batch from new rows. Decides which rows are sent, and which are held, delayed or already done."""
-        batch = RowBatch(kind, self.blocked_keys.flag_blocked_rows(rows))
+        batch = OutboxRowBatch(kind, self.blocked_keys.flag_blocked_rows(rows))
         keys_about_to_be_held = self.keys_about_to_be_held()
         # The usual case: nothing is held, delayed or left from a failure, so all rows are sent.
         if not (
@@ -246,9 +246,9 @@ class Pipeline:
         rows = self.hooks.before_sending(rows)
         if self.restores:
             rows = self.run(mark_restored(self._admin, self.restores, rows))
-        return outgoing(rows)
+        return rows_to_records(rows)
 
-    def send(self, batch: RowBatch) -> bool:
+    def send(self, batch: OutboxRowBatch) -> bool:
         """Hands one batch to the publisher and adds it to the window. Returns False, without sending, if the publisher is
         full."""
         try:
@@ -278,7 +278,7 @@ class Pipeline:
         self.window.append(batch)
         return True
 
-    def _remove_unreadable_rows(self, batch: RowBatch) -> None:
+    def _remove_unreadable_rows(self, batch: OutboxRowBatch) -> None:
         """Removes the rows that cannot be converted into records from the batch; they become dead letters. Later rows of their
         keys are moved to ``held``, or stay there."""
         good: list[Row] = []
@@ -331,7 +331,7 @@ class Pipeline:
         """
         # Settle only from the front, even if later batches were confirmed first. Storing a later cursor would skip the
         # unconfirmed rows before it after a crash.
-        ready: list[RowBatch] = []
+        ready: list[OutboxRowBatch] = []
         while (
             self.window and self.window[0].done and not self.window[0].failures and not self._is_due_for_hooks(self.window[0])
         ):
@@ -347,7 +347,7 @@ class Pipeline:
             self.hooks.begin_storing()
         return bool(ready or due_for_hooks)
 
-    def _is_due_for_hooks(self, batch: RowBatch) -> bool:
+    def _is_due_for_hooks(self, batch: OutboxRowBatch) -> bool:
         return (
             self.hooks.stores_confirmed
             and batch.kind == "stream"
@@ -356,12 +356,12 @@ class Pipeline:
             and not batch.given_to_hooks
         )
 
-    def _pass_confirmed_to_hooks(self, batch: RowBatch) -> None:
+    def _pass_confirmed_to_hooks(self, batch: OutboxRowBatch) -> None:
         if not batch.given_to_hooks:
             batch.given_to_hooks = True
             self.hooks.on_confirmed(batch.rows)
 
-    def settle(self, ready: Sequence[RowBatch]) -> None:
+    def settle(self, ready: Sequence[OutboxRowBatch]) -> None:
         """Records that batches of one kind are done: their rows are published, held or delayed."""
         for batch in ready:
             self._pass_confirmed_to_hooks(batch)
@@ -389,12 +389,12 @@ class Pipeline:
         if self.settings.count_topics:
             self.published_by_topic.update([row[TOPIC] for row in published])
 
-    def _settle_table_batches(self, ready: Sequence[RowBatch]) -> None:
-        segments: list[Segment] = []
+    def _settle_table_batches(self, ready: Sequence[OutboxRowBatch]) -> None:
+        segments: list[LaneProgress] = []
         for batch in ready:
             # The page's rows and their count are attached to its last segment. A page in the middle of a large transaction that
             # committed late has no segments.
-            done = [Segment(*cursor, 0) for cursor in batch.segments]
+            done = [LaneProgress(*cursor, 0) for cursor in batch.segments]
             if done:
                 done[-1] = done[-1]._replace(
                     published=len(batch.rows) + batch.known_confirmed_count, pages=(batch.fetched_rows,)
@@ -405,7 +405,7 @@ class Pipeline:
         if segments or holds or delays:
             self.run_fenced(self.steps.rows.settle(self.me, newest(segments), holds, delays))
 
-    def _settle_log_batches(self, ready: Sequence[RowBatch]) -> None:
+    def _settle_log_batches(self, ready: Sequence[OutboxRowBatch]) -> None:
         """Records in memory that these pages of the write-ahead log are done. ``WalReader`` stores the position later."""
         self._store_broker_receipt()
         holds = [hold for batch in ready for hold in batch.holds]
@@ -423,7 +423,7 @@ class Pipeline:
                 self.log_position = max(self.log_position, batch.log_page.position)
                 self.log_cursor = batch.log_page.cursor or self.log_cursor
 
-    def _settle_held_or_delayed_batch(self, batch: RowBatch) -> None:
+    def _settle_held_or_delayed_batch(self, batch: OutboxRowBatch) -> None:
         seqs = [row[SEQ] for row in batch.rows]
         if batch.kind == "held" and seqs:
             self.run_fenced(self.steps.held.release(self.me, seqs))
@@ -432,7 +432,7 @@ class Pipeline:
 
     def store_idle_cursors(self) -> None:
         """Stores the cursors although nothing was published, so that finished child tables can be truncated."""
-        segments = [Segment(s.lanes, s.hwm, s.snapshot, 0) for s in self.fetcher.streams if s.target is None]
+        segments = [LaneProgress(s.lanes, s.hwm, s.snapshot, 0) for s in self.fetcher.streams if s.target is None]
         if not self.window and segments:
             self.run_fenced(self.steps.rows.settle(self.me, segments, [], []))
 
@@ -488,7 +488,7 @@ class Pipeline:
                     first.setdefault(batch.rows[index][TOPIC], error)
         return first
 
-    def _recover_held_or_delayed_batch(self, batch: RowBatch) -> None:
+    def _recover_held_or_delayed_batch(self, batch: OutboxRowBatch) -> None:
         """Settles the confirmed rows of a failed batch of held or delayed events, and marks its rejected rows to be sent
         alone."""
         refused = rejected_rows(batch)

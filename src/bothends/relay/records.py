@@ -28,7 +28,7 @@ __all__ = [
     "Row",
     "added_at",
     "is_resent",
-    "outgoing",
+    "rows_to_records",
     "with_read_errors",
 ]
 
@@ -69,7 +69,7 @@ _content_type_headers = _HeaderCache("content-type", str.encode)
 _version_headers = _HeaderCache("ce_dataversion", lambda version: str(version).encode())
 
 
-def outgoing(rows: Sequence[Row]) -> Checked:
+def rows_to_records(rows: Sequence[Row]) -> Checked:
     """Makes one record per row. Raises ValueError if a row's attributes or headers cannot be read, or cannot be written."""
     new = tuple.__new__
     cls = Outgoing
@@ -139,7 +139,7 @@ def with_read_errors(rows: Sequence[Row]) -> list[tuple[Row, str]]:
     results: list[tuple[Row, str]] = []
     for row in rows:
         try:
-            outgoing([row])
+            rows_to_records([row])
         except ValueError as error:
             results.append((row, f"{type(error).__name__}: {error}"))
         else:

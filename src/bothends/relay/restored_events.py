@@ -10,14 +10,14 @@ from bothends.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.relay.records import HEADERS, SEQ, TIME, TYPE, Row, added_at
 from bothends.stores import kept_events, restores
 from bothends.stores.common.timers import has_fired_time
-from bothends.stores.dialect import SqlTexts
-from bothends.stores.restores import Restore
+from bothends.stores.dialect import SqlBuilder
+from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import Steps
 
 __all__ = ["mark_restored"]
 
 
-def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
+def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
     """Returns ``rows``, adding the header ``bothends-restored`` to each row that the original database may have published well
     before it was restored from a backup. Raises ValueError if the headers of such a row cannot be read."""
     seqs = {
@@ -32,13 +32,13 @@ def mark_restored(texts: SqlTexts, known: Sequence[Restore], rows: Sequence[Row]
     return [_add_restored_header(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
 
 
-def _was_in_backup(row: Row, restore: Restore) -> bool:
+def _was_in_backup(row: Row, restore: DatabaseRestoreRecord) -> bool:
     """Returns whether the row was in the restored backup. A timer's event gets its sequence number only when the timer fires,
     so its time decides whether the original database may have fired it too."""
     return restore.has(row[SEQ]) or (has_fired_time(row[TIME]) and added_at(row) < restore.until)
 
 
-def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s: float) -> Row:
+def _add_restored_header(row: Row, known: Sequence[DatabaseRestoreRecord], due_s: float, now_s: float) -> Row:
     """Returns the row with the header ``bothends-restored`` added, if it was ready to be published well before a restore.
 
     Only the event's own time shows that it was added after a promotion, or to a restored file. A time in the future is ignored.
@@ -52,7 +52,7 @@ def _add_restored_header(row: Row, known: Sequence[Restore], due_s: float, now_s
     ]
     if not firsts:
         return row
-    header = resent.encode(resent.Resent(resent.RESTORE, first=min(firsts), sent=now_s))
+    header = resent.encode(resent.ResentEventHeader(resent.RESTORE, first=min(firsts), sent=now_s))
     headers = [] if row[HEADERS] is None else unpack_headers(row[HEADERS])
     # Prepend the header, because the two headers that carry a schema must remain the last ones.
     return (*row[:HEADERS], pack_headers([header, *headers]), *row[HEADERS + 1 :])

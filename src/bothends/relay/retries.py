@@ -9,16 +9,22 @@ from collections import deque
 from itertools import takewhile
 
 from bothends.brokers.contract import BatchReport, Publisher
-from bothends.core.backoff import Breaker
+from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import TOO_LARGE
 from bothends.errors import Blame, PublishError
-from bothends.relay.batches import NOT_SENT, RowBatch, too_large_error
-from bothends.relay.events import DeadLettered, Observe, Rejected, TopicAway, TopicBack
-from bothends.relay.pipeline import Pipeline
+from bothends.relay.batches import NOT_SENT, OutboxRowBatch, too_large_error
+from bothends.relay.events import (
+    EventRejectedByBroker,
+    Observe,
+    OutboxEventDeadLettered,
+    TopicBecameAvailable,
+    TopicBecameUnavailable,
+)
+from bothends.relay.pipeline import PublishPipeline
 from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row
 
-__all__ = ["Retries"]
+__all__ = ["HeldEventPublisher"]
 
 PERMANENT_REASONS = frozenset({"too_large", "invalid", "unreadable"})
 """Rejection reasons that a retry cannot fix. Such an event becomes a dead letter the first time it is rejected on its own."""
@@ -33,11 +39,11 @@ _BATCH_ROWS_MAX = 250
 """Most rows in one batch of held or delayed events. It is small because their sizes are unknown until they are read."""
 
 
-class ProbePublisher:
+class SingleRecordPublisher:
     """Sends one record at a time through a separate publisher, so that a rejection can only be about that record. The main
     pipeline continues meanwhile. After a failure the publisher is abandoned, as the broker contract requires."""
 
-    def __init__(self, pipeline: Pipeline, name: str) -> None:
+    def __init__(self, pipeline: PublishPipeline, name: str) -> None:
         self._pipeline = pipeline
         self._name = f"{pipeline.name}-{name}"
         self._silence_s = pipeline.settings.silence_s
@@ -104,10 +110,10 @@ class ProbePublisher:
             publisher.abandon()
 
 
-class Retries:
+class HeldEventPublisher:
     """Publishes the rows of the tables ``held`` and ``delayed`` when they are due, and probes unavailable topics."""
 
-    def __init__(self, pipeline: Pipeline, observe: Observe) -> None:
+    def __init__(self, pipeline: PublishPipeline, observe: Observe) -> None:
         self._me = pipeline.me
         self._run = pipeline.run
         self._held = pipeline.steps.held
@@ -115,8 +121,8 @@ class Retries:
         self._pipeline = pipeline
         self._observe = observe
         self._unavailable_topics = pipeline.unavailable_topics
-        self._event_probe = ProbePublisher(pipeline, "events")
-        self._topic_probe = ProbePublisher(pipeline, "topics")
+        self._event_probe = SingleRecordPublisher(pipeline, "events")
+        self._topic_probe = SingleRecordPublisher(pipeline, "topics")
         pipeline.rows_sent_alone = lambda: self.rows_in_flight
         self._rows_to_send_alone: deque[Row] = deque()
         self._recovered_topics: list[str] = []
@@ -133,15 +139,15 @@ class Retries:
         """Loads the topics that the previous owners of this relay's lanes found unavailable. Each is probed at once."""
         for topic in self._run(self._held.unavailable_topics(self._pipeline.fetcher.lanes, UNAVAILABLE_TOPICS_MAX)):
             if topic not in self._recovered_topics:
-                self._unavailable_topics.setdefault(topic, Breaker(reason="another relay found it unavailable"))
+                self._unavailable_topics.setdefault(topic, BrokerCircuitBreaker(reason="another relay found it unavailable"))
         self._next_survey_at = 0.0
         self.may_have_work = True
 
     def mark_topic_unavailable(self, topic: str, error: PublishError) -> None:
         """Marks a topic as unavailable and sets the time of its next probe."""
         if topic not in self._unavailable_topics:
-            self._observe(TopicAway(topic, error.reason))
-            self._unavailable_topics[topic] = Breaker()
+            self._observe(TopicBecameUnavailable(topic, error.reason))
+            self._unavailable_topics[topic] = BrokerCircuitBreaker()
         if topic in self._recovered_topics:
             self._recovered_topics.remove(topic)
         self._unavailable_topics[topic].fail(time.monotonic(), random.random(), str(error))
@@ -281,9 +287,9 @@ class Retries:
                     error=uncut(str(error)),
                 )
             )
-            self._observe(Rejected(row[TOPIC], error.reason, attempts))
+            self._observe(EventRejectedByBroker(row[TOPIC], error.reason, attempts))
             if dead:
-                self._observe(DeadLettered(row[TOPIC], error.reason, not passed and row[KEY] is not None))
+                self._observe(OutboxEventDeadLettered(row[TOPIC], error.reason, not passed and row[KEY] is not None))
         self._next_release_at = 0.0
 
     def _release_due_held_rows(self) -> bool:
@@ -300,7 +306,7 @@ class Retries:
                 following = self._run(self._held.run(lane, topic, key, max_rows - len(rows)))
                 rows += takewhile(lambda row: row[STATE] == "behind", following)
         if rows:
-            self._pipeline.send(RowBatch("held", rows))
+            self._pipeline.send(OutboxRowBatch("held", rows))
         return bool(rows)
 
     # Unavailable topics
@@ -323,7 +329,7 @@ class Retries:
 
     def _mark_topic_available(self, topic: str) -> None:
         if self._unavailable_topics.pop(topic, None) is not None:
-            self._observe(TopicBack(topic))
+            self._observe(TopicBecameAvailable(topic))
             self._recovered_topics.append(topic)
         self._next_release_at = 0.0
 
@@ -337,7 +343,7 @@ class Retries:
                 self._pipeline.run_fenced(self._held.get_behind(self._me, behind))
             rows = [row for row, has_blocker in waiting if not has_blocker]
             if rows:
-                self._pipeline.send(RowBatch("held", rows))
+                self._pipeline.send(OutboxRowBatch("held", rows))
             # A batch in flight may still move rows of this topic to ``held``. If the topic were forgotten now, nothing would
             # release them.
             elif not waiting and not any(h.state == "unavailable" for batch in self._pipeline.window for h in batch.holds):
@@ -356,7 +362,7 @@ class Retries:
         if not due:
             return False
         keys_about_to_be_held = self._pipeline.keys_about_to_be_held()
-        batch = RowBatch("delayed", [])
+        batch = OutboxRowBatch("delayed", [])
         for row in due:
             if row[FLAG] == TOO_LARGE:
                 batch.hold(row, "retrying", reason="too_large")  # it is sent alone next, which decides what happens to it

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from bothends.brokers.contract import BatchReport, Checked, Outgoing, Publisher
 from bothends.codecs.confluent import NO_ID, SCHEMA, SUBJECT
 from bothends.errors import Blame, PublishError, RegistryError
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.relay.batches import NOT_SENT
 
 __all__ = ["SchemaIdPublisher"]
@@ -24,7 +24,7 @@ class SchemaIdPublisher:
     records before it are sent, and none after it.
     """
 
-    def __init__(self, inner: Publisher, registry: Registry, renew_lease: Callable[[], None]) -> None:
+    def __init__(self, inner: Publisher, registry: ConfluentRegistryClient, renew_lease: Callable[[], None]) -> None:
         self._inner = inner
         self._registry = registry
         self._renew_lease = renew_lease

@@ -8,13 +8,13 @@ from dataclasses import dataclass, field, replace
 
 from bothends.config.settings import Source
 from bothends.core.retry import Retry
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.relay.records import SOURCE, Row, is_resent
-from bothends.stores.contract import LeaseSteps
+from bothends.stores.contract import RelayLeaseSteps
 from bothends.stores.meta import PUBLISH
-from bothends.stores.steps import Run
+from bothends.stores.steps import StepFunctionRunner
 
-__all__ = ["PublishPolicies", "RelaySettings"]
+__all__ = ["PublishRetryPolicies", "RelaySettings"]
 
 _STORED_FIELDS = ("attempts", "first_s", "factor", "cap_s", "then")
 
@@ -49,19 +49,19 @@ class RelaySettings:
     count_topics: bool = False
     """Whether published records are counted by topic, for metrics."""
     runtime_dir: str | None = None
-    registry: Registry | None = None
+    registry: ConfluentRegistryClient | None = None
     """The schema registry that assigns ids to schemas. With None, as in the test kit, each record carries its schema in a
     header."""
     keeps: Mapping[str, float | None] = field(default_factory=dict)
     """The seconds for which this application's services keep published events, by source. None: not at all."""
 
 
-class PublishPolicies:
+class PublishRetryPolicies:
     """Finds the retry policy for an event that the broker has rejected. Applications can share an outbox, so a relay may
     publish other applications' events. Each relay therefore stores its own application's policies in the database, where the
     other relays read them."""
 
-    def __init__(self, leases: LeaseSteps, run: Run, settings: RelaySettings) -> None:
+    def __init__(self, leases: RelayLeaseSteps, run: StepFunctionRunner, settings: RelaySettings) -> None:
         self._leases = leases
         self._run = run
         self._settings = settings

@@ -10,7 +10,7 @@ from bothends.brokers.contract import BatchReport, Outgoing, Publisher
 from bothends.errors import Blame, PublishError
 
 if TYPE_CHECKING:
-    from bothends.telemetry.spans import Span, Spans
+    from bothends.telemetry.spans import Span, SpanRecorder
 
 __all__ = ["TracedPublisher"]
 
@@ -21,7 +21,7 @@ class TracedPublisher:
     """Wraps the publisher of the broker at ``url``, and records a tracing span for each traced record until the broker
     answers."""
 
-    def __init__(self, inner: Publisher, spans: Spans, url: str) -> None:
+    def __init__(self, inner: Publisher, spans: SpanRecorder, url: str) -> None:
         scheme = url.partition(":")[0]
         self._inner = inner
         self._spans = spans

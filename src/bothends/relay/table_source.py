@@ -6,10 +6,10 @@ import time
 from collections.abc import Sequence
 
 from bothends.core.relay_rules import pause_s
-from bothends.relay.pipeline import Pipeline
-from bothends.system.wakeup import WakeUp
+from bothends.relay.pipeline import PublishPipeline
+from bothends.system.wakeup import RelayWakeUpListener
 
-__all__ = ["TableSource"]
+__all__ = ["OutboxTableSource"]
 
 _BUSY_S = 1.0
 """Seconds after the last row for which the outbox counts as busy."""
@@ -18,7 +18,7 @@ _WAIT_MIN_S = 0.001
 """Clients can only wait for whole milliseconds, so a poll that is due sooner than that counts as due."""
 
 
-class TableSource:
+class OutboxTableSource:
     """Polls the outbox table for events. Every relay has this source; ``WalSource`` extends it, and falls back to it.
 
     Every method is called in the relay's thread, and may raise RelayFencedOff. ``now`` is in monotonic seconds.
@@ -31,7 +31,7 @@ class TableSource:
     other_relays: Sequence[tuple[int, str]] = ()
     """The other relays of the outbox, as the last renewal has found them."""
 
-    def __init__(self, pipeline: Pipeline) -> None:
+    def __init__(self, pipeline: PublishPipeline) -> None:
         self._pipeline = pipeline
         self._settings = pipeline.settings
         self.next_fetch_at = 0.0
@@ -84,7 +84,7 @@ class TableSource:
         """Makes the next poll due at once, because there may be new events or new lanes."""
         self.next_fetch_at = 0.0
 
-    def wait_for_events(self, wake_up: WakeUp, until: float) -> bool:
+    def wait_for_events(self, wake_up: RelayWakeUpListener, until: float) -> bool:
         """Waits for events or for ``wake_up``, at most until ``until``. Returns False at once if this source cannot wait
         for events; the caller then waits for ``wake_up`` alone."""
         return False

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import time
 
-from bothends.core.timers import SWEEP_S, FiringSchedule
+from bothends.core.timers import SWEEP_S, TimerFiringSchedule
 from bothends.stores.contract import TimerSteps
 from bothends.stores.faults import is_refusal, sqlstate_of
-from bothends.stores.steps import Run
-from bothends.stores.troubles import told
+from bothends.stores.steps import StepFunctionRunner
+from bothends.stores.troubles import safe_error_text
 from bothends.telemetry import logs
 
 __all__ = ["TimerFiring"]
@@ -27,15 +27,15 @@ class TimerFiring:
     def __init__(self, steps: TimerSteps, ahead_s: float) -> None:
         self._steps = steps
         self._ahead_s = ahead_s
-        self.schedule = FiringSchedule()
+        self.schedule = TimerFiringSchedule()
 
-    def probe(self, run: Run) -> None:
+    def probe(self, run: StepFunctionRunner) -> None:
         """Queries when the next timer is due. A relay's lease renewal does the same without an extra statement."""
         back_s = self.schedule.back_s(time.monotonic())
         due_in_s = run(self._steps.probe(back_s, self._ahead_s))
         self.schedule.record_probe(time.monotonic(), back_s, due_in_s)
 
-    def fire_batch(self, run: Run) -> int:
+    def fire_batch(self, run: StepFunctionRunner) -> int:
         """Fires one batch of due timers, and returns how many fired. Raises the driver's error in an outage, but not if the
         database refuses the statement: other events must still be published, and ``health`` reports the timers."""
         try:
@@ -55,7 +55,7 @@ class TimerFiring:
         self.probe(run)
         return fired
 
-    def _fire_together_or_alone(self, run: Run) -> int:
+    def _fire_together_or_alone(self, run: StepFunctionRunner) -> int:
         back_s = self.schedule.back_s(time.monotonic())
         try:
             return run(self._steps.fire(back_s))
@@ -83,4 +83,4 @@ class TimerFiring:
 def _describe(error: Exception) -> str:
     """Describes a database error for the log, without the database's own text, which may quote the row."""
     code = sqlstate_of(error)
-    return told(error) if code is None else f"{told(error)} (SQLSTATE {code})"
+    return safe_error_text(error) if code is None else f"{safe_error_text(error)} (SQLSTATE {code})"

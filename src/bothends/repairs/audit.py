@@ -9,13 +9,13 @@ from dataclasses import dataclass
 from typing import Any
 
 from bothends.errors import ConfigError
-from bothends.repairs.errors import NotThere
-from bothends.stores.consumers import Recorded, by_name, recorded
+from bothends.repairs.errors import OperatorTargetNotFound
+from bothends.stores.consumers import StoredConsumer, by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log
 from bothends.stores.steps import Steps
 
-__all__ = ["Actor", "audit", "consumer_row", "os_user"]
+__all__ = ["AuditActor", "audit", "consumer_row", "os_user"]
 
 TEXT_MAX = 1_000
 
@@ -29,7 +29,7 @@ def os_user() -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Actor:
+class AuditActor:
     """The person who gives an operator command, and their reason, for the audit log. At most 1,000 characters each."""
 
     by: str
@@ -40,14 +40,14 @@ class Actor:
             raise ConfigError("--by needs a name, and --by and --reason at most 1,000 characters")
 
 
-def audit(admin: AdminSteps, actor: Actor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:
+def audit(admin: AdminSteps, actor: AuditActor, verb: str, target: str, detail: Mapping[str, Any]) -> Steps[None]:
     """Writes the audit row for an operator command. Call it in the transaction that makes the change."""
     yield from audit_log.add(
         admin, by=actor.by, reason=actor.reason, verb=verb, target=target[:TEXT_MAX], detail=json.dumps(detail)[:16_000]
     )
 
 
-def consumer_row(admin: AdminSteps, name: str) -> Steps[Recorded]:
+def consumer_row(admin: AdminSteps, name: str) -> Steps[StoredConsumer]:
     """Returns the stored record of a consumer, by its current or a former name. Raises OperatorTargetNotFound, with the known
     names, if no such consumer has run."""
     records = yield from recorded(admin.table)
@@ -55,4 +55,6 @@ def consumer_row(admin: AdminSteps, name: str) -> Steps[Recorded]:
     if record is not None:
         return record
     names = ", ".join(sorted(known.name for known in records)[:50]) or "none"
-    raise NotThere(f"no consumer {name!r} has run on this database (there is {names}); start it with `bothends work`")
+    raise OperatorTargetNotFound(
+        f"no consumer {name!r} has run on this database (there is {names}); start it with `bothends work`"
+    )

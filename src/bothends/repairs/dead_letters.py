@@ -8,31 +8,31 @@ from dataclasses import dataclass
 
 from bothends.core.content_hash import content_hash
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.audit import AuditActor, audit, consumer_row
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
-from bothends.stores.operations.letter_selection import Moment, Selection
+from bothends.stores.operations.letter_selection import DeadLetterCutoff, DeadLetterSelection
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Filter",
+    "DeadLetterFilter",
     "discard",
     "edit",
     "hex_of",
-    "let_key_go",
+    "release_held_key",
     "letter_of",
     "locked",
     "no_such_letter",
-    "other_holds",
+    "is_held_by_other_letter",
     "selection_of",
     "split_mark",
 ]
 
 
 @dataclass(frozen=True, slots=True)
-class Filter:
+class DeadLetterFilter:
     """Selects the dead letters that match every given condition."""
 
     ids: Sequence[int] = ()
@@ -64,11 +64,11 @@ def split_mark(mark: str, second: str) -> tuple[int, str]:
     return int(match[1]), match[2]
 
 
-def selection_of(admin: AdminSteps, wanted: Filter) -> Steps[Selection]:
+def selection_of(admin: AdminSteps, wanted: DeadLetterFilter) -> Steps[DeadLetterSelection]:
     """Converts a dead letter filter to the form that the store's queries take. Raises OperatorTargetNotFound for a consumer
     that has not run, and ConfigError if ``seen`` is not a token from ``seen_now``."""
     consumer = None if wanted.consumer is None else (yield from consumer_row(admin, wanted.consumer)).id
-    return Selection(
+    return DeadLetterSelection(
         ids=wanted.ids,
         consumer=consumer,
         fingerprint=wanted.fingerprint,
@@ -76,14 +76,14 @@ def selection_of(admin: AdminSteps, wanted: Filter) -> Steps[Selection]:
         older_than_s=wanted.older_than_s,
         states=wanted.states,
         prefixes=wanted.prefixes,
-        seen=None if wanted.seen is None else Moment(*split_mark(wanted.seen, "[0-9T:.-]{19,26}Z")),
+        seen=None if wanted.seen is None else DeadLetterCutoff(*split_mark(wanted.seen, "[0-9T:.-]{19,26}Z")),
         name=wanted.name,
     )
 
 
-def no_such_letter(letter_id: int) -> NotThere:
+def no_such_letter(letter_id: int) -> OperatorTargetNotFound:
     """Returns the error for an id that is no dead letter."""
-    return NotThere(f"there is no dead letter {letter_id}; `bothends dead list` shows them")
+    return OperatorTargetNotFound(f"there is no dead letter {letter_id}; `bothends dead list` shows them")
 
 
 def locked(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter]:
@@ -105,14 +105,14 @@ def hex_of(value: bytes | None) -> str | None:
     return None if value is None else bytes(value).hex()
 
 
-def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: Actor) -> Steps[bool]:
+def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: AuditActor) -> Steps[bool]:
     """Replaces the body of an open dead letter. Its id stays, and the hashes of the old and the new body are kept.
 
     Returns False if it has this body already.
     """
     letter = yield from locked(admin, letter_id)
     if letter.state != "open":
-        raise Refused(f"dead letter {letter_id} is {letter.state}: only an open one is edited")
+        raise OperatorCommandRefused(f"dead letter {letter_id} is {letter.state}: only an open one is edited")
     old, old_hash = yield from dead_letter_rows.body_of(admin, letter_id)
     if (old is None) == (body is None) and (old is None or bytes(old) == body):
         return False
@@ -128,7 +128,7 @@ def edit(admin: AdminSteps, letter_id: int, body: bytes | None, actor: Actor) ->
     return True
 
 
-def discard(admin: AdminSteps, letter_id: int, actor: Actor) -> Steps[bool]:
+def discard(admin: AdminSteps, letter_id: int, actor: AuditActor) -> Steps[bool]:
     """Closes an open dead letter permanently. Returns False if it was already discarded.
 
     Its inbox row stays, marked as discarded, and a key that it blocked is released.
@@ -137,10 +137,10 @@ def discard(admin: AdminSteps, letter_id: int, actor: Actor) -> Steps[bool]:
     if letter.state == "discarded":
         return False
     if letter.state != "open":
-        raise Refused(f"dead letter {letter_id} is {letter.state}: it cannot be discarded any more")
+        raise OperatorCommandRefused(f"dead letter {letter_id} is {letter.state}: it cannot be discarded any more")
     if letter.reason != "conflict":  # else the inbox row belongs to another message
         yield from inbox_rows.mark_discarded(admin, letter.inbox)
-    released = yield from let_key_go(admin, letter)
+    released = yield from release_held_key(admin, letter)
     yield from dead_letter_rows.mark_discarded(admin, letter_id)
     yield from audit(
         admin,
@@ -152,17 +152,19 @@ def discard(admin: AdminSteps, letter_id: int, actor: Actor) -> Steps[bool]:
     return True
 
 
-def let_key_go(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
+def release_held_key(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
     """Unblocks the key that ``letter`` holds, unless another dead letter holds it too. Returns whether it did. Must be called
     before ``letter`` is closed."""
     if letter.key is None or not letter.keyed:
         return False
-    if not (yield from key_rows.is_held_once_locked(admin, letter.queue)) or (yield from other_holds(admin, letter)):
+    if not (yield from key_rows.is_held_once_locked(admin, letter.queue)) or (
+        yield from is_held_by_other_letter(admin, letter)
+    ):
         return False
-    yield from key_rows.go_on(admin, letter.queue)
+    yield from key_rows.resume_key(admin, letter.queue)
     return True
 
 
-def other_holds(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
+def is_held_by_other_letter(admin: AdminSteps, letter: DeadLetter) -> Steps[bool]:
     """Returns whether a dead letter other than ``letter`` blocks the same key. Call it only for a key that is held."""
     return (yield from dead_letter_rows.holding(admin, letter.queue)) not in ([], [letter.id])

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from bothends.errors import Blame, BothendsError
 
-__all__ = ["NotThere", "Refused", "TooSlow"]
+__all__ = ["OperatorTargetNotFound", "OperatorCommandRefused", "TooSlow"]
 
 
-class NotThere(BothendsError):
+class OperatorTargetNotFound(BothendsError):
     """The object that the operator names does not exist."""
 
 
-class Refused(BothendsError):
+class OperatorCommandRefused(BothendsError):
     """An operator command was refused because it would break a guarantee. The message says what to do instead."""
 
 

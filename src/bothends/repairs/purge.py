@@ -20,7 +20,7 @@ from functools import cache, partial
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
-from bothends.repairs.retentions import Retention, record
+from bothends.repairs.retentions import ServiceRetentionPeriods, record
 from bothends.service import Consumer
 from bothends.stores import kept_events
 from bothends.stores.common import tasks
@@ -34,7 +34,7 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
 __all__ = [
-    "Purged",
+    "PurgeStatistics",
     "inbox_cutoff_s",
     "keep_of",
     "keeps_of",
@@ -67,7 +67,7 @@ def _always() -> bool:
 
 
 @dataclass(slots=True)
-class Purged:
+class PurgeStatistics:
     """Counts of removed rows, and the duration of the longest transaction in seconds."""
 
     rows: Counter[str] = field(default_factory=Counter)
@@ -115,8 +115,8 @@ def purge(
     keeps: Mapping[str, float | None],
     settings: Settings,
     *,
-    retentions: Sequence[Retention],
-    purged: Purged,
+    retentions: Sequence[ServiceRetentionPeriods],
+    purged: PurgeStatistics,
     history: bool = True,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
@@ -125,7 +125,7 @@ def purge(
     known = run(recorded(admin.table), connection)
     _batches(connection, admin, "results of tasks", purged, keep_going, partial(purge_rows.delete_task_results, admin))
     # This check reads inbox rows, so it must run before the inbox is purged.
-    _batches(connection, admin, "", Purged(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))
+    _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))
     sagas = run(saga_rows.find_consumers(admin), connection) if keeps else set()
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
@@ -141,7 +141,7 @@ def purge(
     _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
-    _batches(connection, admin, "", Purged(), keep_going, partial(scheduled_changes.delete_withdrawn, admin))
+    _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(scheduled_changes.delete_withdrawn, admin))
     stored = in_transaction(connection, partial(record, admin, retentions))
     own_retention = stored[settings.service]
     all_retentions = list(stored.values())
@@ -194,7 +194,7 @@ def purge_inbox(
     keep_s: float,
     *,
     grace_s: float,
-    purged: Purged,
+    purged: PurgeStatistics,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes a consumer's processed rows older than ``keep_s``, until none is left or ``keep_going()`` returns False."""
@@ -226,7 +226,9 @@ def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float
     yield from purge_rows.note_purged(admin, consumer, cutoff_s - min(_SKEW_S, keep_s / 4))
 
 
-def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, keep_going: Callable[[], bool] = _always) -> None:
+def purge_kept(
+    connection: Connection, admin: AdminSteps, *, purged: PurgeStatistics, keep_going: Callable[[], bool] = _always
+) -> None:
     """Removes the published events that are older than their source's ``outbox_keep``, page by page."""
 
     def pages(source: str, keep_s: float, limit: int) -> Steps[int]:
@@ -236,7 +238,7 @@ def purge_kept(connection: Connection, admin: AdminSteps, *, purged: Purged, kee
         return limit if count == most else 0
 
     for source, keep in run(kept_events.keeps(admin), connection).items():
-        _batches(connection, admin, "", Purged(), keep_going, partial(pages, source, keep.seconds))
+        _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(pages, source, keep.seconds))
 
 
 def purge_history(
@@ -244,7 +246,7 @@ def purge_history(
     admin: AdminSteps,
     keep_s: float | None,
     *,
-    purged: Purged,
+    purged: PurgeStatistics,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes closed dead letters, finished external calls whose inbox row is gone, requests, redrive jobs and audit rows of
@@ -268,7 +270,7 @@ def purge_forgotten(
     connection: Connection,
     admin: AdminSteps,
     *,
-    purged: Purged,
+    purged: PurgeStatistics,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes every row of the consumers that ``consumers forget`` has marked, and then the consumers."""
@@ -287,7 +289,7 @@ def purge_given_ids(
     keep_s: float,
     *,
     source: str | None = None,
-    purged: Purged,
+    purged: PurgeStatistics,
     keep_going: Callable[[], bool] = _always,
 ) -> None:
     """Removes the event ids that callers supplied for ``source`` (None: any) more than ``keep_s`` ago. They may then be used
@@ -300,7 +302,7 @@ def _batches(
     connection: Connection,
     admin: AdminSteps,
     what: str,
-    purged: Purged,
+    purged: PurgeStatistics,
     keep_going: Callable[[], bool],
     make: _Delete,
 ) -> None:

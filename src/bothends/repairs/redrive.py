@@ -23,9 +23,9 @@ from bothends.codecs import erased
 from bothends.codecs.cloudevents import is_name
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers
-from bothends.repairs.audit import Actor, audit, consumer_row
-from bothends.repairs.dead_letters import let_key_go, locked, other_holds
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor, audit, consumer_row
+from bothends.repairs.dead_letters import is_held_by_other_letter, locked, release_held_key
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.topic_records import pages
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
@@ -35,7 +35,18 @@ from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.steps import Steps, run
 
-__all__ = ["READ_MAX", "REFUSABLE", "Decision", "Outcome", "Sorted", "decision", "redrive", "refusal", "sort", "sorting"]
+__all__ = [
+    "READ_MAX",
+    "REFUSABLE",
+    "UnknownEffectDecision",
+    "Outcome",
+    "RedriveOrderingCheck",
+    "decision",
+    "redrive",
+    "refusal",
+    "sort",
+    "sorting",
+]
 
 Outcome = Literal["redriven", "already_waiting", "already_done"]
 READ_MAX = 100_000
@@ -50,11 +61,11 @@ _AGAINST = {
     "send the second fact under an id of its own",
     "waiting": "dead letter {letter}: {id} waits for its run already, with another body; redrive this one if that fails",
 }
-"""The refusal for each kind of ``Namesake``."""
+"""The refusal for each kind of ``MessageWithSameId``."""
 
 
 @dataclass(frozen=True, slots=True)
-class Decision:
+class UnknownEffectDecision:
     """An operator's decision about an external call whose outcome is unknown: it was done, was not done, or should be
     repeated."""
 
@@ -67,37 +78,41 @@ class Decision:
         return f"{self.name}={self.verdict}" + (f":{(self.result or b'null').decode()}" if self.verdict == "done" else "")
 
 
-def decision(text: str) -> Decision:
+def decision(text: str) -> UnknownEffectDecision:
     """Parses ``NAME=repeat``, ``NAME=not-done`` or ``NAME=done:JSON``. Raises ConfigError for anything else."""
     parts = re.fullmatch(r"(.+?)=(?:(repeat|not-done)|done:(.+))", text, re.DOTALL)  # a name may have a "=" of its own
     if parts is None:
         raise ConfigError(f"--effect takes NAME=repeat, NAME=not-done or NAME=done:JSON, not {text!r}")
     name, kind, result = parts.groups()
     if result is None:
-        return Decision(name, "repeat" if kind == "repeat" else "not-done")
+        return UnknownEffectDecision(name, "repeat" if kind == "repeat" else "not-done")
     try:
         json.loads(result)
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"--effect {name}=done: {result[:200]!r} is not JSON ({error})") from error
-    return Decision(name, "done", result.encode())
+    return UnknownEffectDecision(name, "done", result.encode())
 
 
-def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[str, Decision] | None = None) -> Steps[Outcome]:
+def redrive(
+    admin: AdminSteps, letter_id: int, actor: AuditActor, decisions: Mapping[str, UnknownEffectDecision] | None = None
+) -> Steps[Outcome]:
     """Parks a dead letter's message again, so that a worker runs it, and returns the outcome.
 
     Raises OperatorCommandRefused, before it has changed anything, if ``refusal`` returns a reason.
     """
     letter = yield from locked(admin, letter_id)
     if letter.error == erased.ERROR:
-        raise Refused(f"dead letter {letter_id} is erased, so it cannot be redriven; have its producer send a new event")
+        raise OperatorCommandRefused(
+            f"dead letter {letter_id} is erased, so it cannot be redriven; have its producer send a new event"
+        )
     if letter.state in ("redriven", "done"):
         return "already_waiting" if letter.state == "redriven" else "already_done"
     if why := (yield from refusal(admin, letter, decisions or {}, lock=True)):
-        raise Refused(why)
+        raise OperatorCommandRefused(why)
     yield from _decide(admin, letter, decisions or {})
     outcome = yield from _reopen_inbox_row(admin, letter)
     if outcome != "redriven":
-        yield from let_key_go(admin, letter)
+        yield from release_held_key(admin, letter)
         # A redriven dead letter is closed only when its parked message ends, and none is parked here, so close it now. A
         # message that is already waiting has its own dead letter, or gets one if it fails.
         yield from dead_letter_rows.close(admin, letter_id, "done" if outcome == "already_done" else "discarded")
@@ -123,7 +138,7 @@ def redrive(admin: AdminSteps, letter_id: int, actor: Actor, decisions: Mapping[
 
 
 def refusal(
-    admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision], *, lock: bool = False
+    admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, UnknownEffectDecision], *, lock: bool = False
 ) -> Steps[str | None]:
     """Returns why the dead letter cannot be redriven with these decisions, or None. It only reads, so previews call it too."""
     if letter.reason == "conflict":
@@ -140,12 +155,12 @@ def refusal(
         for name, verdict in decisions.items():
             if not any(_accepts_decision(effect, verdict) for effect in effects if effect.name == name):
                 return f"dead letter {letter.id} has no open effect {name!r}; `bothends dead show {letter.id}` lists them"
-    if (namesake := (yield from dead_letter_rows.namesake_of(admin, letter))) is not None:
+    if (namesake := (yield from dead_letter_rows.find_message_with_same_id(admin, letter))) is not None:
         return _AGAINST[namesake.kind].format(letter=letter.id, id=letter.message_id, other=namesake.letter_id)
     return None
 
 
-def _accepts_decision(effect: effect_rows.EffectState, verdict: Decision) -> bool:
+def _accepts_decision(effect: effect_rows.ExternalCallState, verdict: UnknownEffectDecision) -> bool:
     """Returns whether an operator may decide the outcome of this external call. A result that an operator gave may be replaced.
     If the call was refused after a ``repeat`` decision, the outcome of the earlier call is still unknown."""
     if effect.state == "refused":
@@ -153,7 +168,7 @@ def _accepts_decision(effect: effect_rows.EffectState, verdict: Decision) -> boo
     return effect.state in (*_UNKNOWN, "not_sent") or effect.decided_by == verdict.verdict == "done"
 
 
-def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, Decision]) -> Steps[None]:
+def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, UnknownEffectDecision]) -> Steps[None]:
     for name, verdict in decisions.items():
         # With "repeat", the operator overrides the handler's own if_unknown=, which would hold the key again.
         yield from effect_rows.decide(
@@ -187,14 +202,14 @@ def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
     if (
         not letter.keyed
         or not (yield from key_rows.is_held_once_locked(admin, queue))
-        or not (yield from other_holds(admin, letter))
+        or not (yield from is_held_by_other_letter(admin, letter))
     ):
         yield from key_rows.block(admin, queue)
     yield from key_rows.park_letter(admin, queue, letter.id)
 
 
 @dataclass(frozen=True, slots=True)
-class Sorted:
+class RedriveOrderingCheck:
     """Dead letters, split into those that can be redriven in order and those that later messages of their key have overtaken.
     ``unsure`` counts those in ``overtaken`` for which that could not be checked completely."""
 
@@ -210,7 +225,7 @@ def sort(
     letters: Sequence[DeadLetter],
     *,
     read_max: int = READ_MAX,
-) -> Sorted:
+) -> RedriveOrderingCheck:
     """Splits dead letters into ready and overtaken ones, by running ``sorting`` on ``connection`` without a time limit."""
     return run(sorting(admin, broker_of, letters, read_max), connection)
 
@@ -220,7 +235,7 @@ def sorting(
     broker_of: Callable[[str], Broker | None],
     letters: Sequence[DeadLetter],
     read_max: int,
-) -> Steps[Sorted]:
+) -> Steps[RedriveOrderingCheck]:
     """Splits dead letters into those that are ready to redrive and those that later messages of their key have overtaken.
     ``broker_of`` returns a consumer's broker; if it returns None, each dead letter whose key is not held counts as unsure."""
     partitions: dict[tuple[str, str, int], list[DeadLetter]] = {}
@@ -245,7 +260,9 @@ def sorting(
             whole = False
         overtaken_ids |= group_overtaken if whole else {letter.id for letter in group}
         unsure += 0 if whole else len(group) - len(group_overtaken)
-    return Sorted([x for x in letters if x.id not in overtaken_ids], [x for x in letters if x.id in overtaken_ids], unsure)
+    return RedriveOrderingCheck(
+        [x for x in letters if x.id not in overtaken_ids], [x for x in letters if x.id in overtaken_ids], unsure
+    )
 
 
 def _overtaken(admin: AdminSteps, broker: Broker, group: Sequence[DeadLetter], read_max: int) -> Steps[tuple[set[int], bool]]:

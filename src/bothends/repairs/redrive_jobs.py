@@ -16,15 +16,15 @@ from functools import partial
 from typing import Any
 
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.dead_letters import Filter, selection_of
-from bothends.repairs.errors import NotThere, Refused
-from bothends.repairs.redrive import Decision, decision, redrive
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.dead_letters import DeadLetterFilter, selection_of
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.repairs.redrive import UnknownEffectDecision, decision, redrive
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.operations import dead_letter_rows, redrive_job_rows
-from bothends.stores.operations.redrive_job_rows import COUNTS, Job
+from bothends.stores.operations.redrive_job_rows import COUNTS, RedriveJob
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
@@ -44,13 +44,13 @@ _LOCK_S, _FROZEN_S = 0.2, 10.0
 
 def start(
     admin: AdminSteps,
-    wanted: Filter,
-    actor: Actor,
+    wanted: DeadLetterFilter,
+    actor: AuditActor,
     *,
     most: int = JOB_MAX,
     rate: float | None = None,
     stop_after_failures: int | None = None,
-    decisions: Mapping[str, Decision] | None = None,
+    decisions: Mapping[str, UnknownEffectDecision] | None = None,
 ) -> Steps[int]:
     """Starts a redrive job for the first ``most`` (at most ``JOB_MAX``) dead letters that ``wanted`` selects, and returns its
     number.
@@ -97,7 +97,7 @@ def job(admin: AdminSteps, number: int) -> Steps[dict[str, Any]]:
     """
     row = yield from redrive_job_rows.find(admin, number, unattended_s=_UNATTENDED_S)
     if row is None:
-        raise NotThere(f"there is no redrive job {number}; `bothends dead jobs` shows them")
+        raise OperatorTargetNotFound(f"there is no redrive job {number}; `bothends dead jobs` shows them")
     return _with_sums(row)
 
 
@@ -108,7 +108,7 @@ def jobs(admin: AdminSteps, limit: int = 20, prefixes: Sequence[str] = ()) -> St
     return [_with_sums(row) for row in wanted[:limit]]
 
 
-def _with_sums(stored: Job) -> dict[str, Any]:
+def _with_sums(stored: RedriveJob) -> dict[str, Any]:
     row = stored._asdict()
     return row | {"left": _left(row), "redriven": stored.waiting + stored.done + stored.failed_again}
 
@@ -117,7 +117,7 @@ def _left(row: Mapping[str, Any]) -> int:
     return int(row["total"] - sum(row[name] for name in COUNTS))
 
 
-def cancel(admin: AdminSteps, number: int, actor: Actor) -> Steps[bool]:
+def cancel(admin: AdminSteps, number: int, actor: AuditActor) -> Steps[bool]:
     """Cancels a redrive job. Messages that it has already redriven still run; the rest stay dead letters. Returns False if the
     job had already ended."""
     ended = yield from redrive_job_rows.cancel(admin, number)
@@ -224,7 +224,7 @@ def _count_results(admin: AdminSteps, row: dict[str, Any]) -> Steps[int]:
     return sum(fate == "runnable" for _, fate in fates)
 
 
-def _send(admin: AdminSteps, row: dict[str, Any], count: int, decisions: Mapping[str, Decision]) -> Steps[None]:
+def _send(admin: AdminSteps, row: dict[str, Any], count: int, decisions: Mapping[str, UnknownEffectDecision]) -> Steps[None]:
     """Redrives the next ``count`` dead letters, and counts them in ``row``."""
     for chosen in (yield from redrive_job_rows.next_unsent(admin, row["id"], count)):
         is_unchanged = (yield from dead_letter_rows.lock_progress(admin, chosen.letter)) == (chosen.state, chosen.redrives)
@@ -233,11 +233,11 @@ def _send(admin: AdminSteps, row: dict[str, Any], count: int, decisions: Mapping
         yield from redrive_job_rows.settle_unsent(admin, row["id"], chosen, sent=result == "waiting")
 
 
-def _redrive(admin: AdminSteps, row: dict[str, Any], letter: int, decisions: Mapping[str, Decision]) -> Steps[str]:
+def _redrive(admin: AdminSteps, row: dict[str, Any], letter: int, decisions: Mapping[str, UnknownEffectDecision]) -> Steps[str]:
     """Redrives one dead letter of a job. Returns the name of the counter to increment: "waiting", "skipped" or "refused"."""
     try:
-        outcome = yield from redrive(admin, letter, Actor(row["by"], row["reason"]), decisions)
-    except Refused as error:
+        outcome = yield from redrive(admin, letter, AuditActor(row["by"], row["reason"]), decisions)
+    except OperatorCommandRefused as error:
         row["refusals"] = [*row["refusals"], str(error)][:_REFUSALS_MAX]
         return "refused"
     return "waiting" if outcome == "redriven" else "skipped"

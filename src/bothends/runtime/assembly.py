@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from bothends import wiring
 from bothends.admin.topics import declared, needs_broker, partitions_of
-from bothends.app import App, OutboxOf
+from bothends.app import LoadedApplication, OutboxWithServices
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.brokers.database import DatabaseBroker
@@ -21,42 +21,42 @@ from bothends.codecs.manifests import group_for
 from bothends.config.resolving import need_broker, need_database, need_source
 from bothends.config.settings import Settings
 from bothends.config.urls import mask
-from bothends.core.capacity import Room
+from bothends.core.capacity import ParkingCapacity
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.relay import Relay, RelaySettings
-from bothends.relay.events import TopicAway
-from bothends.repairs.retentions import retentions_beside
-from bothends.runtime.child_link import Report
-from bothends.runtime.counters import Counters
+from bothends.relay.events import TopicBecameUnavailable
+from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.runtime.child_link import ChildStatusReport
+from bothends.runtime.counters import MessageCountLogger
 from bothends.runtime.debezium_timers import DebeziumTimers
-from bothends.runtime.meter import Meter
-from bothends.runtime.probes import Probes
-from bothends.runtime.purger import Purger
-from bothends.runtime.replacement import Replacement
-from bothends.runtime.threads import Component, ComponentThreads
-from bothends.runtime.topic_maker import TopicMaker
+from bothends.runtime.meter import MetricsRecorder
+from bothends.runtime.probes import HealthProbes
+from bothends.runtime.purger import RetentionPurger
+from bothends.runtime.replacement import WorkerProcessRecycler
+from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
+from bothends.runtime.topic_maker import TopicCreator
 from bothends.service import Consumer, Service
 from bothends.service.lifespans import call_lifespan
 from bothends.service.verifiable import manifest_topics
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.system.runtime_dir import MemberNumber, directory
+from bothends.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.worker import Worker
-    from bothends.worker.host import Host
+    from bothends.worker.host import WorkerHost
 
-__all__ = ["Assembly", "prepare"]
+__all__ = ["RelayAndWorkerBuilder", "prepare"]
 
 _log = logs.get("assembly")
 _TOPICS_MAX = 10_000
 """Largest number of missing topics that one relay creates."""
 
 
-class Assembly:
+class RelayAndWorkerBuilder:
     """Builds the relays, workers and helper threads of one process.
 
     The running event loop also runs the coroutines of asynchronous handlers and lifespans. ``changed`` is set when a relay or
@@ -65,40 +65,40 @@ class Assembly:
 
     def __init__(
         self,
-        app: App,
+        app: LoadedApplication,
         changed: asyncio.Event,
-        meter: Meter | None = None,
-        probes: Probes | None = None,
-        replacement: Replacement | None = None,
+        meter: MetricsRecorder | None = None,
+        probes: HealthProbes | None = None,
+        replacement: WorkerProcessRecycler | None = None,
     ) -> None:
         self._replacement = replacement
-        self._purging: dict[str, Purger] = {}
+        self._purging: dict[str, RetentionPurger] = {}
         self._meter = meter
         self._probes = probes
         self._app, self._loop, self._changed = app, asyncio.get_running_loop(), changed
         self._brokers: dict[str, Broker] = {}
         self._stores: dict[tuple[str, str], Store] = {}
-        self._hosts: dict[tuple[str, str], Host] = {}
-        self._feature_threads = wiring.WorkerThreads()
+        self._hosts: dict[tuple[str, str], WorkerHost] = {}
+        self._feature_threads = wiring.FeatureThreadFactory()
         counts_s = [settings.log_counts_s for settings in app.settings.values() if settings.log_counts_s]
         self._counts_s = min(counts_s, default=0.0)
-        self._counters = Counters(self._counts_s)
+        self._counters = MessageCountLogger(self._counts_s)
         steps = [
             (url, partial(self._create_declared, service))
             for service in app.services
             if app.settings[service.name].create_topics and (url := app.settings[service.name].broker_url)
         ]
-        self._topics = TopicMaker(steps) if steps else None
+        self._topics = TopicCreator(steps) if steps else None
 
     @contextlib.asynccontextmanager
-    async def threads(self, assignment: Mapping[str, Any]) -> AsyncIterator[ComponentThreads]:
+    async def threads(self, assignment: Mapping[str, Any]) -> AsyncIterator[ComponentThreadGroup]:
         """Builds the threads for one assignment, and keeps the services' lifespans entered until the block ends.
 
         ``assignment`` has the keys ``role`` (``relay``, ``work`` or ``both``), ``service``, ``consumers``, ``member``,
         ``purges``, ``adopt``, ``handover`` and ``stop_timeout_s``. Raises ConfigError for an assignment that can never run, for
         instance without a consumer or a URL.
         """
-        components: list[Component] = []
+        components: list[BackgroundComponent] = []
         describes: dict[str, Any] = {}
         purged: dict[Service, list[Consumer]] = {}
         async with contextlib.AsyncExitStack() as stack:
@@ -112,16 +112,18 @@ class Assembly:
                 await asyncio.to_thread(self._app.preload)
                 consumers = self._app.consumers(assignment.get("service"), assignment.get("consumers") or ())
                 runtime_dir = directory(self._app.settings[consumers[0].service.name].runtime_dir)
-                membership = MemberNumber([self._group(c) for c in consumers], runtime_dir, index=assignment.get("member"))
+                membership = GroupMemberNumberLock(
+                    [self._group(c) for c in consumers], runtime_dir, index=assignment.get("member")
+                )
                 stack.callback(membership.release)
                 resources = await self._lifespans(stack, consumers)
                 for consumer in consumers:
                     components += self._worker(consumer, membership.index, resources.get(consumer.service.name), assignment)
                 components += self._debezium_timers(consumers)
-                components.append(Component("membership", membership.run, helps=True))
+                components.append(BackgroundComponent("membership", membership.run, helps=True))
                 if self._replacement is not None:
                     watch = partial(self._replacement.run, partial(self._hand_over, membership))
-                    components.append(Component("replacement", watch, helps=True))
+                    components.append(BackgroundComponent("replacement", watch, helps=True))
                 if assignment.get("purges", True):
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
@@ -129,23 +131,23 @@ class Assembly:
             await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
             components += self._purgers(purged, (assignment.get("handover") or {}).get("purge_at", {}))
             if self._counts_s:
-                components.append(Component("counters", self._counters.run, helps=True))
+                components.append(BackgroundComponent("counters", self._counters.run, helps=True))
             stack.callback(self._counters.flush)
             if self._topics is not None:
-                components.append(Component("topics", self._topics.run, helps=True))
-            threads = ComponentThreads(components, self._tell, describes)
+                components.append(BackgroundComponent("topics", self._topics.run, helps=True))
+            threads = ComponentThreadGroup(components, self._tell, describes)
             if self._probes is not None:
                 self._probes.event_loop(self._loop)
                 # Keep probing after a replacement has set the stop event: the process can still get stuck in its last runs.
                 stack.enter_context(self._probes.running(threading.Event() if self._replacement else threads.stop_event))
             yield threads
 
-    def _hand_over(self, membership: MemberNumber) -> dict[str, object]:
+    def _hand_over(self, membership: GroupMemberNumberLock) -> dict[str, object]:
         """Frees the group member number for the process that replaces this one, and returns the state that it takes over."""
         membership.release()
         return {"purge_at": {name: purger.due_at for name, purger in self._purging.items()}}
 
-    def report(self, threads: ComponentThreads) -> Report:
+    def report(self, threads: ComponentThreadGroup) -> ChildStatusReport:
         """Returns the next report for the supervisor: new metric values, and liveness and readiness problems. Thread-safe."""
         assert self._meter is not None
         assert self._probes is not None
@@ -154,7 +156,7 @@ class Assembly:
             for component in threads.components
             if (component.error is not None or not component.may_end) and (component.ended or not component.ready.is_set())
         ]
-        return Report(list(self._meter.read(reset=True).items()), self._probes.dead, self._probes.away() + unready)
+        return ChildStatusReport(list(self._meter.read(reset=True).items()), self._probes.dead, self._probes.away() + unready)
 
     def _observe(self, record: object) -> None:
         self._counters.observe(record)
@@ -163,9 +165,9 @@ class Assembly:
 
     def _component(
         self, name: str, loop: Relay | Worker, assignment: Mapping[str, Any], broker_of: Settings | None
-    ) -> Component:
+    ) -> BackgroundComponent:
         run = loop.run if isinstance(loop, Relay) else loop.consume
-        component = Component(name, partial(run, stop_timeout_s=float(assignment["stop_timeout_s"])))
+        component = BackgroundComponent(name, partial(run, stop_timeout_s=float(assignment["stop_timeout_s"])))
         topics = self._topics if broker_of is not None else None  # jobs need no topic
         if topics is not None:
             component.run = topics.before(component.run)
@@ -208,15 +210,15 @@ class Assembly:
     def _connect_briefly(self, key: tuple[str, str], *, name: str = "bothends") -> Connection:
         return self._hosts[key].connect_briefly(name=name) if key in self._hosts else self._stores[key].connect(name=name)
 
-    def host(self, settings: Settings, schema: str) -> Host:
-        from bothends.worker.host import Host
+    def host(self, settings: Settings, schema: str) -> WorkerHost:
+        from bothends.worker.host import WorkerHost
 
         key = (need_database(settings), schema)
         if key not in self._hosts:
-            self._hosts[key] = Host(self.store(settings, schema))
+            self._hosts[key] = WorkerHost(self.store(settings, schema))
         return self._hosts[key]
 
-    def _relay(self, outbox: OutboxOf, assignment: Mapping[str, Any]) -> Component:
+    def _relay(self, outbox: OutboxWithServices, assignment: Mapping[str, Any]) -> BackgroundComponent:
         publishing = [
             self._app.settings[service.name]
             for service in outbox.services
@@ -224,7 +226,7 @@ class Assembly:
         ]
         if not publishing:
             _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
-            return Component(f"relay {outbox.name}", _idle)
+            return BackgroundComponent(f"relay {outbox.name}", _idle)
         settings = publishing[0]
         urls = set(map(need_broker, publishing))
         if len(urls) > 1:
@@ -251,7 +253,7 @@ class Assembly:
                 adopt=bool(assignment.get("adopt")),
                 count_topics=self._meter is not None,
                 runtime_dir=settings.runtime_dir,
-                registry=Registry(next(iter(registries), None)),
+                registry=ConfluentRegistryClient(next(iter(registries), None)),
             ),
             observe=self._observer(broker, settings),
             hooks=wiring.relay_hooks,
@@ -273,7 +275,7 @@ class Assembly:
                 _log.warning("topic_not_created", topic=topic, error=error)
 
         def observe(record: object) -> None:
-            if isinstance(record, TopicAway) and record.topic not in requested and len(requested) < _TOPICS_MAX:
+            if isinstance(record, TopicBecameUnavailable) and record.topic not in requested and len(requested) < _TOPICS_MAX:
                 requested.add(record.topic)
                 threading.Thread(
                     target=create, args=(record.topic,), name="bothends-topic", daemon=True, **empty_context()
@@ -282,7 +284,9 @@ class Assembly:
 
         return observe if settings.create_topics else self._observe
 
-    def _worker(self, consumer: Consumer, index: int, resources: Any, assignment: Mapping[str, Any]) -> list[Component]:
+    def _worker(
+        self, consumer: Consumer, index: int, resources: Any, assignment: Mapping[str, Any]
+    ) -> list[BackgroundComponent]:
         """Returns the components for one consumer: its worker, and the helper threads that it needs and the process does not
         have yet."""
         from bothends.worker import Worker
@@ -309,7 +313,7 @@ class Assembly:
             retire_process=None if self._replacement is None else self._replacement.retire_for_stuck_thread,
             registry_url=settings.registry_url,
             adopt=bool(assignment.get("adopt")),
-            room=Room(settings.parked_max, settings.parked_max_mb * 1024**2),
+            room=ParkingCapacity(settings.parked_max, settings.parked_max_mb * 1024**2),
             transaction_s=wiring.choose_transaction_s(consumer, store, settings.transaction_s),
             connections=settings.connections,
             services=[service.name for service in self._app.services],
@@ -330,21 +334,22 @@ class Assembly:
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)
         threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
         helpers = [
-            Component(name, helper.run, helps=True, join_timeout_s=helper.join_timeout_s) for name, helper in threads.items()
+            BackgroundComponent(name, helper.run, helps=True, join_timeout_s=helper.join_timeout_s)
+            for name, helper in threads.items()
         ]
         return [component, *helpers]
 
-    def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[Component]:
+    def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[BackgroundComponent]:
         """Returns a component that fires timers for each outbox of these consumers that Debezium publishes."""
-        by_host: dict[Host, Component] = {}
+        by_host: dict[WorkerHost, BackgroundComponent] = {}
         for service in dict.fromkeys(consumer.service for consumer in consumers if consumer.service.debezium):
             settings = self._app.settings[service.name]
             host = self.host(settings, service.schema)
             timers = DebeziumTimers(host.store, host.connect_briefly, settings.lease_s)
-            by_host.setdefault(host, Component(f"timers {service.name}", timers.run, helps=True))
+            by_host.setdefault(host, BackgroundComponent(f"timers {service.name}", timers.run, helps=True))
         return list(by_host.values())
 
-    def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[Component]:
+    def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[BackgroundComponent]:
         components = []
         for service, consumers in purged.items():
             settings = self._app.settings[service.name]
@@ -352,13 +357,18 @@ class Assembly:
             broker = self.broker(settings) if uses_broker else None
             store = self.store(settings, service.schema)
             host = self._hosts.get((need_database(settings), service.schema))
-            purger = Purger(
-                store, broker, consumers, settings, retentions_beside(self._app, service), host.connect if host else None
+            purger = RetentionPurger(
+                store,
+                broker,
+                consumers,
+                settings,
+                retentions_sharing_tables(self._app, service),
+                host.connect if host else None,
             )
             purger.check()
             purger.due_at, self._purging[service.name] = due_at.get(service.name), purger
             if settings.purge_interval_s > 0:
-                components.append(Component(f"purger {service.name}", purger.run, helps=True))
+                components.append(BackgroundComponent(f"purger {service.name}", purger.run, helps=True))
         return components
 
     def _group(self, consumer: Consumer) -> str:
@@ -426,7 +436,7 @@ def _create_queues(broker: Broker, group: str, topics: Sequence[str]) -> None:
             _log.info("queue_created", consumer=group, topic=topic)
 
 
-def prepare(app: App) -> None:
+def prepare(app: LoadedApplication) -> None:
     """Imports the modules that relays and workers of ``app`` will need. No I/O. Services without a URL are allowed."""
     wiring.import_features()
     for service in app.services:

@@ -20,16 +20,16 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from bothends.app import App, load
+from bothends.app import LoadedApplication, load
 from bothends.config.resolving import need_database
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
-from bothends.runtime.assembly import Assembly, prepare
-from bothends.runtime.child_link import CANNOT, DONE, IDLE, WORKS, Link
-from bothends.runtime.meter import Meter
-from bothends.runtime.probes import Probes
-from bothends.runtime.replacement import Limits, Replacement
-from bothends.runtime.stand_in import Leased
+from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
+from bothends.runtime.child_link import CANNOT, DONE, IDLE, WORKS, SupervisorConnection
+from bothends.runtime.meter import MetricsRecorder
+from bothends.runtime.probes import HealthProbes
+from bothends.runtime.replacement import ProcessReplacementLimits, WorkerProcessRecycler
+from bothends.runtime.stand_in import WorkerLeaseLocation
 from bothends.runtime.supervisor import BEAT_S
 from bothends.stores import open_store
 from bothends.system.processes import this_process
@@ -46,7 +46,7 @@ _log = logs.get("child")
 
 def main(arguments: list[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the parent, which stops this process
-    link = Link(int(arguments[0]))
+    link = SupervisorConnection(int(arguments[0]))
     assignment = link.task()
     if assignment.get("stand_by"):
         link.say(_prepare(assignment))
@@ -104,7 +104,7 @@ def settle_memory() -> None:
         gc.set_threshold(*GC_THRESHOLDS)
 
 
-def _leased(app: App, assignment: Mapping[str, Any]) -> list[Leased]:
+def _leased(app: LoadedApplication, assignment: Mapping[str, Any]) -> list[WorkerLeaseLocation]:
     """Returns the databases in which this process's consumers hold leases. Where services share a database, the shortest lease
     applies."""
     if assignment["role"] == "relay":
@@ -115,19 +115,24 @@ def _leased(app: App, assignment: Mapping[str, Any]) -> list[Leased]:
         place = need_database(settings), consumer.service.schema
         shortest[place] = min(settings.lease_s, shortest.get(place, settings.lease_s))
     return [
-        Leased(*place, this_process(open_store(place[0]).dialect.has_server), lease_s) for place, lease_s in shortest.items()
+        WorkerLeaseLocation(*place, this_process(open_store(place[0]).dialect.has_server), lease_s)
+        for place, lease_s in shortest.items()
     ]
 
 
-def _replacement(app: App, assignment: Mapping[str, Any], link: Link) -> Replacement | None:
+def _replacement(
+    app: LoadedApplication, assignment: Mapping[str, Any], link: SupervisorConnection
+) -> WorkerProcessRecycler | None:
     # A parent that was started before an upgrade may be unable to replace its children.
     if assignment["role"] == "relay" or not assignment.get("replaces"):
         return None
     consumers = app.consumers(assignment.get("service"), assignment.get("consumers") or ())
-    return Replacement(Limits.of(app.settings[consumer.service.name] for consumer in consumers), link)
+    return WorkerProcessRecycler(
+        ProcessReplacementLimits.of(app.settings[consumer.service.name] for consumer in consumers), link
+    )
 
 
-async def _run(assignment: Mapping[str, Any], link: Link, checks: list[Callable[[], bool]]) -> int:
+async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks: list[Callable[[], bool]]) -> int:
     stopping, changed = False, asyncio.Event()
 
     def stop() -> None:
@@ -141,9 +146,9 @@ async def _run(assignment: Mapping[str, Any], link: Link, checks: list[Callable[
         app = load(assignment["app"], assignment["flags"])
     _need_real_threads()
     settle_memory()
-    meter, probes = (Meter(), Probes(assignment["stuck_s"])) if assignment.get("metrics") else (None, None)
+    meter, probes = (MetricsRecorder(), HealthProbes(assignment["stuck_s"])) if assignment.get("metrics") else (None, None)
     replacement = _replacement(app, assignment, link)
-    assembly = Assembly(app, changed, meter, probes, replacement=replacement)
+    assembly = RelayAndWorkerBuilder(app, changed, meter, probes, replacement=replacement)
     async with assembly.threads(assignment) as threads:
         link.leases_in(_leased(app, assignment))
         if assignment.get("metrics"):

@@ -35,8 +35,8 @@ __all__ = [
     "MAY_RETIRE",
     "RETIRES",
     "WORKS",
-    "Link",
-    "Report",
+    "SupervisorConnection",
+    "ChildStatusReport",
     "SpareProcess",
     "spawn",
     "split",
@@ -55,7 +55,7 @@ ORPHANED = 75
 """Exit status of a child whose parent has ended."""
 
 
-class Report(NamedTuple):
+class ChildStatusReport(NamedTuple):
     """A child process's report to its supervisor: the metrics counted since the last report, and why ``/livez`` and ``/readyz``
     must fail."""
 
@@ -69,12 +69,12 @@ class Report(NamedTuple):
     start."""
 
 
-def split(heard: bytes) -> tuple[bytes, list[Report], bytes]:
+def split(heard: bytes) -> tuple[bytes, list[ChildStatusReport], bytes]:
     """Splits the data received from a child process into its single-byte signals, its reports, and the beginning of an
     unfinished report."""
     *lines, (last, bracket, rest) = (line.partition(b"[") for line in heard.split(b"\n"))
     signs = b"".join(before for before, _, _ in lines) + last
-    return signs, [Report(*json.loads(b"[" + report)) for _, _, report in lines], bracket + rest
+    return signs, [ChildStatusReport(*json.loads(b"[" + report)) for _, _, report in lines], bracket + rest
 
 
 @dataclass(eq=False, slots=True)
@@ -83,7 +83,7 @@ class SpareProcess:
 
     process: subprocess.Popen[bytes]
     link: socket.socket
-    page: deadline.Page
+    page: deadline.SharedDeadlineMemory
     memory: int
     """The file descriptor under which the child process has the shared memory ``page``."""
 
@@ -126,7 +126,7 @@ def spawn(module: str) -> SpareProcess:
         passed.enter_context(child_end)
         memory = deadline.new_memory()
         passed.callback(os.close, memory)
-        page = deadline.Page(memory)
+        page = deadline.SharedDeadlineMemory(memory)
         process = subprocess.Popen(
             [sys.executable, "-m", module, str(child_end.fileno())],
             pass_fds=(child_end.fileno(), memory),
@@ -152,7 +152,7 @@ def standing_by(modules: Sequence[str]) -> Iterator[list[SpareProcess]]:
             started.pop().drop()
 
 
-class Link:
+class SupervisorConnection:
     """A child process's end of the socket to its supervisor, opened from a file descriptor.
 
     Heartbeats come from a thread of their own, so that a handler that blocks the event loop does not look like a frozen
@@ -165,8 +165,8 @@ class Link:
         self._received = b""
         self._send_lock = threading.Lock()
         self._unsent = b""
-        self._page: deadline.Page | None = None
-        self.report: Callable[[], Report] | None = None
+        self._page: deadline.SharedDeadlineMemory | None = None
+        self.report: Callable[[], ChildStatusReport] | None = None
         self.may_retire = threading.Event()
 
     def task(self, *, wait: bool = False) -> dict[str, Any]:
@@ -187,7 +187,7 @@ class Link:
         assignment: dict[str, Any] = json.loads(line)
         _die_with(int(assignment["parent"]))
         if self._page is None and "memory" in assignment:  # a parent that was started before an upgrade shares none
-            self._page = deadline.Page(assignment["memory"])
+            self._page = deadline.SharedDeadlineMemory(assignment["memory"])
             os.close(assignment["memory"])
         return assignment
 
@@ -198,7 +198,9 @@ class Link:
             self.may_retire.set()
         if self._page is not None:
             deadline.attach(self._page)
-        threading.Thread(target=self._beats, args=(alive,), name="bothends-beats", daemon=True, **empty_context()).start()
+        threading.Thread(
+            target=self._beats, args=(alive,), name="bothends-supervisor-link", daemon=True, **empty_context()
+        ).start()
 
     def _beats(self, alive: Callable[[], bool]) -> None:
         while True:
@@ -225,12 +227,12 @@ class Link:
         self.say(RETIRES)
 
     def hand_over(self, handover: Mapping[str, object]) -> None:
-        self._send(_line(Report(handover=handover)))
+        self._send(_line(ChildStatusReport(handover=handover)))
 
     def leases_in(self, databases: Sequence[tuple[str, str, str, float]]) -> None:
         """Tells the supervisor in which databases it must renew this worker's leases while a handler holds the GIL."""
         if databases and self._page is not None:
-            self._send(_line(Report(leased=databases)))
+            self._send(_line(ChildStatusReport(leased=databases)))
 
     def say(self, what: bytes) -> None:
         """Sends the supervisor one byte, such as a heartbeat or the result of preparing for an assignment. A report follows if
@@ -252,7 +254,7 @@ class Link:
                 os._exit(ORPHANED)
 
 
-def _line(report: Report) -> bytes:
+def _line(report: ChildStatusReport) -> bytes:
     """Encodes a report as a JSON line. Unused fields at the end are left out, since a parent that was started before an upgrade
     knows only the first three or four."""
     return json.dumps(report if report.handover is not None else report[: 4 if report.leased else 3]).encode() + b"\n"

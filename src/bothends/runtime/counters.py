@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 from bothends.relay import events as relayed
 from bothends.telemetry import logs, sentry
-from bothends.worker.events import Delivered, Failed
+from bothends.worker.events import BatchHandled, MessageFailed
 
-__all__ = ["Counters"]
+__all__ = ["MessageCountLogger"]
 
 _log = logs.get("counters")
 FAILURE_EVERY_S = 10.0
@@ -24,14 +24,14 @@ _FAILURES_MAX = 1000
 
 
 @dataclass(slots=True)
-class _Seen:
+class _RepeatedFailureCount:
     """A failure that was logged ``at`` (monotonic seconds), and the number of equal failures since then."""
 
     at: float
     since: int = 0
 
 
-class Counters:
+class MessageCountLogger:
     """Counts published and handled messages, and logs the counts every ``every_s`` seconds. Also logs failures, limiting
     repeated ones. Thread-safe."""
 
@@ -40,31 +40,31 @@ class Counters:
         self._lock = threading.Lock()
         self._delivered: dict[str, Counter[str]] = {}
         self._published = 0
-        self._failures: dict[tuple[str, str, str, str | None], _Seen] = {}
+        self._failures: dict[tuple[str, str, str, str | None], _RepeatedFailureCount] = {}
 
     def observe(self, record: object) -> None:
-        if isinstance(record, Delivered):
+        if isinstance(record, BatchHandled):
             with self._lock:
                 self._delivered.setdefault(record.consumer, Counter()).update(record.outcomes)
-        elif isinstance(record, Failed):
+        elif isinstance(record, MessageFailed):
             self._failed(record)
-        elif isinstance(record, relayed.Published):
+        elif isinstance(record, relayed.RecordsPublished):
             with self._lock:
                 self._published += record.records
-        elif isinstance(record, relayed.SourceChanged):
+        elif isinstance(record, relayed.RelaySourceChanged):
             _log.info("relay_source", source=record.source, reason=record.reason or None)
-        elif isinstance(record, relayed.DeadLettered):
+        elif isinstance(record, relayed.OutboxEventDeadLettered):
             _log.warning("event_dead", **record._asdict())
             if (reporting := sentry.active()) is not None:
                 description = f"the broker has refused an event for {record.topic}: {record.reason}"
                 with sentry.guarded():
                     reporting.dead(reporting.scopes("relay", record._asdict(), None), record.reason, description, description)
-        elif isinstance(record, relayed.TopicAway):
+        elif isinstance(record, relayed.TopicBecameUnavailable):
             _log.warning("topic_unavailable", **record._asdict())
-        elif isinstance(record, relayed.TopicBack):
+        elif isinstance(record, relayed.TopicBecameAvailable):
             _log.info("topic_available", **record._asdict())
 
-    def _failed(self, record: Failed) -> None:
+    def _failed(self, record: MessageFailed) -> None:
         fields = record._asdict()
         fields["attempt"] = fields.pop("attempts") or None
         if record.outcome == "dead":
@@ -79,7 +79,7 @@ class Counters:
                 return
             if len(self._failures) >= _FAILURES_MAX:
                 self._failures.clear()
-            self._failures[failure_key] = _Seen(now)
+            self._failures[failure_key] = _RepeatedFailureCount(now)
         fields["more_since"] = seen.since or None if seen else None
         if record.outcome == "apart":
             _log.warning("batch_failed", **fields, effect="its messages are run one by one")

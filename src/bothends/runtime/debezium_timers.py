@@ -10,9 +10,9 @@ from functools import partial
 from bothends.errors import StoreUnavailable
 from bothends.relay.timer_firing import TimerFiring
 from bothends.stores import Store
-from bothends.stores.common.hosts import Connect
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of
-from bothends.stores.refusals import Refusals
+from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.steps import run
 from bothends.stores.troubles import OUTBOX
 
@@ -23,12 +23,12 @@ class DebeziumTimers:
     """Fires the due timers of an outbox that Debezium publishes. It looks for timers as often as a relay would renew a lease of
     ``lease_s``. ``connect`` lends a connection for each iteration."""
 
-    def __init__(self, store: Store, connect: Connect, lease_s: float) -> None:
+    def __init__(self, store: Store, connect: ConnectionFactory, lease_s: float) -> None:
         self._url = store.url
         self._connect = connect
         self._probe_every_s = lease_s / 4
         self._firing = TimerFiring(store.timers, lease_s)
-        self._refusals = Refusals(store, OUTBOX, "timers", "the firing of timers", connect)
+        self._refusals = PermanentErrorReporter(store, OUTBOX, "timers", "the firing of timers", connect)
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         ready.set()

@@ -12,7 +12,7 @@ from bothends.errors import ConfigError
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
-    from bothends.runtime.threads import ComponentThreads
+    from bothends.runtime.threads import ComponentThreadGroup
     from bothends.service import Service
 
 __all__ = ["running"]
@@ -40,7 +40,7 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
     if service.embedded is not None:
         raise ConfigError(f"service {service.name} is running in this process already; enter running() once")
     from bothends.app import of, warn_without_handlers
-    from bothends.runtime.assembly import Assembly
+    from bothends.runtime.assembly import RelayAndWorkerBuilder
     from bothends.runtime.meter import of_application
 
     app = of(service)
@@ -58,7 +58,7 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
     timeout_s = settings.stop_timeout_s
     assignment = {"role": "both" if relay and workers else "relay" if relay else "work", "stop_timeout_s": timeout_s}
     changed = asyncio.Event()
-    async with Assembly(app, changed, of_application() if metrics else None).threads(assignment) as threads:
+    async with RelayAndWorkerBuilder(app, changed, of_application() if metrics else None).threads(assignment) as threads:
         service.embedded = threads.problems
         threads.start()
         try:
@@ -75,7 +75,7 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
                 _log.warning("not_drained", service=service.name, effect="unfinished messages are released and delivered again")
 
 
-async def _until_ready(threads: ComponentThreads, changed: asyncio.Event) -> None:
+async def _until_ready(threads: ComponentThreadGroup, changed: asyncio.Event) -> None:
     while True:
         changed.clear()
         error = threads.first_error()

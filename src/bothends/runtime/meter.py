@@ -10,23 +10,23 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import cache
 
-from bothends.core.states import Outcome
-from bothends.relay.events import DeadLettered, Published, Rejected
+from bothends.core.states import DeliveryOutcome
+from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
 from bothends.service import Consumer, name_of
-from bothends.telemetry.metrics import BUCKETS_S, OTHER, Collector, Series, Tally, Values, client
-from bothends.worker.events import Delivered
+from bothends.telemetry.metrics import BUCKETS_S, OTHER, MetricsAccumulator, PrometheusCollector, Series, Values, client
+from bothends.worker.events import BatchHandled
 
-__all__ = ["Meter", "of_application"]
+__all__ = ["MetricsRecorder", "of_application"]
 
 _EMPTY = (0.0,) * (len(BUCKETS_S) + 2)
 
 
-class Meter:
+class MetricsRecorder:
     """Turns what relays and workers report into Prometheus counters and histograms. Each series begins at 0, so that Prometheus
     sees its first increase. Thread-safe."""
 
     def __init__(self) -> None:
-        self._tally = Tally()
+        self._tally = MetricsAccumulator()
         self._lock = threading.Lock()
         self._calls: dict[Series, list[float]] = {}
         """Handler calls that are not yet added to ``_tally``, since adding each call at once would be too slow."""
@@ -41,7 +41,7 @@ class Meter:
     def worker(self, group: str, consumer: Consumer) -> Callable[[str, float, bool, str | None], None]:
         """Initialises a consumer's series, and returns the function that records a handler's call: (event type, seconds,
         whether it raised, Django task)."""
-        self.observe(Delivered(group, {outcome.value: 0 for outcome in Outcome}, 0.0))
+        self.observe(BatchHandled(group, {outcome.value: 0 for outcome in DeliveryOutcome}, 0.0))
         series = {
             handler.event.type: [("handler_duration_seconds", group, name_of(handler.function), how) for how in ("ok", "error")]
             for handler in consumer.handlers.values()
@@ -70,12 +70,12 @@ class Meter:
             counts[-1] += seconds
 
     def observe(self, record: object) -> None:
-        if isinstance(record, Delivered):
+        if isinstance(record, BatchHandled):
             self._tally.add(list(_delivered(record)))
-        elif isinstance(record, Published):
+        elif isinstance(record, RecordsPublished):
             self._tally.add((("relay_published_total", topic, "published"), [count]) for topic, count in record.topics)
-        elif isinstance(record, Rejected | DeadLettered):
-            outcome = "rejected" if isinstance(record, Rejected) else "dead"
+        elif isinstance(record, EventRejectedByBroker | OutboxEventDeadLettered):
+            outcome = "rejected" if isinstance(record, EventRejectedByBroker) else "dead"
             self._tally.add([(("relay_published_total", record.topic, outcome), [1])])
 
     def read(self, *, reset: bool = False) -> Values:
@@ -92,17 +92,17 @@ def _is_loaded(task: str) -> bool:
     return name in getattr(sys.modules.get(module), "__dict__", ())
 
 
-def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:
+def _delivered(record: BatchHandled) -> Iterator[tuple[Series, Sequence[float]]]:
     latencies = list(_EMPTY)
     failed = 0
     now = time.time()
-    processed = Outcome.PROCESSED
+    processed = DeliveryOutcome.PROCESSED
     for delivery in record.deliveries:
         if delivery.outcome is not processed:
             failed += (
                 delivery.failure is not None
                 and not delivery.failure.is_excused
-                and delivery.outcome in (Outcome.PARKED, Outcome.DEAD)
+                and delivery.outcome in (DeliveryOutcome.PARKED, DeliveryOutcome.DEAD)
             )
         elif delivery.message is not None and delivery.message.time:
             try:
@@ -120,9 +120,9 @@ def _delivered(record: Delivered) -> Iterator[tuple[Series, Sequence[float]]]:
 
 
 @cache
-def of_application() -> Meter:
+def of_application() -> MetricsRecorder:
     """Returns the ``MetricsRecorder`` for all services that run inside an application's own process, registered in Prometheus'
     default registry."""
-    meter = Meter()
-    client().REGISTRY.register(Collector(meter.read))
+    meter = MetricsRecorder()
+    client().REGISTRY.register(PrometheusCollector(meter.read))
     return meter

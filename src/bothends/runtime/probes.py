@@ -17,11 +17,11 @@ from bothends.brokers.contract import Broker
 from bothends.core.thread_context import empty_context
 from bothends.errors import hint
 from bothends.stores import Store, schema
-from bothends.stores.common.hosts import Connect
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.connection import Connection
 from bothends.telemetry import logs
 
-__all__ = ["LOOKS", "Probes"]
+__all__ = ["LOOKS", "HealthProbes"]
 
 LOOKS = 6
 """How often servers and loops are checked within ``stuck_s``."""
@@ -29,7 +29,7 @@ _PING_S = 2.0
 _log = logs.get("probes")
 
 
-class Probes:
+class HealthProbes:
     """Checks a process's servers and loops for ``/livez`` and ``/readyz``. The problems that it reports contain neither URLs
     nor error texts, since the port has no login."""
 
@@ -46,7 +46,7 @@ class Probes:
         self._asking: tuple[str, float] | None = None
         self._closing = ExitStack()
 
-    def database(self, service: str, store: Store, connect: Connect | None = None) -> None:
+    def database(self, service: str, store: Store, connect: ConnectionFactory | None = None) -> None:
         connections: list[Connection] = []
 
         def drop() -> None:

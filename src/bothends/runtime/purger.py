@@ -10,25 +10,25 @@ from contextlib import closing
 from bothends.brokers.contract import Broker, expire
 from bothends.config.settings import Settings
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
-from bothends.repairs.purge import Purged, keep_of, keeps_of, purge, with_old_rows
-from bothends.repairs.retentions import Retention
+from bothends.repairs.purge import PurgeStatistics, keep_of, keeps_of, purge, with_old_rows
+from bothends.repairs.retentions import ServiceRetentionPeriods
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
-from bothends.stores.common.hosts import Connect
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of, is_refusal
-from bothends.stores.refusals import RENEW_S, Refusals
+from bothends.stores.refusals import RENEW_S, PermanentErrorReporter
 from bothends.stores.steps import run
-from bothends.stores.troubles import OUTBOX, Trouble, told
+from bothends.stores.troubles import OUTBOX, HealthProblem, safe_error_text
 from bothends.telemetry import logs
 
-__all__ = ["Purger"]
+__all__ = ["RetentionPurger"]
 
 _PURGE_S = 60.0
 """Seconds that the next purge may take to fail, while the warning about the last one stays."""
 _log = logs.get("purger")
 
 
-class Purger:
+class RetentionPurger:
     """Periodically deletes old rows: the inboxes of ``mine`` (consumers of one service), the event ids that callers have
     supplied, and the service's history. Then lets the service's ``broker``, if any, remove its expired records."""
 
@@ -38,8 +38,8 @@ class Purger:
         broker: Broker | None,
         mine: Sequence[Consumer],
         settings: Settings,
-        retentions: Sequence[Retention],
-        connect: Connect | None = None,
+        retentions: Sequence[ServiceRetentionPeriods],
+        connect: ConnectionFactory | None = None,
     ) -> None:
         self._store = store
         self._broker = broker
@@ -48,7 +48,7 @@ class Purger:
         self._retentions = retentions
         self._connect = connect or store.connect
         self._warned = False
-        self._refusals = Refusals(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
+        self._refusals = PermanentErrorReporter(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
         self.due_at: float | None = None
         """When the next purge is due (monotonic seconds). A process that replaces another one takes this over, since each may
         live for less than ``purge_grace_s``."""
@@ -104,9 +104,9 @@ class Purger:
     def _warn(self, error: Exception) -> None:
         """Stores a warning about the failed purge for ``health``. If the database cannot be written, it gives up: ``health``
         detects that by itself."""
-        warning = Trouble(
+        warning = HealthProblem(
             "not_purged",
-            f"old rows are not removed, so the tables grow: {told(error)}",
+            f"old rows are not removed, so the tables grow: {safe_error_text(error)}",
             "see `not_purged` in a worker's log, or run `bothends purge`",
         )
         lasts_s = 2 * self._settings.purge_interval_s + _PURGE_S
@@ -119,7 +119,7 @@ class Purger:
 
     def _once(self, stop: threading.Event) -> None:
         settings = self._settings
-        purged = Purged()
+        purged = PurgeStatistics()
         with closing(self._connect(name="bothends purge")) as connection:
             names = [settings.group_prefix + consumer.name for consumer in self._mine]
             keeps = dict(zip(names, keeps_of(self._mine, self._broker), strict=True))

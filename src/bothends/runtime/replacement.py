@@ -22,10 +22,10 @@ from bothends.system.processes import resident_mb
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
-    from bothends.runtime.threads import Component
+    from bothends.runtime.threads import BackgroundComponent
     from bothends.worker import Worker
 
-__all__ = ["Limits", "Parent", "Replacement"]
+__all__ = ["ProcessReplacementLimits", "SupervisorProtocol", "WorkerProcessRecycler"]
 
 Timed = Callable[..., None]
 
@@ -41,14 +41,14 @@ _IDLE_S, _BUSY_S = 1.0, 0.02
 _log = logs.get("child")
 
 
-class Limits(NamedTuple):
+class ProcessReplacementLimits(NamedTuple):
     """The number of handler runs, and the memory, at which a worker process is replaced."""
 
     runs: float = math.inf
     memory_mb: float = math.inf
 
     @classmethod
-    def of(cls, settings: Iterable[Settings]) -> Limits:
+    def of(cls, settings: Iterable[Settings]) -> ProcessReplacementLimits:
         """Returns the lowest replacement limits among the settings of these services."""
         each = [
             cls(service_settings.replace_after_runs or math.inf, service_settings.replace_at_mb or math.inf)
@@ -59,15 +59,15 @@ class Limits(NamedTuple):
     def is_too_low(self, fresh_mb: float) -> bool:
         return self.memory_mb <= fresh_mb + _START_MB
 
-    def drawn(self, fresh_mb: float, chance: float) -> Limits:
+    def drawn(self, fresh_mb: float, chance: float) -> ProcessReplacementLimits:
         """Returns the replacement limits for one process, lowered by a random share. ``fresh_mb`` is its memory before the
         first run, and ``chance`` a random number from 0 to 1."""
         share = 1 - _SPREAD * chance
         headroom_mb = fresh_mb if self.is_too_low(fresh_mb) else self.memory_mb - fresh_mb
-        return Limits(self.runs * share, fresh_mb + headroom_mb * share)
+        return ProcessReplacementLimits(self.runs * share, fresh_mb + headroom_mb * share)
 
 
-class Parent(Protocol):
+class SupervisorProtocol(Protocol):
     may_retire: threading.Event
     """Set when the process that this one has replaced has ended."""
 
@@ -77,22 +77,22 @@ class Parent(Protocol):
 
 
 @dataclass(eq=False, slots=True)
-class _Member:
+class _WorkerRetirementState:
     worker: Worker
-    component: Component
+    component: BackgroundComponent
     ready_at: float = math.inf
 
     def has_handed_over(self) -> bool:
         return self.component.ended or self.worker.has_handed_over
 
 
-class Replacement:
+class WorkerProcessRecycler:
     """Retires this worker process when it reaches a limit of runs or memory, so that the supervisor replaces it. Thread-safe
     once all workers are added."""
 
-    def __init__(self, limits: Limits, parent: Parent) -> None:
-        self._given, self._limits, self._parent = limits, Limits(), parent
-        self._members: list[_Member] = []
+    def __init__(self, limits: ProcessReplacementLimits, parent: SupervisorProtocol) -> None:
+        self._given, self._limits, self._parent = limits, ProcessReplacementLimits(), parent
+        self._members: list[_WorkerRetirementState] = []
         self._counter = itertools.count(1)
         self._runs = 0
         self._have_run: set[str] = set()
@@ -109,7 +109,7 @@ class Replacement:
     def counting(self, group: str, timed: Timed | None) -> Timed | None:
         """Wraps a worker's ``timed`` callback, which is called after each handler run, so that it also counts the run and
         checks the replacement limits."""
-        if self._given == Limits():
+        if self._given == ProcessReplacementLimits():
             return timed
         counter = self._counter
         have_run = self._have_run
@@ -125,8 +125,8 @@ class Replacement:
 
         return ran
 
-    def add(self, worker: Worker, component: Component) -> None:
-        self._members.append(_Member(worker, component))
+    def add(self, worker: Worker, component: BackgroundComponent) -> None:
+        self._members.append(_WorkerRetirementState(worker, component))
 
     def start(self) -> None:
         """Measures the process's initial memory and fixes its limits. Must be called after the application is loaded, and

@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from bothends.stores import Store
     from bothends.stores.connection import Connection
 
-__all__ = ["Leased", "StandIn"]
+__all__ = ["WorkerLeaseLocation", "SupervisorLeaseRenewer"]
 
 _log = logs.get("supervisor")
 
 
-class Leased(NamedTuple):
+class WorkerLeaseLocation(NamedTuple):
     """Names a database in which a worker has leases."""
 
     url: str
@@ -31,17 +31,17 @@ class Leased(NamedTuple):
     lease_s: float
 
 
-class StandIn:
+class SupervisorLeaseRenewer:
     """Renews the leases of one child process on its behalf, with one thread for each of its databases. A thread has a
     connection only while it renews. Only the supervisor's loop may call the methods, which never wait."""
 
-    def __init__(self, child: str, databases: Sequence[Leased]) -> None:
+    def __init__(self, child: str, databases: Sequence[WorkerLeaseLocation]) -> None:
         self._child = child
         self._changed = threading.Condition()
         self._renews = self._ended = False
         for database in databases:
             threading.Thread(
-                target=self._serve, args=(database,), name="bothends-stand-in", daemon=True, **empty_context()
+                target=self._serve, args=(database,), name="bothends-lease-renewer", daemon=True, **empty_context()
             ).start()
 
     def renew(self, on: bool) -> None:
@@ -57,7 +57,7 @@ class StandIn:
             self._ended = True
             self._changed.notify_all()
 
-    def _serve(self, database: Leased) -> None:
+    def _serve(self, database: WorkerLeaseLocation) -> None:
         try:
             _prepare(database)
         except Exception as error:  # it is tried again when it is needed
@@ -69,7 +69,7 @@ class StandIn:
                 return
             self._stand_in(database)
 
-    def _stand_in(self, database: Leased) -> None:
+    def _stand_in(self, database: WorkerLeaseLocation) -> None:
         """Renews the child process's leases four times in each lease period, until renewing is switched off."""
         from bothends.stores.faults import StoreFault, fault_of
         from bothends.stores.leased import renew_all
@@ -116,7 +116,7 @@ class StandIn:
         )
 
 
-def _prepare(database: Leased) -> Store:
+def _prepare(database: WorkerLeaseLocation) -> Store:
     """Returns the database's store, after importing everything that connecting needs. These imports can take longer than a
     lease lasts, so they are done in advance."""
     from bothends.config import passwords

@@ -21,15 +21,15 @@ from dataclasses import dataclass, field
 
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
-from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, Report, SpareProcess, spawn, split
-from bothends.runtime.stand_in import Leased, StandIn
-from bothends.system.deadline import QUIET_S, Page
+from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, ChildStatusReport, SpareProcess, spawn, split
+from bothends.runtime.stand_in import SupervisorLeaseRenewer, WorkerLeaseLocation
+from bothends.system.deadline import QUIET_S, SharedDeadlineMemory
 from bothends.system.orphans import children, reap_orphans
 from bothends.system.processes import is_stopped
 from bothends.telemetry import logs
-from bothends.telemetry.metrics import Tally, text
+from bothends.telemetry.metrics import MetricsAccumulator, text
 
-__all__ = ["BEAT_S", "SILENCE_S", "Supervisor", "Task"]
+__all__ = ["BEAT_S", "SILENCE_S", "Supervisor", "ChildProcessAssignment"]
 
 BEAT_S = 0.5
 SILENCE_S = 5.0
@@ -55,7 +55,7 @@ _log = logs.get("supervisor")
 
 
 @dataclass(frozen=True, slots=True)
-class Task:
+class ChildProcessAssignment:
     """The work that the supervisor gives to one child process: ``module`` is run with ``-m``, and gets ``payload`` as a JSON
     line on its socket."""
 
@@ -65,10 +65,10 @@ class Task:
 
 
 @dataclass(eq=False, slots=True)
-class _Child:
+class _SupervisedProcess:
     """The supervisor's record of one child process. It is reused when the process is restarted."""
 
-    assignment: Task
+    assignment: ChildProcessAssignment
     process: subprocess.Popen[bytes] | None = None
     link: socket.socket | None = None
     heard_at: float = 0.0
@@ -80,9 +80,9 @@ class _Child:
     start_at: float = 0.0
     finished: bool = False
     unread: bytes = b""
-    report: Report = field(default_factory=Report)
-    page: Page | None = None
-    stand_in: StandIn | None = None
+    report: ChildStatusReport = field(default_factory=ChildStatusReport)
+    page: SharedDeadlineMemory | None = None
+    stand_in: SupervisorLeaseRenewer | None = None
     computed_at: float = 0.0
     """When the child was last found silent while a handler was within its deadline."""
     computes: bool = False
@@ -113,7 +113,7 @@ class Supervisor:
 
     def __init__(
         self,
-        assignments: Sequence[Task],
+        assignments: Sequence[ChildProcessAssignment],
         *,
         stop_timeout_s: float = 20.0,
         silence_s: float = SILENCE_S,
@@ -122,7 +122,7 @@ class Supervisor:
     ) -> None:
         if not assignments:
             raise ValueError("a supervisor without a task has nothing to do")
-        self._children = [_Child(assignment) for assignment in assignments]
+        self._children = [_SupervisedProcess(assignment) for assignment in assignments]
         self._stop_timeout_s = stop_timeout_s
         self._silence_s = silence_s
         self._selector = selectors.DefaultSelector()
@@ -137,7 +137,7 @@ class Supervisor:
         self._spare_after_s = SPARE_AFTER_S
         self._started_at = 0.0
         self._turned_at = time.monotonic()
-        self._tally = Tally()
+        self._tally = MetricsAccumulator()
         """What all children have counted, including those that have died."""
         self._tally.add((("process_restarts_total", assignment.name), [0]) for assignment in assignments)
 
@@ -207,7 +207,7 @@ class Supervisor:
             self._signalled_at = now
             self._signals += 1
 
-    def _check_child(self, child: _Child, now: float, excused: bool) -> None:
+    def _check_child(self, child: _SupervisedProcess, now: float, excused: bool) -> None:
         if child.finished:
             return
         if child.process is None:
@@ -255,7 +255,7 @@ class Supervisor:
                 do="if no outage is logged, look for an import of the application that blocks",
             )
 
-    def _computes(self, child: _Child, pid: int, now: float) -> bool:
+    def _computes(self, child: _SupervisedProcess, pid: int, now: float) -> bool:
         """Returns whether the child is silent because a handler holds the GIL within its deadline. For as long as that is so,
         the supervisor renews the child's leases."""
         page = child.page
@@ -276,7 +276,7 @@ class Supervisor:
                 )
         return computes
 
-    def _start(self, child: _Child, now: float) -> None:
+    def _start(self, child: _SupervisedProcess, now: float) -> None:
         self._started_at = now
         try:
             started = self._stand_by() or spawn(child.assignment.module)
@@ -329,7 +329,7 @@ class Supervisor:
         while self._standing_by:
             self._standing_by.pop().drop()
 
-    def _receive_from(self, child: _Child) -> None:
+    def _receive_from(self, child: _SupervisedProcess) -> None:
         if child.link is None:
             return
         try:
@@ -360,13 +360,15 @@ class Supervisor:
                 continue
             child.report = report
             if report.leased and child.stand_in is None:
-                child.stand_in = StandIn(child.assignment.name, [Leased(*database) for database in report.leased])
+                child.stand_in = SupervisorLeaseRenewer(
+                    child.assignment.name, [WorkerLeaseLocation(*database) for database in report.leased]
+                )
             self._tally.add((tuple(series), numbers) for series, numbers in report.counted)
 
-    def _add_successor(self, child: _Child, handover: Mapping[str, object]) -> None:
+    def _add_successor(self, child: _SupervisedProcess, handover: Mapping[str, object]) -> None:
         excused_until = 0.0 if child.ready_at is None else child.heard_at + UNREADY_S
         # A new list, since other threads read the old one.
-        self._children = [*self._children, _Child(child.assignment, handover=handover, excused_until=excused_until)]
+        self._children = [*self._children, _SupervisedProcess(child.assignment, handover=handover, excused_until=excused_until)]
         child.has_successor = True
 
     def _allow_replacements(self) -> None:
@@ -377,10 +379,10 @@ class Supervisor:
                 with contextlib.suppress(OSError):  # it has died, as its exit status will show
                     child.link.send(MAY_RETIRE)
 
-    def _forget(self, child: _Child) -> None:
+    def _forget(self, child: _SupervisedProcess) -> None:
         self._children = [other for other in self._children if other is not child]
 
-    def _hang_up(self, child: _Child) -> None:
+    def _hang_up(self, child: _SupervisedProcess) -> None:
         if child.stand_in is not None:
             child.stand_in.end()
         child.page = child.stand_in = None
@@ -389,10 +391,10 @@ class Supervisor:
             child.link.close()
             child.link = None
 
-    def _ended(self, child: _Child, code: int, now: float) -> None:
+    def _ended(self, child: _SupervisedProcess, code: int, now: float) -> None:
         self._hang_up(child)
         pid = child.process.pid if child.process else 0
-        child.process, child.unread, child.report = None, b"", Report(unready=["not running"])
+        child.process, child.unread, child.report = None, b"", ChildStatusReport(unready=["not running"])
         if self._stop_by is not None:
             child.finished = True
             self._killed += code == -signal.SIGKILL
@@ -416,14 +418,14 @@ class Supervisor:
         child.short_lives = 0 if lived_s >= SHORT_LIFE_S else child.short_lives + 1
         self._again(child, now, how, pid)
 
-    def _again(self, child: _Child, now: float, how: str, pid: int = 0) -> None:
+    def _again(self, child: _SupervisedProcess, now: float, how: str, pid: int = 0) -> None:
         # Schedule the restart: at once after the first death, with a growing delay if the child keeps dying.
         over = child.short_lives - 1
         delay_s = 0.0 if over < 1 else _START_AGAIN.after(over)
         child.start_at = now + delay_s
         self._died(child, pid, how, delay_s)
 
-    def _died(self, child: _Child, pid: int, how: str, delay_s: float | None = None) -> None:
+    def _died(self, child: _SupervisedProcess, pid: int, how: str, delay_s: float | None = None) -> None:
         self._tally.add([(("process_restarts_total", child.assignment.name), [1])])
         _log.warning("child_died", child=child.assignment.name, child_pid=pid, how=how, delay_s=delay_s)
 
@@ -454,7 +456,7 @@ class Supervisor:
                 )
                 self._kill(child)
 
-    def _kill(self, child: _Child) -> None:
+    def _kill(self, child: _SupervisedProcess) -> None:
         if child.process is not None and child.process.poll() is None:
             child.process.kill()
             child.process.wait()

@@ -14,14 +14,14 @@ from bothends.core.thread_context import Suspension, empty_context
 from bothends.errors import ConfigError, PositionLost
 from bothends.telemetry import logs, sentry
 
-__all__ = ["Component", "ComponentThreads", "Run"]
+__all__ = ["BackgroundComponent", "ComponentThreadGroup", "Run"]
 
 Run: TypeAlias = Callable[[threading.Event, threading.Event], Iterator[Suspension] | None]
 
 _log = logs.get("threads")
 
 
-class _Ready(threading.Event):
+class _ThreadingEventWithCallback(threading.Event):
     """A ``threading.Event`` that also calls ``changed`` when it is set for the first time."""
 
     def __init__(self, changed: Callable[[], None]) -> None:
@@ -35,7 +35,7 @@ class _Ready(threading.Event):
 
 
 @dataclass(eq=False)
-class Component:
+class BackgroundComponent:
     """One relay or worker, or a helper of them. ``run(stop, ready)`` sets ``ready`` once it has begun, works until ``stop`` is
     set, finishes its current messages, and returns. If it is a generator, it has no thread while it is suspended."""
 
@@ -58,12 +58,12 @@ class Component:
         return self.has_ended.is_set()
 
 
-class ComponentThreads:
+class ComponentThreadGroup:
     """Runs each component in a thread. Calls ``changed``, from any thread, when a component is ready or has ended."""
 
     def __init__(
         self,
-        components: Sequence[Component],
+        components: Sequence[BackgroundComponent],
         changed: Callable[[], None] = lambda: None,
         describes: Mapping[str, object] | None = None,
     ) -> None:
@@ -77,17 +77,17 @@ class ComponentThreads:
         # Install the Sentry hooks now. Otherwise an error logged by these threads would be sent with their local variables.
         sentry.active()
         for component in self.components:
-            component.ready = _Ready(self._changed)
+            component.ready = _ThreadingEventWithCallback(self._changed)
             self._start_thread(component)
 
-    def _start_thread(self, component: Component, steps: Iterator[Suspension] | None = None) -> None:
+    def _start_thread(self, component: BackgroundComponent, steps: Iterator[Suspension] | None = None) -> None:
         name = f"bothends-{component.name}"[:60]
         try:
             threading.Thread(target=self._work, args=(component, steps), name=name, daemon=True, **empty_context()).start()
         except RuntimeError as error:
             self._end(component, error)
 
-    def _work(self, component: Component, steps: Iterator[Suspension] | None) -> None:
+    def _work(self, component: BackgroundComponent, steps: Iterator[Suspension] | None) -> None:
         try:
             steps = steps or component.run(self.stop_event, component.ready)
             if isinstance(steps, Iterator) and (suspend := next(steps, None)) is not None:
@@ -98,7 +98,7 @@ class ComponentThreads:
         else:
             self._end(component, None)
 
-    def _end(self, component: Component, error: BaseException | None) -> None:
+    def _end(self, component: BackgroundComponent, error: BaseException | None) -> None:
         component.error = error
         try:
             if isinstance(error, ConfigError | PositionLost):

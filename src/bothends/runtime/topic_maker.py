@@ -14,7 +14,7 @@ from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.runtime.threads import Run
 from bothends.telemetry import outages
 
-__all__ = ["TopicMaker"]
+__all__ = ["TopicCreator"]
 
 _AGAIN_S, _LOOK_S = 1.0, 0.02
 _USER = "create_topics"
@@ -22,7 +22,7 @@ _TOPIC_AWAY = frozenset({"no_leader", "slow_metadata", "unknown_partition"})
 """Error reasons that point at a topic, but also occur while a node of the broker is starting."""
 
 
-class TopicMaker:
+class TopicCreator:
     """Creates topics and queues at start-up. Each of ``steps`` is a broker's URL, and an idempotent function that creates
     something there."""
 

@@ -14,17 +14,17 @@ from contextlib import closing, contextmanager
 from functools import partial
 
 from bothends.brokers.contract import Broker, queues_for
-from bothends.sagas.deadlines import BATCH_MAX, DeadlineFiring
+from bothends.sagas.deadlines import BATCH_MAX, SagaDeadlineEmitter
 from bothends.stores.common.sagas import find_due
 from bothends.stores.connection import Connection
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.stores.troubles import told
+from bothends.stores.troubles import safe_error_text
 from bothends.telemetry import logs, outages
-from bothends.verification.consumer_progress import ConsumerProgress, LogProgress, QueueProgress
+from bothends.verification.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
 from bothends.worker.worker import Worker
 
-__all__ = ["DeadlineThread"]
+__all__ = ["SagaDeadlineThread"]
 
 ROUND_S = 1.0
 QUIET_S, BUSY_S = 75.0, 3_600.0
@@ -38,7 +38,7 @@ _CLOSE_S = 2.0
 _log = logs.get("worker")
 
 
-class _Watch:
+class _SagaConsumerProgress:
     """Tracks how far the consumer of one saga has read."""
 
     def __init__(self, worker: Worker, group: str, broker: Broker) -> None:
@@ -48,11 +48,11 @@ class _Watch:
         topics = worker.consumer.topics
         self._measures: list[ConsumerProgress]
         if (queues := queues_for(broker, topics[0])) is None:
-            self._measures = [LogProgress(broker, group, topics, 0.0)]
+            self._measures = [LogConsumerProgress(broker, group, topics, 0.0)]
         else:
             self._measures = [
-                QueueProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), QUIET_S),
-                QueueProgress(queues, group, topics, lambda _: self._is_reading(), BUSY_S),
+                QueueConsumerProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), QUIET_S),
+                QueueConsumerProgress(queues, group, topics, lambda _: self._is_reading(), BUSY_S),
             ]
 
     def read_until_s(self, now_s: float) -> float:
@@ -69,7 +69,7 @@ class _Watch:
         return is_reading and outages.lasting([self._worker.group, self._group], 0.0) is None
 
 
-class DeadlineThread:
+class SagaDeadlineThread:
     """Runs the thread that fires saga deadlines for ``workers``, which must have the same host and broker, and be added before
     ``run``. ``open_broker`` returns a separate broker client, which the thread closes; without it the workers' client is
     used."""
@@ -78,7 +78,7 @@ class DeadlineThread:
         self.workers: list[Worker] = []
         self._open_broker = open_broker
         self._own_broker: Broker | None = None
-        self._watches: dict[int, _Watch] = {}
+        self._watches: dict[int, _SagaConsumerProgress] = {}
         self._warn_at = 0.0
 
     def join_timeout_s(self) -> float:
@@ -108,7 +108,7 @@ class DeadlineThread:
             worker, group = joined[number]
             with self._log_failure():
                 if number not in self._watches:
-                    self._watches[number] = _Watch(worker, group, self._get_broker(worker))
+                    self._watches[number] = _SagaConsumerProgress(worker, group, self._get_broker(worker))
                 if until_s := self._watches[number].read_until_s(now_s):
                     _fire(worker, number, until_s, connection)
 
@@ -125,12 +125,14 @@ class DeadlineThread:
         except Exception as error:
             if time.monotonic() >= self._warn_at:
                 self._warn_at = time.monotonic() + outages.AGAIN_S
-                _log.warning("saga_deadlines_wait", error=told(error), effect="they are tried again in a few seconds")
+                _log.warning(
+                    "saga_deadlines_wait", error=safe_error_text(error), effect="they are tried again in a few seconds"
+                )
 
 
 def _fire(worker: Worker, number: int, until_s: float, connection: Connection) -> None:
     store = worker.store
-    firing = DeadlineFiring(worker.consumer, number, store, store.messages if worker.by_message else store.outbox)
+    firing = SagaDeadlineEmitter(worker.consumer, number, store, store.messages if worker.by_message else store.outbox)
     parked = run(firing.find_parked(), connection)
     for _ in range(_BATCHES_MAX):
         if in_transaction(connection, partial(firing.fire_batch, until_s, parked)) < BATCH_MAX:

@@ -8,14 +8,14 @@ from bothends.codecs.outbox_rows import outbox_row
 from bothends.core.sagas import instance_of, message_id
 from bothends.handling.transactions.delivery import read_stored
 from bothends.service import Consumer
-from bothends.service.sagas.handler import Deadline, request_of
+from bothends.service.sagas.handler import SagaDeadlineMessage, request_of
 from bothends.stores import Store
 from bothends.stores.common import sagas
 from bothends.stores.contract import OutboxSteps
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["BATCH_MAX", "DeadlineFiring", "Parked"]
+__all__ = ["BATCH_MAX", "SagaDeadlineEmitter", "SagasWithParkedMessages"]
 
 BATCH_MAX = 100
 _HELD_S = 5.0
@@ -26,14 +26,14 @@ since the previous one may have been discarded, or been read before its step aft
 _ROUNDING_S = 1e-4
 
 
-class Parked(NamedTuple):
+class SagasWithParkedMessages(NamedTuple):
     """The saga instances that have parked messages: by key for parked events, and by instance id for parked replies."""
 
     keys: set[str]
     ids: set[str]
 
 
-class DeadlineFiring:
+class SagaDeadlineEmitter:
     """Adds a message to the outbox for each due deadline of one saga. ``number`` is the id of the saga's consumer. Any number
     of processes may do this at once."""
 
@@ -45,10 +45,10 @@ class DeadlineFiring:
         self._texts = store.admin
         self._outbox = outbox
 
-    def find_parked(self) -> Steps[Parked]:
+    def find_parked(self) -> Steps[SagasWithParkedMessages]:
         """Returns the saga instances that have parked messages. Runs outside a transaction. Call it after asking the broker for
         the consumer's progress, since a message is parked before it is acknowledged. ``parked_max`` bounds the work."""
-        parked = Parked(set(), set())
+        parked = SagasWithParkedMessages(set(), set())
         after = None
         while page := (yield from sagas.read_parked(self._texts, self.number, after, BATCH_MAX)):
             for stored in page:
@@ -56,7 +56,7 @@ class DeadlineFiring:
             after = page[-1]
         return parked
 
-    def _note_instance(self, stored: StoredMessage, parked: Parked) -> None:
+    def _note_instance(self, stored: StoredMessage, parked: SagasWithParkedMessages) -> None:
         delivery = read_stored(self._consumer, stored)
         if stored.queue.topic == self._saga.replies and delivery.message is not None:
             parked.ids.add(instance_of(request_of(delivery.message)))
@@ -67,7 +67,7 @@ class DeadlineFiring:
         except Exception:
             parked.keys.add(stored.queue.key.decode(errors="replace"))
 
-    def fire_batch(self, until_s: float, parked: Parked) -> Steps[int]:
+    def fire_batch(self, until_s: float, parked: SagasWithParkedMessages) -> Steps[int]:
         """Fires a batch of deadlines that are due by ``until_s``, the time up to which the consumer has read all messages.
         Postpones those of ``parked`` instances. Runs in the caller's transaction. Returns the number of instances that it has
         examined."""
@@ -85,7 +85,7 @@ class DeadlineFiring:
                     break
                 messages.append(
                     outbox_row(
-                        Deadline(name),
+                        SagaDeadlineMessage(name),
                         self._consumer.service.source,
                         self._saga.replies,
                         key=row.key,

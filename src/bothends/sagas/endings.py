@@ -7,20 +7,20 @@ from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
-from bothends.core.sagas import Packed
+from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import ConfigError
 from bothends.events import describe
-from bothends.sagas.moves import Node
-from bothends.service.sagas.definition import Definition
+from bothends.sagas.moves import SagaSearchNode
+from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.values import unpack, unpack_state
 
-__all__ = ["EmittedUnknown", "SagaEnd"]
+__all__ = ["EmittedEventsNotStored", "SagaEnd"]
 
 S = TypeVar("S", default=Any)
 M = TypeVar("M")
 
 
-class EmittedUnknown(Exception):
+class EmittedEventsNotStored(Exception):
     """An invariant has asked for events that a stored saga instance emitted earlier, whose content is not stored."""
 
 
@@ -32,7 +32,7 @@ class SagaEnd(Generic[S]):
     status: str
     state: S
 
-    def __init__(self, saga: Definition, key: str, node: Node, emitted_before: frozenset[str]) -> None:
+    def __init__(self, saga: SagaDefinition, key: str, node: SagaSearchNode, emitted_before: frozenset[str]) -> None:
         self.key = key
         self.status = node.instance.stage
         self.state = unpack_state(node.instance.state, saga.state)
@@ -56,11 +56,11 @@ class SagaEnd(Generic[S]):
     def emitted(self, event: type[M]) -> list[M]:
         """Returns the events of the class ``event`` that the saga has published."""
         if describe(event).type in self._emitted_before:
-            raise EmittedUnknown
+            raise EmittedEventsNotStored
         return _select(event, self._node.emitted)
 
 
-def _select(cls: type[M], messages: Iterable[Packed]) -> list[M]:
+def _select(cls: type[M], messages: Iterable[EncodedSagaValue]) -> list[M]:
     declared = describe(cls)
     return [
         unpack(message, declared)

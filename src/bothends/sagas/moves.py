@@ -7,30 +7,37 @@ import inspect
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from bothends.codecs.requests import WITHDRAWN, Failed
-from bothends.core.sagas import Instance, Packed, Step
+from bothends.codecs.requests import WITHDRAWN, FailureReply
+from bothends.core.sagas import EncodedSagaValue, SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError
 from bothends.events import describe
-from bothends.service.sagas.definition import AbortRequested, Definition
-from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, Answer, Due, Event, Signal
+from bothends.service.sagas.definition import AbortRequested, SagaDefinition
+from bothends.service.sagas.machine import (
+    CARRIED_OUT,
+    NOT_CARRIED_OUT,
+    SagaDeadlineSignal,
+    SagaEventSignal,
+    SagaReplySignal,
+    Signal,
+)
 from bothends.service.sagas.values import pack_value, unpack
 
-__all__ = ["Move", "Moves", "Node"]
+__all__ = ["SagaTransition", "SagaTransitionGenerator", "SagaSearchNode"]
 
-_FAILURE = Failed("handler_error", "the receiver's dead letter has the error")
+_FAILURE = FailureReply("handler_error", "the receiver's dead letter has the error")
 
 
-class Node(NamedTuple):
+class SagaSearchNode(NamedTuple):
     """One state in the exhaustive search of a saga: the instance, the sample events that can still arrive, and the events
     emitted so far."""
 
-    instance: Instance
+    instance: SagaInstanceState
     samples: frozenset[int]
     """The indexes of the samples that can still arrive."""
-    emitted: tuple[Packed, ...] = ()
+    emitted: tuple[EncodedSagaValue, ...] = ()
 
 
-class Move(NamedTuple):
+class SagaTransition(NamedTuple):
     """One thing that can happen to a saga instance, such as an event, a reply or a timeout, with its description."""
 
     text: str
@@ -41,20 +48,20 @@ class Move(NamedTuple):
         """Returns the signal with a newly decoded copy of its message, as a worker would pass it, since a handler may modify
         the message."""
         signal = self.signal
-        if not isinstance(signal, Event | Answer) or isinstance(signal.value, Failed):
+        if not isinstance(signal, SagaEventSignal | SagaReplySignal) or isinstance(signal.value, FailureReply):
             return signal
         declared = describe(type(signal.value))
         return signal._replace(value=unpack(pack_value(signal.value, declared), declared))
 
 
-class Moves:
+class SagaTransitionGenerator:
     """Generates the possible transitions of the saga instance ``key`` from the saga's samples. ``emitted`` has the event types
     that the instance emitted before the search. Raises ConfigError for a sample that the saga could not receive."""
 
-    def __init__(self, saga: Definition, key: str, emitted: frozenset[str] = frozenset()) -> None:
+    def __init__(self, saga: SagaDefinition, key: str, emitted: frozenset[str] = frozenset()) -> None:
         self._saga = saga
         self._emitted = emitted
-        self._answers: dict[Packed, list[object]] = {}
+        self._answers: dict[EncodedSagaValue, list[object]] = {}
         self._events = [[self._with_key(event, key) for event in group.messages] for group in saga.samples]
         sampled = {type(event) for group in self._events for event in group}
         self.missing = {
@@ -77,7 +84,7 @@ class Moves:
             return _build(type(event), event, {saga.key: type(getattr(event, saga.key))(key)})
         return event
 
-    def after(self, node: Node) -> Iterator[Move]:
+    def after(self, node: SagaSearchNode) -> Iterator[SagaTransition]:
         """Yields every transition that is possible in the state ``node``. No handler sees the result of a step that was given
         up, so such results are tried only after the saga has ended, and in only one order."""
         instance = node.instance
@@ -87,21 +94,25 @@ class Moves:
         for step in instance.steps:
             if step.is_awaited:
                 for answer in self._list_answers(step):
-                    yield Move(f"{step.name} is answered with {type(answer).__qualname__}", Answer(step, answer))
-                yield Move(f"{step.name} fails, and is a dead letter", Answer(step, _FAILURE))
-                yield Move(f"{step.name} is carried out, and its receiver does not reply", Answer(step, CARRIED_OUT))
+                    yield SagaTransition(
+                        f"{step.name} is answered with {type(answer).__qualname__}", SagaReplySignal(step, answer)
+                    )
+                yield SagaTransition(f"{step.name} fails, and is a dead letter", SagaReplySignal(step, _FAILURE))
+                yield SagaTransition(
+                    f"{step.name} is carried out, and its receiver does not reply", SagaReplySignal(step, CARRIED_OUT)
+                )
                 if step.due_s is not None:
-                    yield Move(f"{step.name} times out", Due(step.name))
+                    yield SagaTransition(f"{step.name} times out", SagaDeadlineSignal(step.name))
                 if step.due_s is not None and step.undo is not None:
-                    yield Move(f"{step.name} is withdrawn by its receiver", Answer(step, WITHDRAWN))
+                    yield SagaTransition(f"{step.name} is withdrawn by its receiver", SagaReplySignal(step, WITHDRAWN))
         for wait in instance.waits:
             if wait.due_s is not None:
-                yield Move(f"the wait for {' or '.join(wait.types)} times out", Due(wait.name))
+                yield SagaTransition(f"the wait for {' or '.join(wait.types)} times out", SagaDeadlineSignal(wait.name))
         yield from self.events(node)
         if AbortRequested in self._saga.handlers:
-            yield Move("an operator asks for an abort", AbortRequested())
+            yield SagaTransition("an operator asks for an abort", AbortRequested())
 
-    def events(self, node: Node) -> Iterator[Move]:
+    def events(self, node: SagaSearchNode) -> Iterator[SagaTransition]:
         sent = {
             None,
             *self._emitted,
@@ -111,20 +122,20 @@ class Moves:
         for number in sorted(node.samples):
             for event in self._events[number] if self._saga.samples[number].after in sent else ():
                 if type(event) in self._saga.handlers:
-                    yield Move(f"{type(event).__qualname__} comes", Event(event), number)
+                    yield SagaTransition(f"{type(event).__qualname__} comes", SagaEventSignal(event), number)
 
-    def _settle_one_step(self, instance: Instance) -> Iterator[Move]:
+    def _settle_one_step(self, instance: SagaInstanceState) -> Iterator[SagaTransition]:
         unsettled = [step for step in instance.steps if step.is_unsettled]
         step = min(unsettled, key=lambda step: (step.status != "undoing", step.name), default=None)
         if step is not None and step.status == "undoing":
-            yield Move(f"{step.name} is undone", Answer(step, CARRIED_OUT, is_of_undo=True))
+            yield SagaTransition(f"{step.name} is undone", SagaReplySignal(step, CARRIED_OUT, is_of_undo=True))
         elif step is not None:
             # Raises if the step is no longer declared, since a worker could then not read its late reply.
             self._saga.step_of(step.command.type)
-            yield Move(f"{step.name} is never carried out", Answer(step, NOT_CARRIED_OUT))
-            yield Move(f"{step.name} is carried out after all", Answer(step, CARRIED_OUT))
+            yield SagaTransition(f"{step.name} is never carried out", SagaReplySignal(step, NOT_CARRIED_OUT))
+            yield SagaTransition(f"{step.name} is carried out after all", SagaReplySignal(step, CARRIED_OUT))
 
-    def _list_answers(self, step: Step) -> list[object]:
+    def _list_answers(self, step: SagaStepState) -> list[object]:
         if step.command not in self._answers:
             declared = self._saga.step_of(step.command.type)
             command = unpack(step.command, declared.command)

@@ -11,21 +11,21 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
-from bothends.core.sagas import Instance, Packed
+from bothends.core.sagas import EncodedSagaValue, SagaInstanceState
 from bothends.errors import Permanent
 from bothends.events import describe
 from bothends.handling.running.missing_awaits import watch_dropped
-from bothends.sagas.endings import EmittedUnknown, SagaEnd
-from bothends.sagas.moves import Move, Moves, Node
+from bothends.sagas.endings import EmittedEventsNotStored, SagaEnd
+from bothends.sagas.moves import SagaSearchNode, SagaTransition, SagaTransitionGenerator
 from bothends.service.handlers import name_of
-from bothends.service.sagas.definition import AbortRequested, Definition
+from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import TIMELINE_MAX
-from bothends.service.sagas.machine import Event, advance
-from bothends.service.sagas.saga_context import Change
+from bothends.service.sagas.machine import SagaEventSignal, advance
+from bothends.service.sagas.saga_context import SagaStateChange
 from bothends.service.sagas.values import find_unknown_fields
 from bothends.stores.common.sagas import SagaRow
 
-__all__ = ["STATES_MAX", "Flaw", "Outcome", "Visit", "search_from_row", "search_from_samples"]
+__all__ = ["STATES_MAX", "SagaFlaw", "SagaCheckResult", "VisitedSagaState", "search_from_row", "search_from_samples"]
 
 STATES_MAX = 100_000
 _DEPTH_MAX = 200
@@ -33,42 +33,42 @@ _FLAWS_MAX = 10
 Kind = Literal["raises", "never_ends", "undo", "impure", "invariant"]
 
 
-class Visit(NamedTuple):
+class VisitedSagaState(NamedTuple):
     """A saga state that the search has reached, with the transition that first led to it."""
 
-    node: Node
-    before: Visit | None = None
-    move: Move | None = None
-    change: Change | None = None
+    node: SagaSearchNode
+    before: VisitedSagaState | None = None
+    move: SagaTransition | None = None
+    change: SagaStateChange | None = None
     view: Hashable = None
     """The parts of the state that determine what the saga's handlers do from here on."""
     depth: int = 0
 
-    def path(self) -> Iterator[Visit]:
+    def path(self) -> Iterator[VisitedSagaState]:
         """Yields this visit and the earlier ones, back to the first."""
-        visit: Visit | None = self
+        visit: VisitedSagaState | None = self
         while visit is not None:
             yield visit
             visit = visit.before
 
 
-class Flaw(NamedTuple):
+class SagaFlaw(NamedTuple):
     """A defect that the search has found in a saga, with the state in which it shows."""
 
     kind: Kind
     text: str
     """The description. It contains no message content, so it is the same for all instances with this flaw."""
-    visit: Visit
+    visit: VisitedSagaState
     error: Exception | None = None
 
 
 @dataclass
-class Outcome:
+class SagaCheckResult:
     """The result of searching a saga's states: how much was explored, and which flaws were found."""
 
     states: int = 0
     moves: int = 0
-    flaws: dict[str, Flaw] = field(default_factory=dict)
+    flaws: dict[str, SagaFlaw] = field(default_factory=dict)
     gaps: set[str] = field(default_factory=set)
     """Reasons why the search does not prove the saga correct, even if it has found no flaw."""
     notes: set[str] = field(default_factory=set)
@@ -77,35 +77,35 @@ class Outcome:
     handled: set[type[Any]] = field(default_factory=set)
 
 
-def search_from_samples(saga: Definition, states_max: int = STATES_MAX) -> Outcome:
+def search_from_samples(saga: SagaDefinition, states_max: int = STATES_MAX) -> SagaCheckResult:
     """Searches all states of a saga, beginning with each sample of a starting event. An event that arrives before the start is
     handled right after it, so that order needs no separate search."""
-    outcome = Outcome()
+    outcome = SagaCheckResult()
     starts = [(n, event) for n, group in enumerate(saga.samples) for event in group.messages if type(event) in saga.starts]
     for cls in saga.starts.keys() - {type(event) for _, event in starts}:
         outcome.gaps.add(f"{cls.__qualname__} has no sample; give one to saga.sample(...)")
     if not saga.starts:
         outcome.gaps.add("nothing starts it; register a handler with @saga.starts(TheEvent)")
-    root = Visit(Node(Instance(), frozenset(range(len(saga.samples)))))
+    root = VisitedSagaState(SagaSearchNode(SagaInstanceState(), frozenset(range(len(saga.samples)))))
     for number, event in starts:
         try:
-            search = _Search(saga, saga.key_of(event), outcome, states_max)
+            search = _SagaStateExplorer(saga, saga.key_of(event), outcome, states_max)
         except Permanent as error:
-            outcome.flaws["key"] = Flaw("raises", "an event names no instance", root, error)
+            outcome.flaws["key"] = SagaFlaw("raises", "an event names no instance", root, error)
             break
-        search.try_move(root, Move(f"{type(event).__qualname__} starts it", Event(event), number))
+        search.try_move(root, SagaTransition(f"{type(event).__qualname__} starts it", SagaEventSignal(event), number))
         search.run()
     if not (outcome.flaws or outcome.gaps or "finished" in outcome.endings):
-        outcome.flaws["finish"] = Flaw("never_ends", "no order lets it finish: each one aborts", root)
+        outcome.flaws["finish"] = SagaFlaw("never_ends", "no order lets it finish: each one aborts", root)
     return outcome
 
 
-def search_from_row(saga: Definition, row: SagaRow, states_max: int = STATES_MAX) -> Outcome:
+def search_from_row(saga: SagaDefinition, row: SagaRow, states_max: int = STATES_MAX) -> SagaCheckResult:
     """Searches all states that a stored saga instance can still reach. Each event in its timeline uses up one sample, unless
     the instance expects another event of that type."""
     instance = row.record.instance
     timeline = row.record.timeline
-    outcome = Outcome()
+    outcome = SagaCheckResult()
     if len(timeline) >= TIMELINE_MAX:
         outcome.gaps.add("its timeline is cut, so its past is not known")
         return outcome
@@ -116,26 +116,28 @@ def search_from_row(saga: Definition, row: SagaRow, states_max: int = STATES_MAX
             received[types[0]] -= 1
         else:
             samples.add(number)
-    search = _Search(saga, row.key, outcome, states_max, frozenset(name for entry in timeline for name in entry.emitted))
-    search.add(Visit(Node(instance, frozenset(samples))))
+    search = _SagaStateExplorer(
+        saga, row.key, outcome, states_max, frozenset(name for entry in timeline for name in entry.emitted)
+    )
+    search.add(VisitedSagaState(SagaSearchNode(instance, frozenset(samples))))
     search.run()
     return outcome
 
 
-class _Search:
+class _SagaStateExplorer:
     """A breadth-first search over the states of one saga instance, which records what it finds in ``outcome``."""
 
     def __init__(
-        self, saga: Definition, key: str, outcome: Outcome, states_max: int, emitted: frozenset[str] = frozenset()
+        self, saga: SagaDefinition, key: str, outcome: SagaCheckResult, states_max: int, emitted: frozenset[str] = frozenset()
     ) -> None:
         self._saga = saga
         self._key = key
         self._outcome = outcome
         self._states_max = states_max
         self._emitted_before = emitted
-        self._moves = Moves(saga, key, emitted)
+        self._moves = SagaTransitionGenerator(saga, key, emitted)
         self._seen: set[Hashable] = set()
-        self._queue: deque[Visit] = deque()
+        self._queue: deque[VisitedSagaState] = deque()
         self._counts_undos = False
         watch_dropped()
 
@@ -156,7 +158,7 @@ class _Search:
                 self._report("raises", f"its stored state or steps cannot be used: {type(error).__name__}", visit, error)
         outcome.gaps |= self._moves.missing
 
-    def _expand(self, visit: Visit) -> None:
+    def _expand(self, visit: VisitedSagaState) -> None:
         instance = visit.node.instance
         state = instance.state if visit.before is None and instance.stage == "running" else None
         if state is not None and (unknown := find_unknown_fields(state, self._saga.state)):
@@ -169,21 +171,23 @@ class _Search:
             for move in self._moves.after(visit.node):
                 self.try_move(visit, move)
 
-    def try_move(self, visit: Visit, move: Move) -> None:
+    def try_move(self, visit: VisitedSagaState, move: SagaTransition) -> None:
         node = visit.node
         self._outcome.moves += 1
         try:
             change = advance(self._saga, self._key, node.instance, move.fresh_signal())
             again = advance(self._saga, self._key, node.instance, move.fresh_signal()) if change.handled else change
         except Exception as error:
-            self._report("raises", f"it raises {type(error).__name__} when {move.text}", Visit(node, visit, move), error)
+            self._report(
+                "raises", f"it raises {type(error).__name__} when {move.text}", VisitedSagaState(node, visit, move), error
+            )
             return
         self._outcome.handled.update(change.handled)
         if isinstance(move.signal, AbortRequested) and change.instance.stage != "aborted":
             return  # the operator's command is refused
         emitted = [*node.emitted, *(outgoing.message for outgoing in change.outgoing if outgoing.role == "emit")]
-        reached = Node(change.instance, node.samples - {move.sample}, tuple(sorted(emitted, key=_order_of)))
-        following = Visit(reached, visit, move, change, _view_of(reached), visit.depth + 1)
+        reached = SagaSearchNode(change.instance, node.samples - {move.sample}, tuple(sorted(emitted, key=_order_of)))
+        following = VisitedSagaState(reached, visit, move, change, _view_of(reached), visit.depth + 1)
         if again != change:
             self._report("impure", f"two runs differ when {move.text}", following)
         elif change.lost:
@@ -199,13 +203,13 @@ class _Search:
         else:
             self.add(following)
 
-    def add(self, visit: Visit) -> None:
+    def add(self, visit: VisitedSagaState) -> None:
         if (identity := _identity_of(visit.node, self._counts_undos)) not in self._seen:
             self._seen.add(identity)
             self._queue.append(visit)
             self._outcome.states += 1
 
-    def _explain_stuck_state(self, node: Node) -> str | None:
+    def _explain_stuck_state(self, node: SagaSearchNode) -> str | None:
         """Returns why a running saga instance can never continue, or None if it can. Events that it does not expect are
         ignored, since they may never arrive."""
         instance = node.instance
@@ -217,10 +221,14 @@ class _Search:
             return None
         return f"it expects {instance.phase}, which has come before, or cannot come now"
 
-    def _list_coming(self, node: Node) -> set[str]:
-        return {describe(type(move.signal.value)).type for move in self._moves.events(node) if isinstance(move.signal, Event)}
+    def _list_coming(self, node: SagaSearchNode) -> set[str]:
+        return {
+            describe(type(move.signal.value)).type
+            for move in self._moves.events(node)
+            if isinstance(move.signal, SagaEventSignal)
+        }
 
-    def _find_missed_event(self, visit: Visit) -> str | None:
+    def _find_missed_event(self, visit: VisitedSagaState) -> str | None:
         """Returns the type of an expected event that arrived before its ``expect``, left no trace in the state, and cannot
         arrive again. Returns None if there is none. This needs its own check, since a deadline would end the wait and hide the
         flaw."""
@@ -238,7 +246,7 @@ class _Search:
                     break
         return None
 
-    def _judge_end(self, visit: Visit) -> None:
+    def _judge_end(self, visit: VisitedSagaState) -> None:
         saga = self._saga
         instance = visit.node.instance
         self._outcome.endings.add(instance.stage)
@@ -247,7 +255,7 @@ class _Search:
             text = f"the invariant {name_of(invariant)} does not hold"
             try:
                 result = invariant(end)
-            except EmittedUnknown:
+            except EmittedEventsNotStored:
                 self._outcome.notes.add(f"{name_of(invariant)} was not judged where it reads events of the past")
             except Exception as error:
                 self._report("invariant", text, visit, error)
@@ -257,7 +265,7 @@ class _Search:
             if end.has_shown_undos and not self._counts_undos:
                 self._restart_with_undos(visit)
 
-    def _restart_with_undos(self, visit: Visit) -> None:
+    def _restart_with_undos(self, visit: VisitedSagaState) -> None:
         """Restarts the search, now distinguishing undone steps from refused ones. They were treated as equal until an invariant
         read the undos."""
         self._counts_undos = True
@@ -266,16 +274,16 @@ class _Search:
         self._queue.clear()
         self.add([earlier for earlier in visit.path() if earlier.node.instance.stage != "unstarted"][-1])
 
-    def _report(self, kind: Kind, text: str, visit: Visit, error: Exception | None = None) -> None:
+    def _report(self, kind: Kind, text: str, visit: VisitedSagaState, error: Exception | None = None) -> None:
         if len(self._outcome.flaws) < _FLAWS_MAX:
-            self._outcome.flaws.setdefault(text, Flaw(kind, text, visit, error))
+            self._outcome.flaws.setdefault(text, SagaFlaw(kind, text, visit, error))
 
 
-def _order_of(packed: Packed) -> tuple[str, bytes]:
+def _order_of(packed: EncodedSagaValue) -> tuple[str, bytes]:
     return packed.type, packed.body
 
 
-def _view_of(node: Node) -> Hashable:
+def _view_of(node: SagaSearchNode) -> Hashable:
     instance = node.instance
     if instance.stage != "running":
         return instance.stage, instance.state
@@ -283,7 +291,7 @@ def _view_of(node: Node) -> Hashable:
     return instance.state, tuple(awaited), frozenset((wait.types, wait.due_s is None) for wait in instance.waits), node.samples
 
 
-def _identity_of(node: Node, counts_undos: bool) -> Hashable:
+def _identity_of(node: SagaSearchNode, counts_undos: bool) -> Hashable:
     """Returns the key by which the search recognises equivalent saga states. It ignores the order of steps, why a step was
     given up, and, once the saga has ended, steps that have left no effect."""
     is_running = node.instance.stage == "running"
@@ -295,7 +303,7 @@ def _identity_of(node: Node, counts_undos: bool) -> Hashable:
     return _view_of(node), steps, node.emitted
 
 
-def _explain_double_undo(node: Node) -> str | None:
+def _explain_double_undo(node: SagaSearchNode) -> str | None:
     steps = [step for step in node.instance.steps if step.status != "refused"]
     for step in steps:
         if step.undo is None or not step.is_given_up:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from bothends.admin.console import Database
-from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.console import AdminDatabase
+from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.command_texts import argument
 from bothends.core.display import amount
@@ -26,7 +26,7 @@ _TROUBLES = {
 
 class SagaStatusHooks(StatusHooks):
     def add_numbers(
-        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
+        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         """Adds a saga's counts of open and stuck instances to its consumer's status. A consumer that was removed from the code
         is checked too, since it may have been a saga."""
@@ -38,7 +38,7 @@ class SagaStatusHooks(StatusHooks):
         if (count := database.ask(saga_rows.count_open(admin, row.id))) or declared is not None:
             consumer["saga"] = {"open": count, "stuck": database.ask(saga_rows.count_troubles(admin, row.id))}
 
-    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         if "saga" not in consumer:
             return []
         listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` names them"
@@ -46,7 +46,9 @@ class SagaStatusHooks(StatusHooks):
         for trouble, count in consumer["saga"]["stuck"].items():
             what, fix = _TROUBLES.get(trouble, (trouble, "look with the newest release"))
             kind = "saga_overdue" if trouble == "overdue" else "saga_stuck"
-            problems.append(Problem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
+            problems.append(
+                ConsumerHealthProblem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble)
+            )
         return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
-from bothends.asking.caller import Caller, DatabaseCaller
+from bothends.asking.caller import DatabaseRequestReplyClient, RequestReplyClient
 from bothends.asking.replies import declare_replies
-from bothends.asking.request import Request
+from bothends.asking.request import PendingRequest
 from bothends.codecs.confluent import format_of
 from bothends.config.resolving import broker_url
 from bothends.config.settings import Source
@@ -52,9 +52,9 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
-    from bothends.core.schedule import Schedule
+    from bothends.core.schedule import JobSchedule
     from bothends.message import Message
-    from bothends.service.sagas.definition import Definition
+    from bothends.service.sagas.definition import SagaDefinition
     from bothends.service.sagas.saga import Saga
     from bothends.stores.dialect import AdminSteps
     from bothends.stores.steps import Steps
@@ -107,7 +107,7 @@ class Consumer:
     gap: Literal["wait", "pass", "dead"]
     gap_patience: timedelta
     reply_to: tuple[str, ...]
-    schedule: Schedule | None = None
+    schedule: JobSchedule | None = None
     """Set if this consumer is a job, which reads no topic."""
     sequenced: bool = False
     """Whether one of its events declares ``sequence=``."""
@@ -133,7 +133,7 @@ class Consumer:
     """The limits that apply to all its handlers."""
     on_dead_handlers: dict[str, Handler] = field(default_factory=dict)
     """The functions of ``on_dead``, by event type."""
-    saga: Definition | None = None
+    saga: SagaDefinition | None = None
     own_topic: str | None = None
     """A topic whose messages are all meant for this consumer, so that it must ignore none."""
 
@@ -374,7 +374,7 @@ class Service:
         self.debezium = debezium
         self.session_factory = session_factory
         self.orm: Callable[[Consumer], object] | None = None
-        """Makes the ``Orm`` for one connection of a consumer. ``bothends.django`` sets it."""
+        """Makes the ``OrmAdapter`` for one connection of a consumer. ``bothends.django`` sets it."""
         self.include = names_of(include)
         self.lifespan = lifespan
         self.middleware = middleware
@@ -397,7 +397,7 @@ class Service:
         )
         self.timers = Timers(self.outbox)
         self.replies = replies
-        self.caller: Caller = DatabaseCaller(self, schema)
+        self.caller: RequestReplyClient = DatabaseRequestReplyClient(self, schema)
         if replies is not None:
             declare_replies(self.consumer, replies, self.source, schema)
 
@@ -542,7 +542,7 @@ class Service:
         return cast(
             "R",
             self.caller.ask(
-                Request(
+                PendingRequest(
                     self.outbox,
                     self.replies,
                     command,
@@ -571,7 +571,7 @@ class Service:
         return cast(
             "R",
             await self.caller.ask_async(
-                Request(
+                PendingRequest(
                     self.outbox,
                     self.replies,
                     command,
@@ -617,9 +617,9 @@ class Service:
         Raises:
             ConfigError: For a wrong schedule, for ``Retry(then="hold")``, and as ``consumer`` does.
         """
-        from bothends.core.schedule import Schedule
+        from bothends.core.schedule import JobSchedule
 
-        schedule = Schedule(name, every=every, cron=cron, timezone=timezone, missed=missed)
+        schedule = JobSchedule(name, every=every, cron=cron, timezone=timezone, missed=missed)
         check_retry(f"job {name}: retry", retry)
         if retry.then == "hold":
             raise ConfigError(f"job {name}: a dead run holds nothing; Retry(attempts=None) lets later runs wait for a failure")

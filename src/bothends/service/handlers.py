@@ -18,7 +18,7 @@ from bothends.message import Message
 
 if TYPE_CHECKING:
     from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
-    from bothends.core.consuming import Failure
+    from bothends.core.consuming import FailureDecision
     from bothends.stores import Store
 
     B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
@@ -63,7 +63,7 @@ class Handler:
     retry: Retry | None = None
     timeout_s: float | None = None
     """If set, ``retry`` and ``timeout_s`` replace those of the consumer, whose ``timeout_s`` must be the longest."""
-    after_dead: Callable[[Store, Message, Failure], None] | None = None
+    after_dead: Callable[[Store, Message, FailureDecision], None] | None = None
     """A callback that a worker calls after it has committed a dead letter of this handler. It must neither block nor raise."""
     limits: tuple[Limit, ...] = ()
     """The handler's own limits, in addition to those of its consumer."""
@@ -145,7 +145,7 @@ def is_async_handler(fn: Callable[..., object], parameters: Sequence[inspect.Par
     return gives_coroutines(fn, declared=context in _CONTEXTS)
 
 
-class _Registers(Protocol):
+class _HandlerRegistrar(Protocol):
     """The consumer with which a decorator registers its handler."""
 
     def _register(self, handler: Handler) -> None: ...
@@ -156,7 +156,7 @@ class HandlerDecorator(Generic[E]):
 
     def __init__(
         self,
-        consumer: _Registers,
+        consumer: _HandlerRegistrar,
         event: type[E],
         effects: bool,
         batch: bool = False,

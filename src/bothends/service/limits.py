@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 
-from bothends.core.limits import Bounds, Limit
+from bothends.core.limits import Limit, RateAndConcurrencyBounds
 from bothends.core.retry import Retry
 from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
@@ -15,7 +15,7 @@ from bothends.service.handlers import Handler
 __all__ = ["check_limits_agree", "check_limits_of_handler", "declared_limits", "pacing_limits"]
 
 
-class Limited(Protocol):
+class ConsumerWithLimits(Protocol):
     """The attributes of a ``Consumer`` that these functions read."""
 
     limits: tuple[Limit, ...]
@@ -27,22 +27,22 @@ class Limited(Protocol):
     def name(self) -> str: ...
 
 
-def _list_handlers(consumer: Limited) -> list[Handler]:
+def _list_handlers(consumer: ConsumerWithLimits) -> list[Handler]:
     return [variant for handler in consumer.handlers.values() for variant in handler.variants or (handler,)]
 
 
-def _list_limits(consumer: Limited) -> Iterator[Limit]:
+def _list_limits(consumer: ConsumerWithLimits) -> Iterator[Limit]:
     yield from consumer.limits
     for handler in _list_handlers(consumer):
         yield from handler.limits
 
 
-def declared_limits(consumer: Limited) -> dict[str, Limit]:
+def declared_limits(consumer: ConsumerWithLimits) -> dict[str, Limit]:
     """Returns the limits of the consumer and of all its handlers, by name."""
     return {limit.name: limit for limit in _list_limits(consumer)}
 
 
-def pacing_limits(consumer: Limited) -> set[str]:
+def pacing_limits(consumer: ConsumerWithLimits) -> set[str]:
     """Returns the names of the limits that apply alike to all messages of the consumer."""
     handlers = _list_handlers(consumer)
     return {
@@ -52,7 +52,7 @@ def pacing_limits(consumer: Limited) -> set[str]:
     }
 
 
-def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
+def check_limits_of_handler(consumer: ConsumerWithLimits, handler: Handler) -> None:
     """Raises ConfigError if a limit is combined with ``at_most_once``, under which messages cannot wait, or if the ``by`` of a
     limit or of the retry policy does not fit the handler's event."""
     if isinstance(by := consumer.retry.by, str) and not has_attribute(handler.event, by):
@@ -73,13 +73,15 @@ def check_limits_of_handler(consumer: Limited, handler: Handler) -> None:
             )
 
 
-def check_limits_agree(consumers: Iterable[Limited]) -> None:
+def check_limits_agree(consumers: Iterable[ConsumerWithLimits]) -> None:
     """Raises ConfigError if two limits have the same name, but differ in rate, in ``running``, or in whether they have a
     ``by``."""
     first: dict[str, tuple[str, str]] = {}
     for consumer in consumers:
         for limit in _list_limits(consumer):
-            text = Bounds(limit.rate, limit.running).describe() + ("" if limit.by is None else " for each value")
+            text = RateAndConcurrencyBounds(limit.rate, limit.running).describe() + (
+                "" if limit.by is None else " for each value"
+            )
             other, other_text = first.setdefault(limit.name, (consumer.name, text))
             if text != other_text:
                 raise ConfigError(

@@ -19,18 +19,18 @@ from typing import NamedTuple
 
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import is_name
-from bothends.core.times import believable
+from bothends.core.times import plausible_time
 from bothends.stores import dated_rows, meta
 from bothends.stores.consumers import seen
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
 __all__ = [
     "NEVER",
-    "Answered",
-    "Reading",
-    "Recovery",
-    "Stretch",
+    "ConsumerEventCoverage",
+    "TopicCoverage",
+    "LostPositionRecovery",
+    "HandlerCoveragePeriod",
     "answered",
     "forget_dropped",
     "is_dropped",
@@ -51,7 +51,7 @@ NO_INBOX_S = 30.0
 _ROWS_MAX = 10_000
 
 
-class Stretch(NamedTuple):
+class HandlerCoveragePeriod(NamedTuple):
     """The period during which a consumer has had a handler for one event type in one topic."""
 
     function: str
@@ -67,10 +67,10 @@ class Stretch(NamedTuple):
     """When the handler was removed; None while it exists."""
 
 
-class Reading(NamedTuple):
+class TopicCoverage(NamedTuple):
     """The coverage of one topic by one consumer, as its workers recorded it when they started."""
 
-    stretches: Mapping[str, Stretch]
+    stretches: Mapping[str, HandlerCoveragePeriod]
     """The period in which the consumer had a handler, by event type."""
     provable: bool = True
     """Whether the last worker that started had an inbox that stores the producers' event ids."""
@@ -78,7 +78,7 @@ class Reading(NamedTuple):
     """When the consumer subscribed to the topic, the broker still had every record after this time. None if that is unknown."""
 
 
-class Start(NamedTuple):
+class TopicReadingStart(NamedTuple):
     """When a consumer began to read a topic, or was last moved forward in it."""
 
     at: float
@@ -86,7 +86,7 @@ class Start(NamedTuple):
     """Events before this time have no inbox row, because an operator skipped them or because the consumer wrote none."""
 
 
-class Recovery(NamedTuple):
+class LostPositionRecovery(NamedTuple):
     """The records that a consumer reads again because the broker has lost its position: those of ``partitions`` up to the time
     ``until``."""
 
@@ -94,7 +94,7 @@ class Recovery(NamedTuple):
     partitions: Sequence[int]
 
 
-class Answered(NamedTuple):
+class ConsumerEventCoverage(NamedTuple):
     """The record from which a consumer's coverage is computed: for each topic and event type, the time after which the consumer
     must have handled every event."""
 
@@ -104,15 +104,15 @@ class Answered(NamedTuple):
     first_start: float
     declared: str
     """The consumer's ``start=`` option at its first start, which later releases cannot change."""
-    starts: Mapping[str, Start]
-    topics: Mapping[str, Reading]
+    starts: Mapping[str, TopicReadingStart]
+    topics: Mapping[str, TopicCoverage]
     ignored: Mapping[str, float]
     """By event type, when a worker last skipped an event for lack of a handler."""
 
-    def start(self, topic: str) -> Start:
-        return self.starts.get(topic, Start(self.first_start))
+    def start(self, topic: str) -> TopicReadingStart:
+        return self.starts.get(topic, TopicReadingStart(self.first_start))
 
-    def stretch(self, topic: str, type_: str) -> Stretch | None:
+    def stretch(self, topic: str, type_: str) -> HandlerCoveragePeriod | None:
         return self.topics[topic].stretches.get(type_) if topic in self.topics else None
 
     def since(self, topic: str, type_: str) -> float:
@@ -125,7 +125,7 @@ class Answered(NamedTuple):
     def clocked(self, topic: str, type_: str) -> float:
         """Returns the latest of the bounds in ``since`` that were read from a clock, not from a record, and so may be slightly
         off."""
-        stretch = self.stretch(topic, type_) or Stretch("", NEVER)
+        stretch = self.stretch(topic, type_) or HandlerCoveragePeriod("", NEVER)
         # During a deployment, an old worker without the handler may still skip events after a new worker has recorded the
         # handler.
         ignored_at = self.ignored.get(type_, NEVER)
@@ -142,7 +142,7 @@ class Answered(NamedTuple):
         start = self.start(topic)
         # Workers without a usable inbox keep moving ``start`` forward, so use the consumer's first start instead.
         if topic in self.topics and not self.topics[topic].provable:
-            start = Start(self.first_start)
+            start = TopicReadingStart(self.first_start)
         chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
         return max(chosen, start.skipped_until, start.at if self.declared == "latest" else NEVER)
 
@@ -151,12 +151,12 @@ class Answered(NamedTuple):
         stretches = self.topics[topic].stretches if topic in self.topics else {}
         return {type_: period.ended for type_, period in stretches.items() if period.ended is not None}
 
-    def before_the_end(self) -> Answered:
+    def before_the_end(self) -> ConsumerEventCoverage:
         """Returns the coverage that applies to events published before their handler was removed. Events that workers ignored
         after the removal say nothing about the earlier ones, so they are left out."""
         return self._replace(ignored={})
 
-    def without(self, topic: str, types: Container[str]) -> Reading:
+    def without(self, topic: str, types: Container[str]) -> TopicCoverage:
         """Returns the topic's coverage with the handlers of ``types`` marked as removed now."""
         stretches = {
             type_: period._replace(after=self.clocked(topic, type_), ended=self.now_s)
@@ -167,14 +167,14 @@ class Answered(NamedTuple):
         return self.topics[topic]._replace(stretches=stretches)
 
 
-def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
+def answered(texts: SqlBuilder, consumer: int) -> Steps[ConsumerEventCoverage]:
     """Reads the consumer's coverage from the database."""
     result = yield texts.sql(
         "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
     )
     now_s, purged_until, age_s, declared = result.rows[0] if result.rows else (0.0, 0.0, 0.0, "")
     by_topic = yield from _read(texts, meta.ANSWERS, consumer)
-    return Answered(
+    return ConsumerEventCoverage(
         now_s,
         purged_until,
         now_s - float(age_s),
@@ -185,14 +185,16 @@ def answered(texts: SqlTexts, consumer: int) -> Steps[Answered]:
     )
 
 
-def _reading(row: dated_rows.DatedRow) -> Reading:
+def _reading(row: dated_rows.TimestampedMetaRow) -> TopicCoverage:
     """Builds a topic's coverage from its row in ``meta``. Caps ``oldest`` at the time of the row, because it is a record's
     timestamp, which any producer may have set."""
-    coverage = Reading({type_: Stretch(*fields[:6]) for type_, fields in row.fields[0].items()}, *row.fields[1:3])
+    coverage = TopicCoverage(
+        {type_: HandlerCoveragePeriod(*fields[:6]) for type_, fields in row.fields[0].items()}, *row.fields[1:3]
+    )
     return coverage if coverage.oldest is None else coverage._replace(oldest=min(coverage.oldest, row.at_s))
 
 
-def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_rows.DatedRow]]:
+def _read(texts: SqlBuilder, kind: str, consumer: int) -> Steps[dict[str, dated_rows.TimestampedMetaRow]]:
     prefix = meta.topic_row(kind, consumer, "")
     return {row.name.removeprefix(prefix): row for row in (yield from dated_rows.read(texts, prefix, _ROWS_MAX))}
 
@@ -200,16 +202,16 @@ def _read(texts: SqlTexts, kind: str, consumer: int) -> Steps[dict[str, dated_ro
 # Where coverage starts
 
 
-def note_reading(texts: SqlTexts, consumer: int, topic: str, reading: Reading) -> Steps[None]:
+def note_reading(texts: SqlBuilder, consumer: int, topic: str, reading: TopicCoverage) -> Steps[None]:
     """Replaces the coverage that is stored for a consumer and topic. Runs in the caller's transaction, which must hold the
     registration lock."""
     yield from dated_rows.write(texts, meta.topic_row(meta.ANSWERS, consumer, topic), reading)
 
 
-def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
+def note_start(texts: SqlBuilder, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
     """Records that the consumer reads the topic from ``ahead_s`` seconds after now, unless a later time is recorded. With
     ``skipped``, earlier events count as skipped on purpose."""
-    previous = (yield from _starts(texts, consumer)).get(topic, Start(0.0))
+    previous = (yield from _starts(texts, consumer)).get(topic, TopicReadingStart(0.0))
     at = (yield texts.sql("select {unix}")).rows[0][0] + ahead_s
     until = max(previous.skipped_until, at if skipped else NEVER)
     yield from dated_rows.write(
@@ -217,22 +219,22 @@ def note_start(texts: SqlTexts, consumer: int, topic: str, *, skipped: bool = Fa
     )
 
 
-def _starts(texts: SqlTexts, consumer: int) -> Steps[dict[str, Start]]:
+def _starts(texts: SqlBuilder, consumer: int) -> Steps[dict[str, TopicReadingStart]]:
     """Returns when the consumer began to read each topic. A topic that it has read since its first start has no entry, unless
     the broker has given that topic an id."""
     return {topic: _start(row.at_s, *row.fields[:3]) for topic, row in (yield from _read(texts, meta.READS, consumer)).items()}
 
 
-def _start(written: float, skipped: bool, at: float, until: float | None = None) -> Start:
+def _start(written: float, skipped: bool, at: float, until: float | None = None) -> TopicReadingStart:
     """Builds a ``TopicReadingStart`` from the stored fields, and caps implausible future times. Release 0.2.0 writes no
     ``until``, and copies the time from a dismissed manifest without checking it."""
-    if at > written and not believable(at, written):
+    if at > written and not plausible_time(at, written):
         at = written
         until = until and min(until, written)
-    return Start(at, (at if until is None else until) if skipped else NEVER)
+    return TopicReadingStart(at, (at if until is None else until) if skipped else NEVER)
 
 
-def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Steps[None]:
+def note_no_inbox(texts: SqlBuilder, consumer: int, topics: Sequence[str]) -> Steps[None]:
     """Records that a worker handles events of these topics without storing their ids in the inbox, so that a worker of the next
     release does not take them for lost. Must be called when the worker starts, and every ten seconds while it handles
     events."""
@@ -240,13 +242,13 @@ def note_no_inbox(texts: SqlTexts, consumer: int, topics: Sequence[str]) -> Step
         yield from note_start(texts, consumer, topic, skipped=True, ahead_s=NO_INBOX_S)
 
 
-def note_retired(texts: SqlTexts, types: Iterable[str]) -> Steps[None]:
+def note_retired(texts: SqlBuilder, types: Iterable[str]) -> Steps[None]:
     """Records that an operator is removing a consumer that had handlers for these event types. The rows are never deleted."""
     for type_ in sorted(set(types)):
         yield from dated_rows.write(texts, meta.RETIRED + type_, [])
 
 
-def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
+def retired(texts: SqlBuilder) -> Steps[dict[str, float]]:
     """Returns, by event type, when an operator last removed a consumer that had a handler for that type."""
     return {
         row.name.removeprefix(meta.RETIRED): row.at_s for row in (yield from dated_rows.read(texts, meta.RETIRED, _ROWS_MAX))
@@ -256,7 +258,7 @@ def retired(texts: SqlTexts) -> Steps[dict[str, float]]:
 # Single events
 
 
-def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
+def note_dropped(texts: SqlBuilder, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
     """Records messages (source, id) that need no inbox row, because an upcaster or an operator dropped them or they had no
     handler. Skips invalid sources and ids. Runs in the caller's transaction."""
     yield from texts.insert_new(
@@ -269,7 +271,7 @@ def note_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]
     )
 
 
-def forget_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
+def forget_dropped(texts: SqlBuilder, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[None]:
     """Undoes ``note_dropped`` for messages (source, id) that the consumer is about to read again. Runs in the caller's
     transaction."""
     yield texts.change(
@@ -280,7 +282,7 @@ def forget_dropped(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, st
     )
 
 
-def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[bool]:
+def is_dropped(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[bool]:
     result = yield texts.sql(
         "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
         consumer=consumer,
@@ -293,25 +295,27 @@ def is_dropped(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[b
 # Recoveries
 
 
-def last_read(texts: SqlTexts, consumer: int) -> Steps[float]:
+def last_read(texts: SqlBuilder, consumer: int) -> Steps[float]:
     """Returns the Unix time at which a worker of the consumer last reported a received or ignored message, or ``NEVER``."""
     ages_s = [*(yield from seen(texts, "received", consumer)).values(), *(yield from seen(texts, "ignored", consumer)).values()]
     return float((yield texts.sql("select {unix}")).rows[0][0] - min(ages_s)) if ages_s else NEVER
 
 
 def note_recovery(
-    texts: SqlTexts, consumer: int, topic: str, *, lost: Collection[int], chosen: Collection[int] = ()
+    texts: SqlBuilder, consumer: int, topic: str, *, lost: Collection[int], chosen: Collection[int] = ()
 ) -> Steps[None]:
     """Records that the broker has lost the consumer's position in the partitions ``lost``. Removes from that record the
     partitions ``chosen``, which an operator has since rewound on purpose."""
-    previous = (yield from recoveries(texts, consumer)).get(topic, Recovery(NEVER, ()))
+    previous = (yield from recoveries(texts, consumer)).get(topic, LostPositionRecovery(NEVER, ()))
     if lost or not set(previous.partitions).isdisjoint(chosen):
         until = (yield from last_read(texts, consumer)) if lost else previous.until
         partitions = sorted({*previous.partitions, *lost}.difference(chosen))
-        yield from dated_rows.write(texts, meta.topic_row(meta.RECOVERED, consumer, topic), Recovery(until, partitions))
+        yield from dated_rows.write(
+            texts, meta.topic_row(meta.RECOVERED, consumer, topic), LostPositionRecovery(until, partitions)
+        )
 
 
-def recoveries(texts: SqlTexts, consumer: int) -> Steps[dict[str, Recovery]]:
+def recoveries(texts: SqlBuilder, consumer: int) -> Steps[dict[str, LostPositionRecovery]]:
     """Returns, by topic, the partitions that the consumer reads again because the broker lost its position."""
     rows = yield from _read(texts, meta.RECOVERED, consumer)
-    return {topic: Recovery(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}
+    return {topic: LostPositionRecovery(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}

@@ -10,7 +10,7 @@ from typing import Any
 from bothends.errors import ConfigError
 from bothends.stores.caller_transaction import handle_of_class
 
-__all__ = ["Strict", "check_begin", "check_commits"]
+__all__ = ["NonSuppressingContextManager", "check_begin", "check_commits"]
 
 
 def check_begin(begin: object) -> None:
@@ -35,7 +35,7 @@ def check_commits(manager: object) -> None:
         )
 
 
-class Strict:
+class NonSuppressingContextManager:
     """Wraps the context manager that the user's ``begin=`` function returned, and never lets it suppress an exception.
     Otherwise a ``begin`` that only logs errors would make a failed transaction look successful."""
 

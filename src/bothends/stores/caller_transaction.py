@@ -21,14 +21,14 @@ from bothends.stores.steps import Sql, Steps, run, run_async
 if TYPE_CHECKING:
     import sqlalchemy
 
-__all__ = ["Dialect", "Handle", "handle_of", "handle_of_class", "join", "join_async", "tell_psycopg"]
+__all__ = ["Dialect", "CallerConnectionKind", "handle_of", "handle_of_class", "join", "join_async", "send_on_psycopg"]
 
 T = TypeVar("T")
 Dialect = Literal["postgresql", "sqlite"]
 Work = Callable[[Dialect], Steps[T]]
 
 
-class Handle(NamedTuple):
+class CallerConnectionKind(NamedTuple):
     """The kind of session or connection that a caller has passed as its transaction: which library, and whether it is async."""
 
     name: str
@@ -36,23 +36,23 @@ class Handle(NamedTuple):
 
 
 _HANDLES = {
-    "sqlalchemy.orm.session.Session": Handle("session", False),
-    "sqlalchemy.orm.scoping.scoped_session": Handle("registry", False),
-    "sqlalchemy.engine.base.Connection": Handle("sqlalchemy", False),
-    "psycopg.Connection": Handle("psycopg", False),
-    "psycopg2.extensions.connection": Handle("psycopg2", False),
-    "django.db.backends.base.base.BaseDatabaseWrapper": Handle("django", False),
-    "django.utils.connection.ConnectionProxy": Handle("django", False),
-    "sqlite3.Connection": Handle("sqlite3", False),
-    "bothends.contexts.Context": Handle("context", False),
-    "sqlalchemy.ext.asyncio.session.AsyncSession": Handle("session", True),
-    "sqlalchemy.ext.asyncio.scoping.async_scoped_session": Handle("registry", True),
-    "sqlalchemy.ext.asyncio.engine.AsyncConnection": Handle("sqlalchemy", True),
-    "psycopg.AsyncConnection": Handle("psycopg", True),
-    "asyncpg.connection.Connection": Handle("asyncpg", True),
-    "asyncpg.pool.PoolConnectionProxy": Handle("asyncpg", True),
-    "aiosqlite.core.Connection": Handle("aiosqlite", True),
-    "bothends.contexts.AsyncContext": Handle("context", True),
+    "sqlalchemy.orm.session.Session": CallerConnectionKind("session", False),
+    "sqlalchemy.orm.scoping.scoped_session": CallerConnectionKind("registry", False),
+    "sqlalchemy.engine.base.Connection": CallerConnectionKind("sqlalchemy", False),
+    "psycopg.Connection": CallerConnectionKind("psycopg", False),
+    "psycopg2.extensions.connection": CallerConnectionKind("psycopg2", False),
+    "django.db.backends.base.base.BaseDatabaseWrapper": CallerConnectionKind("django", False),
+    "django.utils.connection.ConnectionProxy": CallerConnectionKind("django", False),
+    "sqlite3.Connection": CallerConnectionKind("sqlite3", False),
+    "bothends.contexts.Context": CallerConnectionKind("context", False),
+    "sqlalchemy.ext.asyncio.session.AsyncSession": CallerConnectionKind("session", True),
+    "sqlalchemy.ext.asyncio.scoping.async_scoped_session": CallerConnectionKind("registry", True),
+    "sqlalchemy.ext.asyncio.engine.AsyncConnection": CallerConnectionKind("sqlalchemy", True),
+    "psycopg.AsyncConnection": CallerConnectionKind("psycopg", True),
+    "asyncpg.connection.Connection": CallerConnectionKind("asyncpg", True),
+    "asyncpg.pool.PoolConnectionProxy": CallerConnectionKind("asyncpg", True),
+    "aiosqlite.core.Connection": CallerConnectionKind("aiosqlite", True),
+    "bothends.contexts.AsyncContext": CallerConnectionKind("context", True),
 }
 _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pysqlite", "aiosqlite")
 _NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # SQLSTATEs of an undefined table, column, schema and function
@@ -61,7 +61,7 @@ _IDLE = 0  # libpq's status for "no transaction", in psycopg and psycopg2 alike
 
 
 @lru_cache(maxsize=64)
-def handle_of_class(cls: type[Any]) -> Handle | None:
+def handle_of_class(cls: type[Any]) -> CallerConnectionKind | None:
     """Returns the kind of session or connection that ``cls`` or one of its bases is, or None if bothends does not know it."""
     for parent in cls.__mro__:
         if handle := _HANDLES.get(f"{parent.__module__}.{parent.__qualname__}"):
@@ -69,7 +69,7 @@ def handle_of_class(cls: type[Any]) -> Handle | None:
     return None
 
 
-def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: str = "add") -> Handle:
+def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: str = "add") -> CallerConnectionKind:
     """Returns which kind of session or connection ``tx`` is. Raises TypeError if it is unsupported, or is async where a
     synchronous one is needed or the reverse; the message names the object to pass or the method to call instead."""
     cls: Any = type(tx)
@@ -120,7 +120,7 @@ def join(tx: Any, work: Work[T], *, writes: bool = True) -> T:
     return _join_session(tx() if name == "registry" else tx, work, writes)
 
 
-def tell_psycopg(connection: Any, statement: Sql) -> None:
+def send_on_psycopg(connection: Any, statement: Sql) -> None:
     """Executes one statement in the open transaction of a psycopg connection, with the checks of ``join``. In pipeline mode it
     does not wait for the result."""
     _check_psycopg(connection)
@@ -192,7 +192,7 @@ def _join_sqlalchemy(connection: sqlalchemy.Connection, work: Work[T], writes: b
         return run(work(name), executors.SqlalchemyExecutor(connection))
 
 
-class _Explaining:
+class _DriverErrorExplainer:
     """A context manager that explains driver errors: it adds a hint if bothends's tables may be missing, and raises
     InvalidEvent for a character that the database's encoding lacks. It is a class because it surrounds each ``add``, where
     ``@contextmanager`` would cost a microsecond more."""
@@ -219,7 +219,7 @@ class _Explaining:
             )
 
 
-_EXPLAINING = _Explaining()
+_EXPLAINING = _DriverErrorExplainer()
 
 
 def _check_sqlalchemy(connection: sqlalchemy.Connection) -> None:

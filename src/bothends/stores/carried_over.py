@@ -13,15 +13,15 @@ from msgspec.structs import replace
 
 from bothends.message import Record
 from bothends.stores import json_rows, meta
-from bothends.stores.consumers import Recorded
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.consumers import StoredConsumer
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import KEY_MAX, queue_key
 from bothends.stores.steps import Steps
 
 __all__ = [
     "NOTE",
     "RETRY",
-    "Carried",
+    "MigratedConsumerState",
     "carried",
     "id_name",
     "keep",
@@ -33,7 +33,7 @@ __all__ = [
 RETRY = ".retry"
 
 
-class Carried(msgspec.Struct, frozen=True):
+class MigratedConsumerState(msgspec.Struct, frozen=True):
     """What a consumer that was migrated from the first release needs in addition: its old name, topics and retry topics."""
 
     group: str
@@ -67,12 +67,14 @@ class Carried(msgspec.Struct, frozen=True):
         return replace(record, log="") if old else record
 
 
-NOTE = Carried | list[str]
+NOTE = MigratedConsumerState | list[str]
 """The two forms of a migrated consumer's row in ``meta``: a list of topics before its first start, and the full state after
 it."""
 
 
-def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False, to_show: bool = False) -> Steps[Carried | None]:
+def carried(
+    texts: SqlBuilder, consumer: StoredConsumer, *, lock: bool = False, to_show: bool = False
+) -> Steps[MigratedConsumerState | None]:
     """Returns the state of a consumer that was migrated from the first release, or None for any other consumer. ``lock`` keeps
     other transactions from changing it. An unreadable row raises ConfigError; with ``to_show`` it gives None, and ``status``
     reports it."""
@@ -82,15 +84,17 @@ def carried(texts: SqlTexts, consumer: Recorded, *, lock: bool = False, to_show:
     )
     if not result.rows:
         return None
-    note: Carried | list[str] | None = json_rows.parsed(result.rows[0][0], NOTE)
+    note: MigratedConsumerState | list[str] | None = json_rows.parsed(result.rows[0][0], NOTE)
     if note is None and not to_show:
         raise json_rows.unreadable(meta.carried_over_row(consumer.id))
     if not isinstance(note, list):
         return note
-    return Carried(consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")) :], tuple(note))
+    return MigratedConsumerState(
+        consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")) :], tuple(note)
+    )
 
 
-def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
+def keep(texts: SqlBuilder, consumer: int, note: MigratedConsumerState) -> Steps[None]:
     """Stores the state of a migrated consumer. Runs in the caller's transaction, after ``carried`` has locked the row."""
     yield texts.change(
         "update {s}.meta set value = :value where name = :name",
@@ -99,7 +103,7 @@ def keep(texts: SqlTexts, consumer: int, note: Carried) -> Steps[None]:
     )
 
 
-def id_name(note: Carried | None, group: str) -> str:
+def id_name(note: MigratedConsumerState | None, group: str) -> str:
     """Returns the name from which a consumer of ``group`` derives ids of emitted events and keys of ``ctx.once``."""
     return note.name if note is not None and note.group == group else group
 
@@ -107,7 +111,7 @@ def id_name(note: Carried | None, group: str) -> str:
 # Rows written by the first release
 
 
-def latest_source(texts: SqlTexts, consumer: int) -> Steps[str | None]:
+def latest_source(texts: SqlBuilder, consumer: int) -> Steps[str | None]:
     """Returns the source of the message that the consumer has processed last, or None if its inbox has none."""
     result = yield texts.sql(
         "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
@@ -116,7 +120,7 @@ def latest_source(texts: SqlTexts, consumer: int) -> Steps[str | None]:
     return str(result.rows[0][0]) if result.rows else None
 
 
-def shorten_keys(texts: SqlTexts, consumer: int) -> Steps[None]:
+def shorten_keys(texts: SqlBuilder, consumer: int) -> Steps[None]:
     """Rewrites the overlong ordering keys that the first release stored to today's shortened form, so that new messages with
     the same key wait behind the old ones. Runs in the caller's transaction."""
     keyed = "where consumer = :consumer and keyed"
@@ -132,7 +136,7 @@ def shorten_keys(texts: SqlTexts, consumer: int) -> Steps[None]:
                 )
 
 
-def with_effects(texts: SqlTexts, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[set[tuple[str, str]]]:
+def with_effects(texts: SqlBuilder, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[set[tuple[str, str]]]:
     """Returns those of these messages (source, id) for which the consumer has begun a call to another system."""
     result = yield texts.sql(
         "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",

@@ -6,12 +6,20 @@ import enum
 from typing import Any, Protocol
 
 from bothends.errors import Blame, BothendsError
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 
-__all__ = ["AsyncConnection", "CommitRefused", "Connection", "NoAnswer", "PipelineGivenUp", "TransactionIs", "is_pooled"]
+__all__ = [
+    "AsyncConnection",
+    "CommitRefused",
+    "Connection",
+    "NoAnswer",
+    "PipelineGivenUp",
+    "DriverTransactionState",
+    "is_pooled",
+]
 
 
-class TransactionIs(enum.Enum):
+class DriverTransactionState(enum.Enum):
     OPEN = "open"
     FAILED = "failed"
     """A statement has failed, or has not ended. The database accepts nothing but a rollback."""
@@ -46,11 +54,11 @@ class Connection(Protocol):
     driver: Any
     """The driver's own connection, which handlers get."""
 
-    def execute(self, statement: Sql, /) -> Result: ...
+    def execute(self, statement: Sql, /) -> SqlResult: ...
 
     def begin(self) -> None: ...
 
-    def begin_with(self, first: Sql, /) -> Result:
+    def begin_with(self, first: Sql, /) -> SqlResult:
         """Begins a transaction and executes its ``first`` statement, in one round trip if the driver can."""
         ...
 
@@ -85,11 +93,11 @@ class AsyncConnection(Protocol):
 
     driver: Any
 
-    async def execute(self, statement: Sql, /) -> Result: ...
+    async def execute(self, statement: Sql, /) -> SqlResult: ...
 
     async def begin(self) -> None: ...
 
-    async def begin_with(self, first: Sql, /) -> Result: ...
+    async def begin_with(self, first: Sql, /) -> SqlResult: ...
 
     async def commit_with(self, check: Sql, /) -> None: ...
 

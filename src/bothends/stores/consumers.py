@@ -8,7 +8,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from bothends.core.times import unix_of
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import logs
@@ -19,7 +19,7 @@ __all__ = [
     "SEEN_MAX",
     "STALLED_S",
     "WORKER_GONE_S",
-    "Recorded",
+    "StoredConsumer",
     "applications",
     "band_readers_are_gone",
     "by_name",
@@ -43,7 +43,7 @@ SEEN_MAX = 200
 _log = logs.get("store")
 
 
-class Recorded(NamedTuple):
+class StoredConsumer(NamedTuple):
     """A consumer that has run on this database, as stored in the table ``consumers``."""
 
     id: int
@@ -82,12 +82,12 @@ class Recorded(NamedTuple):
         return name if self.is_copy(database) and name not in self.names and not adopt else self.group
 
 
-def by_name(recorded: Sequence[Recorded], *names: str) -> Recorded | None:
+def by_name(recorded: Sequence[StoredConsumer], *names: str) -> StoredConsumer | None:
     """Returns the consumer with the first of ``names`` that any consumer has, or None."""
     return next((consumer for name in names for consumer in recorded if name in consumer.names), None)
 
 
-def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
+def recorded(table: Callable[[str], str]) -> Steps[list[StoredConsumer]]:
     """Returns the consumers that have run on this database, the oldest first. ``table`` gives the quoted name of one of our
     tables."""
     result = yield Sql(
@@ -96,19 +96,19 @@ def recorded(table: Callable[[str], str]) -> Steps[list[Recorded]]:
         f"from {table('consumers')} c order by id limit {CONSUMERS_MAX}"
     )
     return [
-        Recorded(
+        StoredConsumer(
             id, name, group, service, tuple(json.loads(former)), tuple(json.loads(topics)), database, bool(handled), bool(loop)
         )
         for id, name, group, service, former, topics, database, handled, loop in result.rows
     ]
 
 
-def is_paused(texts: SqlTexts, consumer: int) -> Steps[bool]:
+def is_paused(texts: SqlBuilder, consumer: int) -> Steps[bool]:
     """Returns whether an operator has paused the consumer."""
     return bool((yield texts.sql("select 1 from {s}.consumers where id = :id and paused", id=consumer)).rows)
 
 
-def seen(texts: SqlTexts, kind: Seen, consumer: int) -> Steps[dict[str, float]]:
+def seen(texts: SqlBuilder, kind: Seen, consumer: int) -> Steps[dict[str, float]]:
     """Returns the names of this ``kind`` (such as workers, handlers or event types) that the consumer's workers have reported,
     each with the seconds since its last report, the latest first."""
     prefix = seen_row(kind, consumer, "")
@@ -131,7 +131,7 @@ def _warn_unreadable_once(row: str) -> None:
     _log.warning("row_unreadable", table="meta", row=row, effect="it counts as absent until a worker writes it again")
 
 
-def functions_of(texts: SqlTexts, consumer: int) -> Steps[dict[str, dict[str, float]]]:
+def functions_of(texts: SqlBuilder, consumer: int) -> Steps[dict[str, dict[str, float]]]:
     """Returns, by event type, the names of the handler functions that the consumer has had, each with the seconds since a
     worker last started with it."""
     functions: dict[str, dict[str, float]] = {}
@@ -141,7 +141,7 @@ def functions_of(texts: SqlTexts, consumer: int) -> Steps[dict[str, dict[str, fl
     return functions
 
 
-def applications(texts: SqlTexts, consumer: int) -> Steps[list[str]]:
+def applications(texts: SqlBuilder, consumer: int) -> Steps[list[str]]:
     """Returns the applications that have a live worker of this consumer."""
     ages_s = yield from seen(texts, "application", consumer)
     return sorted(name for name, age_s in ages_s.items() if age_s <= WORKER_GONE_S)
@@ -153,13 +153,13 @@ def one_of_each_name(applications: Sequence[str]) -> list[str]:
     return list({application.rpartition(" #")[0]: application for application in applications}.values())
 
 
-def band_readers_are_gone(texts: SqlTexts, consumer: int) -> Steps[bool]:
+def band_readers_are_gone(texts: SqlBuilder, consumer: int) -> Steps[bool]:
     """Returns whether the consumer has live workers, and none of them reads the topics of priority bands."""
     live = {name for name, age_s in (yield from seen(texts, "worker", consumer)).items() if age_s <= WORKER_GONE_S}
     return bool(live) and live.isdisjoint((yield from seen(texts, "bands", consumer)))
 
 
-def topics_of(texts: SqlTexts, service: str, name: str) -> Steps[set[str]]:
+def topics_of(texts: SqlBuilder, service: str, name: str) -> Steps[set[str]]:
     """Returns the topics with which this consumer was last started, under any group prefix. Empty if it never was."""
     result = yield texts.sql(
         "select topics from {s}.consumers where service = :service and substr(name, length(name) - :more) = :name",

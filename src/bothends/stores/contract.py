@@ -32,18 +32,18 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
 
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
-from bothends.stores.common.effects import EffectSteps
+from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.common.erasure import ErasureSteps
-from bothends.stores.common.held import HeldSteps
+from bothends.stores.common.held import HeldEventSteps
 from bothends.stores.common.hosts import HostSteps
 from bothends.stores.common.inbox import InboxSteps
-from bothends.stores.common.leases import LeaseSteps
-from bothends.stores.common.markers import MarkerSteps
-from bothends.stores.common.parked_messages import ParkingSteps
+from bothends.stores.common.leases import RelayLeaseSteps
+from bothends.stores.common.markers import StandaloneInboxSteps
+from bothends.stores.common.parked_messages import ParkedMessageSteps
 from bothends.stores.common.running import RunningSteps
-from bothends.stores.common.sequences import SequenceSteps
+from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.common.sessions import SessionSteps
 from bothends.stores.common.timers import TimerSteps
 from bothends.stores.connection_limit import ConnectionLimit
@@ -52,26 +52,26 @@ from bothends.stores.groups import GroupRows
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
-    from bothends.core.relay_rules import Hold, Page, Segment, Stream
+    from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, LaneProgress, OutboxRowToHold
     from bothends.stores.connection import AsyncConnection, Connection
     from bothends.stores.guard import Guard
-    from bothends.stores.log_tables import LogTables
-    from bothends.stores.postgresql.wal.relay_log import LogSteps
-    from bothends.stores.postgresql.wal.replication import Replication
-    from bothends.stores.steps import Executor, Steps
+    from bothends.stores.log_tables import BrokerTables
+    from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
+    from bothends.stores.postgresql.wal.replication import ReplicationConnection
+    from bothends.stores.steps import SqlExecutor, Steps
 
 __all__ = [
     "AdminSteps",
-    "EffectSteps",
-    "HeldSteps",
+    "ExternalCallSteps",
+    "HeldEventSteps",
     "HostSteps",
     "InboxSteps",
-    "LeaseSteps",
-    "MarkerSteps",
+    "RelayLeaseSteps",
+    "StandaloneInboxSteps",
     "OutboxSteps",
-    "ParkingSteps",
+    "ParkedMessageSteps",
     "RelaySteps",
-    "RowSteps",
+    "OutboxReaderSteps",
     "RunningSteps",
     "SessionSteps",
     "Store",
@@ -103,7 +103,7 @@ class OutboxSteps(Protocol):
         """
 
 
-class RowSteps(Protocol):
+class OutboxReaderSteps(Protocol):
     """Step functions with which a relay reads the outbox and records what it has published. They run outside a transaction.
 
     **No row may be skipped.** Transactions do not commit in the order of their rows' numbers: when row 7 is read, row 5 may not
@@ -111,15 +111,15 @@ class RowSteps(Protocol):
     5 later, and must never delete or pass "all rows up to 7".
     """
 
-    def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
+    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         """Returns the next page: committed rows of the streams' lanes. Each row is returned once, also if its transaction
         commits after rows with higher numbers were read.
 
-        A stream is a mask of lanes that are read from the same position. ``Page.streams`` has the positions after this page,
-        one for each given stream, in order. The relay passes them to the next call, and to ``settle`` once all rows before are
-        published. Their ``hwm`` (highest number returned) and ``snapshot`` have a meaning only for the store; the relay just
-        compares them. A stream with a ``target`` is reading late rows over several pages, and is not settled until it is
-        through.
+        A stream is a mask of lanes that are read from the same position. ``FetchedOutboxPage.streams`` has the positions after
+        this page, one for each given stream, in order. The relay passes them to the next call, and to ``settle`` once all rows
+        before are published. Their ``hwm`` (highest number returned) and ``snapshot`` have a meaning only for the store; the
+        relay just compares them. A stream with a ``target`` is reading late rows over several pages, and is not settled until
+        it is through.
 
         Per stream the page has up to ``limit`` rows and PAGE_BYTES of bodies; the row that goes beyond is the last. Rows that
         committed late come first, then all others by number. A row is ``(part, seq, flag, id, source, type, topic, key, body,
@@ -127,7 +127,9 @@ class RowSteps(Protocol):
         ``id`` and ``time`` are bytes; the rest is as in ``OutboxRow``, the last two packed. ``flag`` is 0, or DELAYED if the
         row is due later, or TOO_LARGE if its body has more than BODY_MAX bytes. Such a body is None, and must not be read."""
 
-    def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
+    def settle(
+        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+    ) -> Steps[bool]:
         """Records that the rows in ``pages`` of these segments are done, so that they are never fetched again, and counts the
         published ones. A store either deletes exactly these rows, or stores ``hwm`` and ``snapshot`` as the new cursor of the
         segment's lanes.
@@ -150,19 +152,19 @@ class RelaySteps(ABC):
     """Groups all step functions that a relay needs from a database, and the kind of connection that they run on."""
 
     dialect: ClassVar[Dialect]
-    leases: LeaseSteps
-    rows: RowSteps
-    held: HeldSteps
+    leases: RelayLeaseSteps
+    rows: OutboxReaderSteps
+    held: HeldEventSteps
     connection_factory: type[Any] | None = None
     """The driver's class for a relay's connection, for ``Store.connect``; None: the usual one."""
 
     @abstractmethod
-    def executor(self, connection: Connection, /) -> Executor:
+    def executor(self, connection: Connection, /) -> SqlExecutor:
         """Returns an executor that runs the relay's step functions on ``connection``. It should be a
         ``stores.steps.PrefetchingExecutor`` if the driver can send a statement and fetch its result later: the database then
         reads the next page while this one is published."""
 
-    def log(self, *, messages: bool) -> LogSteps:
+    def log(self, *, messages: bool) -> WalRelaySteps:
         """Returns the step functions of a relay that reads the database's write-ahead log. They read rows of the outbox, or
         with ``messages`` the events that exist only in the log. Raises ConfigError without ``Dialect.has_log``."""
         _without_log()
@@ -182,9 +184,9 @@ class Store(ABC):
         self.schema = schema
         """The PostgreSQL schema of our tables; other databases have a prefix instead."""
         self.admin = admin
-        self.effects = EffectSteps(admin)
-        self.sequences = SequenceSteps(admin)
-        self.markers = MarkerSteps(admin)
+        self.effects = ExternalCallSteps(admin)
+        self.sequences = EntityVersionSteps(admin)
+        self.markers = StandaloneInboxSteps(admin)
         self.sessions = SessionSteps()
         self.running = RunningSteps(admin)
         self.erasure = ErasureSteps()
@@ -225,17 +227,17 @@ class Store(ABC):
         yield from ()
         return ConnectionLimit()
 
-    def risks(self, connection: Connection) -> list[Risk]:
+    def risks(self, connection: Connection) -> list[ConfigurationRisk]:
         """Returns the database settings that can break a delivery guarantee. Only reads, and needs no special privileges."""
         return []
 
-    def log_tables(self, time_left: Callable[[float], float]) -> LogTables:
+    def log_tables(self, time_left: Callable[[float], float]) -> BrokerTables:
         """Returns access to the tables in which this database serves as a broker, without any I/O yet. ``time_left`` gets a
         timeout in seconds and returns it, shortened to the caller's deadline. Raises ConfigError if the store has no such
         tables."""
         raise ConfigError(f"{self.dialect.name} cannot serve as a broker: use PostgreSQL, or embedded:///events.db")
 
-    def replicate(self, *, name: str) -> Replication:
+    def replicate(self, *, name: str) -> ReplicationConnection:
         """Opens a replication connection that reads the database's write-ahead log. Raises ConfigError without such a log, and
         ReplicationFailed."""
         _without_log()

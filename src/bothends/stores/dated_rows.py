@@ -15,12 +15,12 @@ import msgspec
 
 from bothends.core.times import unix_of
 from bothends.stores import meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.json_rows import unreadable
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 
-__all__ = ["KINDS", "DatedRow", "parsed", "read", "write"]
+__all__ = ["KINDS", "TimestampedMetaRow", "parsed", "read", "write"]
 
 
 def _array_starting_with(*types: Any) -> type:
@@ -44,7 +44,7 @@ _FIELDS = _REPORTS | {
 KINDS = tuple(_FIELDS)
 
 
-class DatedRow(NamedTuple):
+class TimestampedMetaRow(NamedTuple):
     """A row of ``meta`` that holds a JSON list and the time at which it was written."""
 
     name: str
@@ -54,7 +54,7 @@ class DatedRow(NamedTuple):
     age_s: float
 
 
-def write(texts: SqlTexts, name: str, fields: Sequence[object]) -> Steps[None]:
+def write(texts: SqlBuilder, name: str, fields: Sequence[object]) -> Steps[None]:
     """Stores ``fields`` with the current time in the ``meta`` row ``name``, replacing any earlier value."""
     yield from texts.upsert(
         "insert into {s}.meta (name, value) values (:name, cast({unix} as {type:text}) || ' ' || cast(:value as {type:text}))",
@@ -65,7 +65,7 @@ def write(texts: SqlTexts, name: str, fields: Sequence[object]) -> Steps[None]:
     )
 
 
-def read(texts: SqlTexts, prefix: str, most: int) -> Steps[list[DatedRow]]:
+def read(texts: SqlBuilder, prefix: str, most: int) -> Steps[list[TimestampedMetaRow]]:
     """Returns up to ``most`` timestamped ``meta`` rows whose names begin with ``prefix``, the latest first."""
     result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit :most",
@@ -81,7 +81,7 @@ def read(texts: SqlTexts, prefix: str, most: int) -> Steps[list[DatedRow]]:
     return rows
 
 
-def parsed(name: str, value: str, now_s: float) -> DatedRow | None:
+def parsed(name: str, value: str, now_s: float) -> TimestampedMetaRow | None:
     """Parses the value of a timestamped ``meta`` row. Returns None if it is damaged."""
     at, _, text = value.partition(" ")
     try:
@@ -89,4 +89,4 @@ def parsed(name: str, value: str, now_s: float) -> DatedRow | None:
         msgspec.convert(fields, _FIELDS.get(meta.prefix_of(name), list))
     except (ValueError, msgspec.ValidationError, RecursionError):
         return None
-    return None if (at_s := unix_of(at)) is None else DatedRow(name, fields, at_s, max(0.0, now_s - at_s))
+    return None if (at_s := unix_of(at)) is None else TimestampedMetaRow(name, fields, at_s, max(0.0, now_s - at_s))

@@ -12,12 +12,12 @@ from functools import lru_cache
 from typing import Any, ClassVar
 
 from bothends.errors import ConfigError
-from bothends.stores.steps import Result, Sql, Steps
+from bothends.stores.steps import Sql, SqlResult, Steps
 
-__all__ = ["COUNT", "AdminSteps", "Dialect", "SqlTexts", "dollar_quote", "quoted_schema"]
+__all__ = ["COUNT", "AdminSteps", "Dialect", "SqlBuilder", "dollar_quote", "quoted_schema"]
 
 COUNT = ""
-"""A value of ``returning`` that asks for no column, but for ``Result.count``."""
+"""A value of ``returning`` that asks for no column, but for ``SqlResult.count``."""
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")
 _SCHEMA_MAX = 63
 _TOKEN = re.compile(r"\{s\}\.(?P<table>\w+)|\{(?P<name>[a-z]+)(?::(?P<rest>[^}]*))?\}")
@@ -54,7 +54,7 @@ class Dialect:
     """True if an INSERT may stand in the WITH of another statement."""
 
 
-class SqlTexts(ABC):
+class SqlBuilder(ABC):
     """Writes SQL for one kind of database, from texts with placeholders for everything in which databases differ:
 
     - ``{s}.name``: our table
@@ -119,19 +119,21 @@ class SqlTexts(ABC):
         """Builds a statement from an SQL template, for a write whose result rows are not needed."""
         return Sql(_written(self, text), params, rows=False)
 
-    def insert_new(self, insert: str, /, *, unique: str = "", returning: str | None = None, **params: Any) -> Steps[Result]:
+    def insert_new(self, insert: str, /, *, unique: str = "", returning: str | None = None, **params: Any) -> Steps[SqlResult]:
         """Executes ``insert``, and leaves out each row that exists already by the columns ``unique``, or else by any unique
         index. Waits for an open transaction that has written such a row. The result has the columns ``returning`` of the new
         rows only. Without ``returning`` it must not be read."""
         return (yield Sql(_written_with_clauses(self, insert, unique, "", returning), params, returning is not None))
 
-    def upsert(self, insert: str, /, *, unique: str, update: str, returning: str | None = None, **params: Any) -> Steps[Result]:
+    def upsert(
+        self, insert: str, /, *, unique: str, update: str, returning: str | None = None, **params: Any
+    ) -> Steps[SqlResult]:
         """Executes ``insert``. Where a row exists already by the columns ``unique``, it gets the assignments ``update``, which
         may end with a WHERE. They call the row that was not inserted ``excluded``. The result has the columns ``returning`` of
         all rows that were written. Without ``returning`` it must not be read."""
         return (yield Sql(_written_with_clauses(self, insert, unique, update, returning), params, returning is not None))
 
-    def change_returning(self, change: str, /, *, returning: str, **params: Any) -> Steps[Result]:
+    def change_returning(self, change: str, /, *, returning: str, **params: Any) -> Steps[SqlResult]:
         """Executes an INSERT, UPDATE or DELETE of the first table that ``change`` names. The result has the columns
         ``returning`` of each row that it has matched, in any order: as the row is now, or as it was before it was deleted."""
         return (yield Sql(_written_with_clauses(self, change, None, "", returning), params))
@@ -143,7 +145,7 @@ class SqlTexts(ABC):
         return f" on conflict{target} do update set {update}" if update else f" on conflict{target} do nothing"
 
 
-class AdminSteps(SqlTexts):
+class AdminSteps(SqlBuilder):
     """Adds to ``SqlBuilder`` the database-specific SQL that migrations and operators' commands (``bothends.admin``) need:
     locks, catalog queries and outbox statistics."""
 
@@ -229,15 +231,15 @@ class AdminSteps(SqlTexts):
         """Returns a statement for the times of the newest events in the outbox."""
         return self.sql("select time from {s}.outbox order by seq desc limit :rows_max", rows_max=rows_max)
 
-    def slots(self) -> Steps[Result]:
+    def slots(self) -> Steps[SqlResult]:
         """Returns the replication slots of relays that read the log: (name, whether it carries messages, position up to which
         it is done, in use, status, bytes of log that it keeps, temporary). No rows without ``Dialect.has_log``."""
         yield from ()
-        return Result([], 0)
+        return SqlResult([], 0)
 
 
 @lru_cache(maxsize=512)
-def _written(texts: SqlTexts, text: str) -> str:
+def _written(texts: SqlBuilder, text: str) -> str:
     def fill(match: re.Match[str]) -> str:
         if match["table"]:
             return texts.table(match["table"])
@@ -251,7 +253,7 @@ def _written(texts: SqlTexts, text: str) -> str:
 
 
 @lru_cache(maxsize=256)
-def _written_with_clauses(texts: SqlTexts, change: str, unique: str | None, update: str, returning: str | None) -> str:
+def _written_with_clauses(texts: SqlBuilder, change: str, unique: str | None, update: str, returning: str | None) -> str:
     """Fills in an SQL template and appends its ON CONFLICT and RETURNING clauses. ``unique=None`` leaves out ON CONFLICT."""
     conflict = "" if unique is None else texts.on_conflict(unique, update)
     return _written(texts, change + conflict + (f" returning {returning}" if returning else ""))

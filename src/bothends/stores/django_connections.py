@@ -16,7 +16,7 @@ from urllib.parse import quote, urlencode
 from bothends.errors import ConfigError
 from bothends.stores.executors import fetched
 from bothends.stores.guard import Guard, outside_refusal
-from bothends.stores.steps import Result, Sql, pyformat
+from bothends.stores.steps import Sql, SqlResult, pyformat
 
 __all__ = [
     "DjangoExecutor",
@@ -119,7 +119,7 @@ def alias_of(error: BaseException) -> str | None:
     for frame, _ in walk_tb(error.__traceback__):
         if frame.f_code.co_qualname == "DatabaseErrorWrapper.__exit__":
             wrapper = frame.f_locals["self"].wrapper
-            return None if isinstance(wrapper, _Lent) else str(wrapper.alias)
+            return None if isinstance(wrapper, _BorrowedConnectionMixin) else str(wrapper.alias)
     return None
 
 
@@ -129,7 +129,7 @@ class DjangoExecutor:
     def __init__(self, wrapper: Any) -> None:
         self._wrapper = wrapper
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         wrapper = self._wrapper
         text, params = (pyformat(statement.text), dict(statement.params)) if statement.params else (statement.text, None)
         try:
@@ -157,7 +157,7 @@ def _typed(guarded: Any) -> type[Guard]:
     return type(guarded.__name__, (guarded,), {"__init__": begin})
 
 
-class _Lent:
+class _BorrowedConnectionMixin:
     """A mixin for the project's Django database backend that makes it use the worker's connection. The backend sets that
     connection up as if it had opened it, and Django then only makes savepoints on it."""
 
@@ -229,7 +229,9 @@ def forget_session(wrapper: Any) -> None:
     callbacks = wrapper.run_on_commit
     wrapper.connection = None
     try:
-        cast("Any", super(_Lent, wrapper) if isinstance(wrapper, _Lent) else wrapper).close()
+        cast(
+            "Any", super(_BorrowedConnectionMixin, wrapper) if isinstance(wrapper, _BorrowedConnectionMixin) else wrapper
+        ).close()
     finally:
         wrapper.connection = driver
         wrapper.run_on_commit = callbacks
@@ -251,4 +253,4 @@ def lent(wrapper: Any, driver: object) -> Any:
 
 @cache
 def _lent_class(backend: Any) -> Any:
-    return type(backend.__name__, (_Lent, backend), {})
+    return type(backend.__name__, (_BorrowedConnectionMixin, backend), {})

@@ -17,7 +17,7 @@ from typing import Any
 
 from bothends.stores.django_connections import _lent_class, url_of
 
-__all__ = ["InnerTransaction", "borrowed", "is_test_database", "kept_open", "urls_of"]
+__all__ = ["NestedTestTransaction", "borrowed", "is_test_database", "kept_open", "urls_of"]
 
 _SAVEPOINT = "savepoint bothends_handlers"
 
@@ -53,7 +53,7 @@ def borrowed(wrapper: Any) -> Any:
     return connection
 
 
-class InnerTransaction:
+class NestedTestTransaction:
     """Stands in for a handler's transaction in a Django test: a savepoint in the test's transaction, or a real transaction if
     the test has none. It begins when it is created."""
 

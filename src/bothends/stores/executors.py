@@ -11,7 +11,7 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
-from bothends.stores.steps import Result, Sql, numbered, pyformat
+from bothends.stores.steps import Sql, SqlResult, numbered, pyformat
 
 if TYPE_CHECKING:
     import aiosqlite
@@ -30,7 +30,7 @@ __all__ = [
     "like_aiosqlite",
 ]
 
-_UNKNOWN = Result([], -1)
+_UNKNOWN = SqlResult([], -1)
 
 
 @lru_cache(maxsize=1)
@@ -51,14 +51,14 @@ class PsycopgExecutor:
         cursor, _, tuple_row = _psycopg()
         self._cursor = cursor(connection, row_factory=tuple_row)
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         cursor = self._cursor
         cursor.execute(*numbered(statement))
         if not statement.rows:
             return _UNKNOWN
         has_rows = cursor.description is not None or cursor.connection.info.pipeline_status
         rows = cursor.fetchall() if has_rows else []  # in pipeline mode this waits
-        return Result(rows, cursor.rowcount, cursor.statusmessage or "")
+        return SqlResult(rows, cursor.rowcount, cursor.statusmessage or "")
 
 
 class PsycopgAsyncExecutor:
@@ -66,31 +66,31 @@ class PsycopgAsyncExecutor:
         _, cursor, tuple_row = _psycopg()
         self._cursor = cursor(connection, row_factory=tuple_row)
 
-    async def execute(self, statement: Sql, /) -> Result:
+    async def execute(self, statement: Sql, /) -> SqlResult:
         cursor = self._cursor
         await cursor.execute(*numbered(statement))
         if not statement.rows:
             return _UNKNOWN
         has_rows = cursor.description is not None or cursor.connection.info.pipeline_status
         rows = await cursor.fetchall() if has_rows else []  # in pipeline mode this waits
-        return Result(rows, cursor.rowcount, cursor.statusmessage or "")
+        return SqlResult(rows, cursor.rowcount, cursor.statusmessage or "")
 
 
 class Psycopg2Executor:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         plain = sys.modules["psycopg2.extensions"].cursor  # the connection's own class may return dicts
         with self._connection.cursor(cursor_factory=plain) as cursor:
             cursor.execute(*((pyformat(statement.text), dict(statement.params)) if statement.params else (statement.text,)))
             return fetched(cursor, statement)
 
 
-def fetched(cursor: Any, statement: Sql) -> Result:
+def fetched(cursor: Any, statement: Sql) -> SqlResult:
     """Returns the result of a DB-API cursor, with bytes in place of psycopg2's memoryviews."""
     rows = cursor.fetchall() if statement.rows and cursor.description else []
-    return Result(
+    return SqlResult(
         [tuple(bytes(value) if type(value) is memoryview else value for value in row) for row in rows], cursor.rowcount
     )
 
@@ -99,19 +99,19 @@ class AsyncpgExecutor:
     def __init__(self, connection: Any) -> None:
         self._connection = connection
 
-    async def execute(self, statement: Sql, /) -> Result:
+    async def execute(self, statement: Sql, /) -> SqlResult:
         text, values = numbered(statement)
         if not statement.rows:
-            return Result([], -1, await self._connection.execute(text, *values))
+            return SqlResult([], -1, await self._connection.execute(text, *values))
         rows = [tuple(row) for row in await self._connection.fetch(text, *values)]
-        return Result(rows, len(rows))
+        return SqlResult(rows, len(rows))
 
 
 class SqliteExecutor:
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         connection = self._connection
         text_factory = connection.text_factory
         if text_factory is not str:
@@ -120,7 +120,7 @@ class SqliteExecutor:
         cursor.row_factory = None
         try:
             cursor.execute(statement.text, statement.params)
-            return Result(cursor.fetchall() if statement.rows else [], cursor.rowcount)
+            return SqlResult(cursor.fetchall() if statement.rows else [], cursor.rowcount)
         finally:
             cursor.close()
             if text_factory is not str:
@@ -131,7 +131,7 @@ class AiosqliteExecutor:
     def __init__(self, connection: aiosqlite.Connection) -> None:
         self._connection = connection
 
-    async def execute(self, statement: Sql, /) -> Result:
+    async def execute(self, statement: Sql, /) -> SqlResult:
         connection = self._connection
         if not statement.rows:  # one hop to the driver's thread instead of two
             await connection.execute_fetchall(statement.text, dict(statement.params))
@@ -143,7 +143,7 @@ class AiosqliteExecutor:
             async with connection.execute(statement.text, dict(statement.params)) as cursor:
                 cursor.row_factory = None
                 rows = [tuple(row) for row in await cursor.fetchall()]
-                return Result(rows, cursor.rowcount)
+                return SqlResult(rows, cursor.rowcount)
         finally:
             if text_factory is not str:
                 connection.text_factory = text_factory
@@ -156,7 +156,7 @@ class SqlalchemyExecutor:
     def __init__(self, connection: sqlalchemy.Connection) -> None:
         self._connection = connection
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         dialect = self._connection.dialect
         parameters: Any
         if dialect.name == "sqlite":
@@ -170,10 +170,10 @@ class SqlalchemyExecutor:
             parameters = dict(statement.params)
         result = self._connection.exec_driver_sql(text, parameters)
         if not result.returns_rows:
-            return Result([], result.rowcount)
+            return SqlResult([], result.rowcount)
         rows = [tuple(row) for row in result] if statement.rows else []
         result.close()
-        return Result(rows, len(rows))
+        return SqlResult(rows, len(rows))
 
 
 def like_aiosqlite(call: Callable[..., Any]) -> Callable[..., Any]:

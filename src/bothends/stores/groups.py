@@ -19,19 +19,19 @@ from importlib.resources import files
 from typing import Any, NamedTuple, Self
 
 from bothends.core.partition_shares import share
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Sql, Steps
 
 __all__ = [
     "DIGESTS",
     "RENEW",
-    "Digest",
+    "GroupStateDigest",
     "GroupRows",
-    "GroupShare",
-    "Load",
-    "LogPosition",
-    "Renewal",
-    "TopicLog",
+    "MemberPartitionAssignment",
+    "GroupMemberLoad",
+    "GroupPartitionOffset",
+    "GroupLeaseRenewal",
+    "BrokerTopicInfo",
     "sqlite_groups",
     "sqlite_tables",
 ]
@@ -68,7 +68,7 @@ DIGESTS = f"""select 'live', group_name, token, case when topics like '%"{_BUSY}
     union all select 'server', '', {{server}}, 0, 0, 0"""
 
 
-class Load(enum.Enum):
+class GroupMemberLoad(enum.Enum):
     """Whether a consumer group member can take more work. ``worker/load_reporter.py`` decides that."""
 
     FREE = enum.auto()
@@ -82,10 +82,10 @@ class Load(enum.Enum):
     def token(self, own: str) -> str:
         """Returns the token to store in the member's row under this load. When the token changes, the other members rebalance
         the partitions, as after a join."""
-        return f"{own}-aside" if self is Load.ASIDE else own
+        return f"{own}-aside" if self is GroupMemberLoad.ASIDE else own
 
 
-class TopicLog(NamedTuple):
+class BrokerTopicInfo(NamedTuple):
     """A topic's name, id and number of partitions, as the broker has them now."""
 
     topic: str
@@ -94,7 +94,7 @@ class TopicLog(NamedTuple):
     partitions: int
 
 
-class LogPosition(NamedTuple):
+class GroupPartitionOffset(NamedTuple):
     """A consumer group's position in one partition of a topic, whose id is ``log``."""
 
     log: str
@@ -104,7 +104,7 @@ class LogPosition(NamedTuple):
     position: int
 
 
-class Digest(NamedTuple):
+class GroupStateDigest(NamedTuple):
     """A summary of a consumer group's members and partition assignments. When it changes, a member may have to rebalance."""
 
     members: frozenset[str]
@@ -118,26 +118,26 @@ class Digest(NamedTuple):
     """The number of live members that are busy."""
 
 
-class Renewal(NamedTuple):
+class GroupLeaseRenewal(NamedTuple):
     """The result of renewing the leases of several consumer group members."""
 
-    digests: dict[str, Digest]
+    digests: dict[str, GroupStateDigest]
     """By the token of each member whose lease was renewed, the digest of its group."""
     server: str | None
-    """The database server's identity, as from ``DatabaseSessionSteps.server``; None if the statement cannot determine it."""
+    """The database server's identity, as from ``SessionSteps.server``; None if the statement cannot determine it."""
 
 
-class GroupShare(NamedTuple):
+class MemberPartitionAssignment(NamedTuple):
     """The partitions that are assigned to a consumer group member, as of its last heartbeat."""
 
-    mine: list[LogPosition]
+    mine: list[GroupPartitionOffset]
     surplus: list[tuple[str, int]]
     """Partitions (log, number) among ``mine`` that the member should give up to other members."""
     wanting: bool
     """True while other members still have partitions that this member should get."""
-    missing: list[TopicLog]
+    missing: list[BrokerTopicInfo]
     """Topics in which the group has partitions without a position. Call ``begin`` for them, then ``beat`` again."""
-    digest: Digest
+    digest: GroupStateDigest
     """The digest of the rows from which this assignment was computed."""
     others_are_free: bool
     """Whether each of the member's topics is also read by another member that is not busy."""
@@ -152,7 +152,7 @@ class GroupRows:
     _patience = _impatience = "true"
     """SQL conditions that are always true, and as a side effect set how long their statement waits for a row lock."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
 
     def impatient(self) -> Self:
@@ -162,10 +162,10 @@ class GroupRows:
         other._patience = self._impatience
         return other
 
-    def _sql(self, text: str, rows: Iterable[LogPosition] = (), **parameters: Any) -> Sql:
+    def _sql(self, text: str, rows: Iterable[GroupPartitionOffset] = (), **parameters: Any) -> Sql:
         return self._sql_for(text, [(parameters["group_name"], position) for position in rows], **parameters)
 
-    def _sql_for(self, text: str, rows: Iterable[tuple[str, LogPosition]], **parameters: Any) -> Sql:
+    def _sql_for(self, text: str, rows: Iterable[tuple[str, GroupPartitionOffset]], **parameters: Any) -> Sql:
         values = json.dumps([dict(zip(_COLUMNS, (group, *position), strict=True)) for group, position in sorted(rows)])
         text = text.replace("{patience}", self._patience).replace("{server}", self._server)
         return self._texts.sql(text, **parameters, v=values, **self._texts.lease_clock())
@@ -186,7 +186,7 @@ class GroupRows:
             topics=json.dumps(sorted(topics)),
         )
 
-    def renew(self, groups: Collection[str], tokens: Collection[str], *, lease_s: float) -> Steps[Renewal]:
+    def renew(self, groups: Collection[str], tokens: Collection[str], *, lease_s: float) -> Steps[GroupLeaseRenewal]:
         """Renews the leases of many consumer group members, and returns their groups' digests. Leaves out members whose row is
         locked or deleted, or has another token by now."""
         values = self._texts.values
@@ -204,8 +204,11 @@ class GroupRows:
                 live[group].add(token)
                 busy[group] += int(numbers[0])
         renewed = [(group, token) for kind, group, token, *_ in rows if kind == "renewed"]
-        return Renewal(
-            {token: Digest(frozenset(live[group]), *sums.get(group, (0, 0, 0)), busy[group]) for group, token in renewed},
+        return GroupLeaseRenewal(
+            {
+                token: GroupStateDigest(frozenset(live[group]), *sums.get(group, (0, 0, 0)), busy[group])
+                for group, token in renewed
+            },
             server,
         )
 
@@ -218,16 +221,16 @@ class GroupRows:
         group: str,
         name: str,
         token: str,
-        logs: Sequence[TopicLog],
+        logs: Sequence[BrokerTopicInfo],
         topics: Sequence[str],
         *,
         lease_s: float,
-        load: Load = Load.FREE,
-    ) -> Steps[GroupShare | None]:
+        load: GroupMemberLoad = GroupMemberLoad.FREE,
+    ) -> Steps[MemberPartitionAssignment | None]:
         """Sends a consumer group member's heartbeat: renews its lease, takes the free partitions that it should get, and
         returns its assignment. Returns None if another process has taken the name. ``logs`` are those of the member's
         ``topics`` that exist."""
-        listed = ([] if load is Load.ASIDE else sorted(topics)) + ([] if load is Load.FREE else [_BUSY])
+        listed = ([] if load is GroupMemberLoad.ASIDE else sorted(topics)) + ([] if load is GroupMemberLoad.FREE else [_BUSY])
         renewed = yield self._sql(
             _MEMBER + self._texts.on_conflict("group_name, name", f"{_REPLACED} where m.token in (:own, :aside)"),
             group_name=group,
@@ -235,7 +238,7 @@ class GroupRows:
             token=load.token(token),
             topics=json.dumps(listed),
             own=token,
-            aside=Load.ASIDE.token(token),
+            aside=GroupMemberLoad.ASIDE.token(token),
         )
         if not renewed.count:
             return None
@@ -251,20 +254,20 @@ class GroupRows:
             member_topics for member, (_, member_topics) in readers.items() if member != name and _BUSY not in member_topics
         ]
         others_are_free = all(any(topic in member_topics for member_topics in free) for topic in topics)
-        steps_aside = load is Load.ASIDE or (load is Load.BLOCKED and others_are_free)
+        steps_aside = load is GroupMemberLoad.ASIDE or (load is GroupMemberLoad.BLOCKED and others_are_free)
         names = {member_token: member for member, (member_token, _) in readers.items()}
         result = yield self._sql(
             "select log, number, epoch, position, member from {s}.group_positions where group_name = :group_name",
             group_name=group,
         )
         owners: dict[str, dict[int, str]] = {}
-        known: dict[str, dict[int, LogPosition]] = {}
+        known: dict[str, dict[int, GroupPartitionOffset]] = {}
         for *position, owner in result.rows:
-            stored = LogPosition(*position)
+            stored = GroupPartitionOffset(*position)
             known.setdefault(stored.log, {})[stored.number] = stored
             if owner in names:
                 owners.setdefault(stored.log, {})[stored.number] = names[owner]
-        taking: list[LogPosition] = []
+        taking: list[GroupPartitionOffset] = []
         surplus: list[tuple[str, int]] = []
         wanting = False
         missing = [log for log in logs if len(known.get(log.log, ())) < log.partitions]
@@ -284,16 +287,16 @@ class GroupRows:
             mine += yield from self._take(group, token, taking)
         epochs = sum(row[2] for row in result.rows)
         taken = sum(bool(row[4]) for row in result.rows)
-        digest = Digest(
+        digest = GroupStateDigest(
             frozenset(names),
             len(result.rows),
             epochs,
             taken,
             sum(_BUSY in member_topics for _, member_topics in readers.values()),
         )
-        return GroupShare(sorted(mine), surplus, wanting, missing, digest, others_are_free)
+        return MemberPartitionAssignment(sorted(mine), surplus, wanting, missing, digest, others_are_free)
 
-    def _take(self, group: str, token: str, taking: Sequence[LogPosition]) -> Steps[list[LogPosition]]:
+    def _take(self, group: str, token: str, taking: Sequence[GroupPartitionOffset]) -> Steps[list[GroupPartitionOffset]]:
         """Takes partitions, except those that another member has taken since they were read."""
         taken = yield self._sql(
             f"update {{s}}.group_positions as p set member = :token, epoch = p.epoch + 1 from {_LOCKED} "
@@ -302,7 +305,7 @@ class GroupRows:
             group_name=group,
             token=token,
         )
-        return [LogPosition(*row) for row in taken.rows]
+        return [GroupPartitionOffset(*row) for row in taken.rows]
 
     def begin(self, group: str, topic: str, log: str, positions: Mapping[int, int]) -> Steps[None]:
         """Stores a consumer group's starting positions for those partitions of a topic that have none."""
@@ -310,19 +313,19 @@ class GroupRows:
             "insert into {s}.group_positions (group_name, log, number, topic, position) "
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} where {{patience}} "
             "order by v.in_number" + self._texts.on_conflict("group_name, log, number"),
-            [LogPosition(log, number, 0, position) for number, position in positions.items()],
+            [GroupPartitionOffset(log, number, 0, position) for number, position in positions.items()],
             group_name=group,
             topic=topic,
         )
 
-    def store(self, group: str, positions: Sequence[LogPosition]) -> Steps[list[tuple[str, int]]]:
+    def store(self, group: str, positions: Sequence[GroupPartitionOffset]) -> Steps[list[tuple[str, int]]]:
         """Commits a consumer group's positions; they only move forward. Returns the partitions (log, number) that no other
         member has taken meanwhile."""
         stored = yield from self.store_all([(group, position) for position in positions])
         return [(log, number) for _, log, number, _ in stored]
 
     def store_all(
-        self, positions: Sequence[tuple[str, LogPosition]], server: str | None = None
+        self, positions: Sequence[tuple[str, GroupPartitionOffset]], server: str | None = None
     ) -> Steps[list[tuple[str, str, int, int]]]:
         """Commits the positions of many consumer groups, like ``store``, and returns (group, log, number, epoch) of those
         stored. If ``server`` is given, stores nothing unless the database still runs on that server: behind a pooler, a
@@ -341,7 +344,7 @@ class GroupRows:
         """Releases these partitions (log, number), if the consumer group member ``token`` still owns them."""
         yield self._sql(
             f"update {{s}}.group_positions as p set member = '' from {_LOCKED} where {_SAME} and p.member = :token",
-            [LogPosition(log, number, 0, 0) for log, number in partitions],
+            [GroupPartitionOffset(log, number, 0, 0) for log, number in partitions],
             group_name=group,
             token=token,
         )
@@ -354,12 +357,12 @@ class GroupRows:
             token=token,
         )
 
-    def positions(self, group: str) -> Steps[list[LogPosition]]:
+    def positions(self, group: str) -> Steps[list[GroupPartitionOffset]]:
         result = yield self._sql(
             "select log, number, epoch, position from {s}.group_positions where group_name = :group_name order by log, number",
             group_name=group,
         )
-        return [LogPosition(*row) for row in result.rows]
+        return [GroupPartitionOffset(*row) for row in result.rows]
 
     def has_read(self, group: str, topic: str) -> Steps[bool]:
         """Returns whether the group has a position in this topic, or in a deleted one of the same name."""
@@ -378,7 +381,7 @@ class GroupRows:
             f"select :group_name, v.in_log, v.in_number, :topic, v.to_position from {_ROWS} "
             f"where {_DESERTED} and {{patience}}"
             + self._texts.on_conflict("group_name, log, number", "position = excluded.position, epoch = p.epoch + 1"),
-            [LogPosition(log, number, 0, position)],
+            [GroupPartitionOffset(log, number, 0, position)],
             group_name=group,
             topic=topic,
             lease_s=lease_s,
@@ -402,9 +405,9 @@ class GroupRows:
 
 def sqlite_groups() -> GroupRows:
     """Returns the step functions for groups in a SQLite file, where members share the boot clock of their machine."""
-    from bothends.stores.sqlite.dialect import SqliteAdmin
+    from bothends.stores.sqlite.dialect import SqliteAdminSteps
 
-    return GroupRows(SqliteAdmin())
+    return GroupRows(SqliteAdminSteps())
 
 
 @lru_cache(maxsize=1)

@@ -25,14 +25,14 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from bothends.contexts import RUNNING
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction, StoreUnavailable
-from bothends.stores.connection import TransactionIs
+from bothends.stores.connection import DriverTransactionState
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
 
-__all__ = ["NOBODY", "Guard", "Phase", "flushes", "guard_of", "outside_refusal", "refusal", "too_late"]
+__all__ = ["NOBODY", "Guard", "ConnectionGuardPhase", "flushes", "guard_of", "outside_refusal", "refusal", "too_late"]
 
 NOBODY = object()
 """The ``user`` of a pooled connection that no runner has borrowed at the moment."""
@@ -43,7 +43,7 @@ some."""
 _log = logs.get("worker")
 
 
-class Phase(enum.Enum):
+class ConnectionGuardPhase(enum.Enum):
     """Whose statements a guarded connection is running: the worker's or a handler's."""
 
     FREE = "free"
@@ -56,7 +56,7 @@ class Phase(enum.Enum):
     """The worker uses the connection, after a handler has run in this transaction."""
 
 
-_FREE, _OUTSIDE, _HANDLER, _BETWEEN = Phase
+_FREE, _OUTSIDE, _HANDLER, _BETWEEN = ConnectionGuardPhase
 # The phases that may follow each phase.
 _MOVES = {
     "free": (_HANDLER, _OUTSIDE, _FREE),
@@ -103,7 +103,7 @@ class Guard:
     Only the connection's owner reads and writes these fields, except for SQLite's ``cut``.
     """
 
-    phase = Phase.FREE
+    phase = ConnectionGuardPhase.FREE
 
     # Set by the worker that owns the connection
     user: object = None
@@ -187,7 +187,7 @@ class Guard:
         """Records the calling thread as the runner's, the only one that may send statements between handler runs."""
         self.thread = get_ident()
 
-    def state(self) -> TransactionIs:
+    def state(self) -> DriverTransactionState:
         """Returns the state of the transaction as the driver knows it, without asking the database."""
         raise NotImplementedError
 
@@ -209,7 +209,7 @@ class Guard:
 
     # Phases
 
-    def move(self, to: Phase) -> None:
+    def move(self, to: ConnectionGuardPhase) -> None:
         """Changes the guard's phase. Raises RuntimeError if ``to`` cannot follow the current phase."""
         phase = self.phase
         if to not in _MOVES[phase._value_]:
@@ -300,7 +300,7 @@ class Guard:
     def allow_statements(self) -> AbstractContextManager[None]:
         """Returns a context manager inside which statements are allowed although no transaction is open (phase ``OUTSIDE``):
         the worker's own, and the handler's within ``ctx.reading()``."""
-        return _AllowingBlock(self)
+        return _AllowStatementsContext(self)
 
     def admit(self) -> None:
         """Checks whether a statement may be sent on this connection. Must be called before each one. Raises EffectNotAllowed if
@@ -355,8 +355,8 @@ class Guard:
         return self.guarded
 
 
-class _AllowingBlock:
-    """The context manager that ``ConnectionGuard.allow_statements`` returns. It counts, so that blocks can be nested."""
+class _AllowStatementsContext:
+    """The context manager that ``Guard.allow_statements`` returns. It counts, so that blocks can be nested."""
 
     def __init__(self, guard: Guard) -> None:
         self._guard = guard

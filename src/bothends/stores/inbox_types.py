@@ -15,13 +15,13 @@ __all__ = [
     "HEADS_BYTES_MAX",
     "LAPSES_MAX",
     "WAITING_MAX",
-    "Admitted",
-    "Consumed",
-    "Entry",
-    "Known",
-    "Lease",
-    "OpenRun",
-    "Parked",
+    "InboxAdmission",
+    "ProgressReportReply",
+    "NewInboxEntry",
+    "InboxEntryState",
+    "BlockedKeyLease",
+    "UnfinishedHandlerRun",
+    "ParkedMessageTotals",
     "RegisteredConsumer",
     "StartMarkerGone",
 ]
@@ -51,7 +51,7 @@ class RegisteredConsumer(NamedTuple):
     """Identity of the broker that has these topics."""
 
 
-class Consumed(NamedTuple):
+class ProgressReportReply(NamedTuple):
     """The database's answer to a consumer's progress report: whether an operator has paused the consumer, and the time."""
 
     paused: bool
@@ -59,7 +59,7 @@ class Consumed(NamedTuple):
     """The database's clock, Unix seconds."""
 
 
-class Entry(Struct, frozen=True):
+class NewInboxEntry(Struct, frozen=True):
     """The source, id and payload hash of a message whose inbox row is to be inserted."""
 
     source: str
@@ -67,7 +67,7 @@ class Entry(Struct, frozen=True):
     hash: bytes
 
 
-class Admitted(NamedTuple):
+class InboxAdmission(NamedTuple):
     """The result of inserting a batch's inbox rows: which messages are new, and which keys are blocked."""
 
     fresh: set[tuple[str, str]]
@@ -79,14 +79,14 @@ class Admitted(NamedTuple):
     batch. Usually no key is blocked, and no second query is needed."""
 
 
-class Known(NamedTuple):
+class InboxEntryState(NamedTuple):
     """The state and payload hash of a message that is in the inbox already."""
 
     state: str
     hash: bytes
 
 
-class OpenRun(NamedTuple):
+class UnfinishedHandlerRun(NamedTuple):
     """Another worker's start marker that has not been deleted: its messages are still running, or that worker crashed."""
 
     id: int
@@ -109,7 +109,7 @@ class OpenRun(NamedTuple):
         return self.alive and not self.is_frozen
 
 
-class Lease(NamedTuple):
+class BlockedKeyLease(NamedTuple):
     """A worker's lease on a blocked key, which lets it run the key's parked messages. ``epoch`` must be checked before a
     transaction for the key commits."""
 
@@ -118,7 +118,7 @@ class Lease(NamedTuple):
     epoch: int
 
 
-class Parked(NamedTuple):
+class ParkedMessageTotals(NamedTuple):
     """The number and size of a consumer's parked messages, and whether its workers have paused it because of them."""
 
     messages: int

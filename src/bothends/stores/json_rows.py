@@ -10,14 +10,14 @@ import msgspec
 from bothends.core.times import TIME_MAX
 from bothends.errors import ConfigError
 
-__all__ = ["MEND", "KeepFields", "RetentionFields", "parsed", "unreadable"]
+__all__ = ["UNREADABLE_ROW_FIX", "EventRetentionFields", "ServiceRetentionFields", "parsed", "unreadable"]
 
-MEND = "find the program that wrote it; then take the row from a backup, or delete it"
+UNREADABLE_ROW_FIX = "find the program that wrote it; then take the row from a backup, or delete it"
 
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 
 
-class KeepFields(msgspec.Struct, array_like=True):
+class EventRetentionFields(msgspec.Struct, array_like=True):
     """The leading fields of the JSON array in the ``meta`` row ``keep:SOURCE``, which says how long published events are
     kept."""
 
@@ -27,7 +27,7 @@ class KeepFields(msgspec.Struct, array_like=True):
     declared_at: _Seconds = 0.0
 
 
-class RetentionFields(msgspec.Struct, array_like=True):
+class ServiceRetentionFields(msgspec.Struct, array_like=True):
     """The leading fields of the JSON array in the ``meta`` row ``retention:SERVICE``, which holds a service's retention
     periods."""
 
@@ -46,4 +46,4 @@ def parsed(value: str, kind: Any) -> Any:
 
 
 def unreadable(name: str) -> ConfigError:
-    return ConfigError(f"the row {name!r} of the table meta cannot be read; {MEND}")
+    return ConfigError(f"the row {name!r} of the table meta cannot be read; {UNREADABLE_ROW_FIX}")

@@ -17,17 +17,17 @@ from bothends.core.lanes import LANES, lane
 from bothends.core.times import rfc3339
 from bothends.ids import uuid7
 from bothends.stores import json_rows, meta
-from bothends.stores.common.held import FIELDS, Change, HeldSteps
+from bothends.stores.common.held import FIELDS, FenceableStatement, HeldEventSteps
 from bothends.stores.common.outbox import columns
-from bothends.stores.dialect import AdminSteps, SqlTexts
+from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Head",
-    "Keep",
-    "KeptTopic",
-    "NewPage",
+    "RetainedPageMetadata",
+    "PublishedEventRetention",
+    "TopicManifestState",
+    "NewRetainedEventPage",
     "attributes_of",
     "events_of",
     "first_page",
@@ -56,7 +56,7 @@ _ID, _ATTRIBUTES = 3, 12
 _HEAD = "select id, source, topic, at, count, size, coalesce(manifest, 0), length(ids) from {s}.kept"
 
 
-class Keep(NamedTuple):
+class PublishedEventRetention(NamedTuple):
     """How long a source's published events are kept for resending. After keeping is turned off, the period still applies to the
     events that are stored."""
 
@@ -69,7 +69,7 @@ class Keep(NamedTuple):
     """When a relay with this option last confirmed it, or when it was turned off."""
 
 
-class NewPage(NamedTuple):
+class NewRetainedEventPage(NamedTuple):
     """A batch of published events of one source and topic, encoded and ready to be stored for resending."""
 
     source: str
@@ -79,7 +79,7 @@ class NewPage(NamedTuple):
     events: bytes
 
 
-class Head(NamedTuple):
+class RetainedPageMetadata(NamedTuple):
     """The metadata of a stored page of published events, without the events themselves."""
 
     id: int
@@ -93,7 +93,7 @@ class Head(NamedTuple):
     ids_size: int
 
 
-class KeptTopic(NamedTuple):
+class TopicManifestState(NamedTuple):
     """The manifest counters of one source and topic whose published events are kept: a row of ``kept_topics``."""
 
     source: str
@@ -107,27 +107,29 @@ class KeptTopic(NamedTuple):
     ended: bool
 
 
-def now_s(texts: SqlTexts) -> Steps[float]:
+def now_s(texts: SqlBuilder) -> Steps[float]:
     return float((yield texts.sql("select {unix}")).rows[0][0])
 
 
 # What each source has declared. Any relay of an outbox may publish any source's events.
 
 
-def keeps(texts: SqlTexts) -> Steps[dict[str, Keep]]:
+def keeps(texts: SqlBuilder) -> Steps[dict[str, PublishedEventRetention]]:
     """Returns, by source, how long its published events are kept. An unreadable row stops no relay: all events of that source
     are kept, but no period counts as completely kept."""
     result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most", **beginning(meta.KEEP), most=_SOURCES_MAX
     )
     return {
-        name.removeprefix(meta.KEEP): Keep(math.inf, True, at, at) if fields is None else Keep(*astuple(fields))
+        name.removeprefix(meta.KEEP): PublishedEventRetention(math.inf, True, at, at)
+        if fields is None
+        else PublishedEventRetention(*astuple(fields))
         for name, value, at in result.rows
-        for fields in [json_rows.parsed(value, json_rows.KeepFields)]
+        for fields in [json_rows.parsed(value, json_rows.EventRetentionFields)]
     }
 
 
-def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:
+def set_keep(texts: SqlBuilder, source: str, declared: PublishedEventRetention) -> Steps[None]:
     yield from texts.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",
         unique="name",
@@ -140,7 +142,7 @@ def set_keep(texts: SqlTexts, source: str, declared: Keep) -> Steps[None]:
 # Writing
 
 
-def keep(admin: AdminSteps, held: HeldSteps, me: int, pages: Sequence[NewPage]) -> Steps[bool]:
+def keep(admin: AdminSteps, held: HeldEventSteps, me: int, pages: Sequence[NewRetainedEventPage]) -> Steps[bool]:
     """Stores up to 100 pages of published events, in order, if the relay's registration ``me`` still exists. The commit need
     not reach the disk: the commit that marks these events as published comes later, and cannot survive a crash without it."""
     params: dict[str, Any] = {}
@@ -163,23 +165,26 @@ def keep(admin: AdminSteps, held: HeldSteps, me: int, pages: Sequence[NewPage]) 
         "insert into {s}.kept (source, topic, at, count, size, manifest, ids, events) select source, topic, {unix}, count, "
         f"length(events), manifest, ids, events from ({' union all '.join(rows)}) p where true"
     )
-    return held.fenced(me, [Change(text, params, " order by n" if len(pages) > 1 else "")], flush=False)
+    return held.fenced(me, [FenceableStatement(text, params, " order by n" if len(pages) > 1 else "")], flush=False)
 
 
-def topics(texts: SqlTexts) -> Steps[list[KeptTopic]]:
+def topics(texts: SqlBuilder) -> Steps[list[TopicManifestState]]:
     result = yield texts.sql(
-        f"select {', '.join(KeptTopic._fields)} from {{s}}.kept_topics order by ended, source, topic limit {_TOPICS_MAX}"
+        f"select {', '.join(TopicManifestState._fields)} from {{s}}.kept_topics order by ended, source, topic limit "
+        f"{_TOPICS_MAX}"
     )
-    return [KeptTopic(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
+    return [TopicManifestState(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
 
 
-def unlisted(texts: SqlTexts, most: int) -> Steps[list[Head]]:
+def unlisted(texts: SqlBuilder, most: int) -> Steps[list[RetainedPageMetadata]]:
     """Returns the oldest pages of kept events that no manifest lists yet."""
     result = yield texts.sql(f"{_HEAD} where manifest is null order by id limit :most", most=most)
-    return [Head(*row) for row in result.rows]
+    return [RetainedPageMetadata(*row) for row in result.rows]
 
 
-def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages: Sequence[Sequence[Head]]) -> Steps[bool]:
+def list_pages(
+    held: HeldEventSteps, texts: SqlBuilder, me: int, now: TopicManifestState, pages: Sequence[Sequence[RetainedPageMetadata]]
+) -> Steps[bool]:
     """Assigns each group of kept ``pages`` to a manifest, numbered up to ``now.listed``, and stores the topic's new state
     ``now``. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""
     first = now.listed - len(pages) + 1
@@ -187,18 +192,20 @@ def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages:
         {"page": head.id, "number": number, "size": len(group)} for number, group in enumerate(pages, first) for head in group
     ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
-    values = ", ".join(f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(KeptTopic._fields, casts, strict=True))
+    values = ", ".join(
+        f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(TopicManifestState._fields, casts, strict=True)
+    )
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
     return held.fenced(
         me,
         [
-            Change(
+            FenceableStatement(
                 "update {s}.kept as k set manifest = numbers.number, pages = numbers.size "
                 "from {rows:numbers page bigint, number bigint, size int} where k.id = numbers.page and k.id {any:pages}",
                 {"numbers": json.dumps(listed), "pages": texts.values(entry["page"] for entry in listed)},
             ),
-            Change(
-                f"insert into {{s}}.kept_topics ({', '.join(KeptTopic._fields)}) select {values} where true",
+            FenceableStatement(
+                f"insert into {{s}}.kept_topics ({', '.join(TopicManifestState._fields)}) select {values} where true",
                 now._asdict(),
                 texts.on_conflict("source, topic", changed),
             ),
@@ -206,7 +213,7 @@ def list_pages(held: HeldSteps, texts: SqlTexts, me: int, now: KeptTopic, pages:
     )
 
 
-def note_added(texts: SqlTexts, topic: KeptTopic, number: int) -> Steps[None]:
+def note_added(texts: SqlBuilder, topic: TopicManifestState, number: int) -> Steps[None]:
     """Records that the topic's manifests up to ``number`` have been added to the outbox. Safe to repeat."""
     yield texts.change(
         "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number",
@@ -219,7 +226,7 @@ def note_added(texts: SqlTexts, topic: KeptTopic, number: int) -> Steps[None]:
 # Reading
 
 
-def newest(texts: SqlTexts) -> Steps[int]:
+def newest(texts: SqlBuilder) -> Steps[int]:
     """Returns the id of the newest page of kept events. No page with a lower id can appear afterwards, because this waits for
     the statements that relays are running."""
     result = yield texts.sql("select coalesce(max(id), 0) from {s}.kept")
@@ -227,14 +234,14 @@ def newest(texts: SqlTexts) -> Steps[int]:
     return int(result.rows[0][0])
 
 
-def oldest(texts: SqlTexts, source: str) -> Steps[float | None]:
+def oldest(texts: SqlBuilder, source: str) -> Steps[float | None]:
     """Returns the time of the source's oldest page of kept events, or None."""
     result = yield texts.sql("select min(at) from {s}.kept where source = :source", source=source)
     return None if result.rows[0][0] is None else float(result.rows[0][0])
 
 
 def first_page(
-    texts: SqlTexts,
+    texts: SqlBuilder,
     source: str,
     topic: str | None,
     *,
@@ -259,8 +266,8 @@ def first_page(
 
 
 def manifests_of(
-    texts: SqlTexts,
-    topic: KeptTopic,
+    texts: SqlBuilder,
+    topic: TopicManifestState,
     *,
     since: float | None,
     until: float | None,
@@ -278,13 +285,13 @@ def manifests_of(
     return None if result.rows[0][0] is None else (result.rows[0][0], result.rows[0][1])
 
 
-def heads(texts: SqlTexts, source: str, topic: str | None, after: int) -> Steps[tuple[list[Head], int]]:
+def heads(texts: SqlBuilder, source: str, topic: str | None, after: int) -> Steps[tuple[list[RetainedPageMetadata], int]]:
     """Scans the next pages of kept events after the id ``after``. Returns the metadata of those with events of this source and
     topic (None: any), at most 8 MB, and the id at which to continue. That id equals ``after`` when no pages are left."""
-    selected: list[Head] = []
+    selected: list[RetainedPageMetadata] = []
     size = 0
     for row in (yield texts.sql(f"{_HEAD} where id > :after order by id limit {_HEADS_MAX}", after=after)).rows:
-        head = Head(*row)
+        head = RetainedPageMetadata(*row)
         if head.count and head.source == source and topic in (None, head.topic):
             if selected and size + head.size > _READ_BYTES:
                 break
@@ -294,7 +301,7 @@ def heads(texts: SqlTexts, source: str, topic: str | None, after: int) -> Steps[
     return selected, after
 
 
-def events_of(texts: SqlTexts, pages: Sequence[int]) -> Steps[dict[int, list[list[Any]]]]:
+def events_of(texts: SqlBuilder, pages: Sequence[int]) -> Steps[dict[int, list[list[Any]]]]:
     """Returns the kept events of those ``pages`` that still exist, by page id. Each event is a row as
     ``OutboxReaderSteps.fetch`` returns it."""
     if not pages:
@@ -303,7 +310,7 @@ def events_of(texts: SqlTexts, pages: Sequence[int]) -> Steps[dict[int, list[lis
     return {id: msgspec.msgpack.decode(events) for id, events in result.rows}
 
 
-def attributes_of(texts: SqlTexts, source: str, topic: str, manifest: int, ids: set[str]) -> Steps[dict[str, str | None]]:
+def attributes_of(texts: SqlBuilder, source: str, topic: str, manifest: int, ids: set[str]) -> Steps[dict[str, str | None]]:
     """Returns, by event id, the attributes of those ``ids`` in one manifest that are kept here. Reads only the pages that
     contain one of them."""
     pages = yield texts.sql(
@@ -321,8 +328,8 @@ def attributes_of(texts: SqlTexts, source: str, topic: str, manifest: int, ids: 
 
 
 def manifest_rows(
-    texts: SqlTexts,
-    topic: KeptTopic,
+    texts: SqlBuilder,
+    topic: TopicManifestState,
     first: int,
     last: int,
     *,
@@ -348,7 +355,7 @@ def manifest_rows(
         by_number.setdefault(row[0], []).append(row)
     return {
         number: _row_of(
-            manifests.Manifest(
+            manifests.PublishedEventsManifest(
                 topic.source,
                 topic.topic,
                 topic.outbox,
@@ -368,7 +375,7 @@ def manifest_rows(
     }
 
 
-def _last_page_time(texts: SqlTexts, topic: KeptTopic) -> Steps[float]:
+def _last_page_time(texts: SqlBuilder, topic: TopicManifestState) -> Steps[float]:
     """Returns the time of the topic's last page, except for the empty one that ends it. After that time this database may
     have been a backup, whose original went on publishing."""
     result = yield texts.sql(
@@ -382,7 +389,7 @@ def _last_page_time(texts: SqlTexts, topic: KeptTopic) -> Steps[float]:
     return topic.began if result.rows[0][0] is None else float(result.rows[0][0])
 
 
-def _row_of(manifest: manifests.Manifest) -> OutboxRow:
+def _row_of(manifest: manifests.PublishedEventsManifest) -> OutboxRow:
     return OutboxRow(
         id=uuid7(),
         source=manifest.source,
@@ -405,7 +412,7 @@ def _row_of(manifest: manifests.Manifest) -> OutboxRow:
 # Resent copies that are published ahead of the outbox
 
 
-def held_names(texts: SqlTexts, most: int) -> Steps[list[tuple[Any, ...]]]:
+def held_names(texts: SqlBuilder, most: int) -> Steps[list[tuple[Any, ...]]]:
     """Returns source, type, topic, key and id of the first held rows, and of the first delayed ones that are due."""
     names = "select source, type, topic, key, id from {s}."
     held = yield texts.sql(names + "held order by seq limit :most", most=most)

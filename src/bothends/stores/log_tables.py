@@ -5,10 +5,18 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 
-__all__ = ["LEAP_MIN", "Appended", "LogPage", "LogRow", "LogTables", "TopicEnds", "TopicUnusable"]
+__all__ = [
+    "LEAP_MIN",
+    "BrokerAppendResult",
+    "PartitionRecordPage",
+    "BrokerTableRow",
+    "BrokerTables",
+    "TopicEndOffsets",
+    "TopicUnusable",
+]
 
 LEAP_MIN = 1_000_000_000
 """The minimum by which a partition's offsets jump forward after a failover or a restore."""
@@ -22,7 +30,7 @@ class TopicUnusable(PublishError):
         self.topic = topic
 
 
-class LogRow(NamedTuple):
+class BrokerTableRow(NamedTuple):
     """A record to append to a topic of a database that serves as a broker."""
 
     topic: str
@@ -33,7 +41,7 @@ class LogRow(NamedTuple):
     headers: bytes
 
 
-class Appended(NamedTuple):
+class BrokerAppendResult(NamedTuple):
     history: str
     """An identifier of the database's history, which changes with each failover or restore."""
     leapt: list[str]
@@ -42,7 +50,7 @@ class Appended(NamedTuple):
     """Topic, number, topic id and new end of each partition that got records."""
 
 
-class TopicEnds(NamedTuple):
+class TopicEndOffsets(NamedTuple):
     log: str
     partitions: int
     keep_s: float | None
@@ -50,7 +58,7 @@ class TopicEnds(NamedTuple):
     """The offset of the next record in each partition. Empty unless it was asked for."""
 
 
-class LogPage(NamedTuple):
+class PartitionRecordPage(NamedTuple):
     """Records from one segment of a partition, with the offsets that show whether any are missing."""
 
     log: str
@@ -66,7 +74,7 @@ class LogPage(NamedTuple):
     """Offset, time in milliseconds, key, value and headers."""
 
 
-class LogTables(Protocol):
+class BrokerTables(Protocol):
     """Access to the tables in which a database serves as a broker, over one connection and for one thread at a time. The first
     use opens the connection, and so does the next one after an error. The methods are those of ``brokers.log.log.Records``.
     They raise PublishError, and ConfigError for a wrong URL or an unknown format."""
@@ -87,13 +95,13 @@ class LogTables(Protocol):
 
     def ping(self, timeout_s: float, *, writes: bool) -> None: ...
 
-    def risks(self) -> list[Risk]: ...
+    def risks(self) -> list[ConfigurationRisk]: ...
 
     def topic(self, name: str) -> tuple[str, int, float | None] | None:
         """Returns a topic's id, its number of partitions, and the seconds for which it keeps records; None if it does not
         exist."""
 
-    def topics(self, names: Sequence[str], *, with_ends: Collection[str]) -> dict[str, TopicEnds]:
+    def topics(self, names: Sequence[str], *, with_ends: Collection[str]) -> dict[str, TopicEndOffsets]:
         """Describes those of the named topics that exist, with one statement, including the end offsets of those in
         ``with_ends``. Raises TopicUnusable if one of the latter cannot be read."""
 
@@ -107,7 +115,7 @@ class LogTables(Protocol):
 
     def delete(self, topic: str) -> None: ...
 
-    def append(self, rows: Sequence[LogRow]) -> Appended:
+    def append(self, rows: Sequence[BrokerTableRow]) -> BrokerAppendResult:
         """Appends all rows to their topics durably, or none. Must not hold a lock while the server waits for this process.
         Raises TopicUnusable."""
 
@@ -117,11 +125,11 @@ class LogTables(Protocol):
         """Returns, in order, each jump in the topic's offsets (after a failover or restore) that has records after it: the
         partition, the offset before the jump (``follows``), and the offset after it (``starts``)."""
 
-    def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
+    def read(self, topic: str, number: int, offset: int, max_records: int) -> PartitionRecordPage | None:
         """Reads up to ``max_records`` from partition ``number`` of a topic, starting at ``offset``. Returns None if there is no
         such partition."""
 
-    def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[LogPage | None]:
+    def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[PartitionRecordPage | None]:
         """Reads several partitions with one statement; each element of ``wanted`` has the arguments of ``read``. Once the
         answer has a few megabytes, the remaining pages are left out. Raises TopicUnusable."""
 

@@ -13,7 +13,7 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives, this_process
 
-__all__ = ["claim", "told"]
+__all__ = ["claim", "mark_notified"]
 
 _ROWS_MAX = 1_000
 _NOTIFY_TIMEOUT_S = 120.0
@@ -57,7 +57,7 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
     return bool(added.rows)
 
 
-def told(admin: AdminSteps, cause: str) -> Steps[None]:
+def mark_notified(admin: AdminSteps, cause: str) -> Steps[None]:
     """Records that the notification about ``cause`` was sent, so that the claim lasts its full period even if this process
     dies. Runs outside a transaction."""
     yield from dated_rows.write(admin, meta.NOTICE + cause, [])

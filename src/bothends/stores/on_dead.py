@@ -8,12 +8,22 @@ from __future__ import annotations
 
 import enum
 
-from bothends.core.on_dead import Precedents
+from bothends.core.on_dead import MessageEffectHistory
 from bothends.errors import HandlerEndedTransaction
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["ON_DEAD", "RESERVED_NAMES", "CallState", "close", "lock", "read_due", "read_precedents", "withdraw", "write_due"]
+__all__ = [
+    "ON_DEAD",
+    "RESERVED_NAMES",
+    "OnDeadCallbackState",
+    "close",
+    "lock",
+    "read_due",
+    "read_precedents",
+    "withdraw",
+    "write_due",
+]
 
 ON_DEAD = "(on_dead)"
 """The row's name in ``effects``."""
@@ -32,7 +42,7 @@ _INSERT = (
 Name = tuple[str, str]
 
 
-class CallState(enum.Enum):
+class OnDeadCallbackState(enum.Enum):
     """Whether a message's ``on_dead`` callback is still due, is done, or must never be called."""
 
     DUE = "not_sent"
@@ -42,7 +52,7 @@ class CallState(enum.Enum):
     """The handler's transaction may have been committed, which no later run can rule out."""
 
 
-def write_due(texts: SqlTexts, consumer: int, name: Name, failure: bytes, key_digest: bytes) -> Steps[None]:
+def write_due(texts: SqlBuilder, consumer: int, name: Name, failure: bytes, key_digest: bytes) -> Steps[None]:
     """Stores the failure that will make a message a dead letter, before its ``on_dead`` callback is called. Does nothing if
     that callback is done or barred. Runs outside a transaction. Safe to repeat."""
     yield from texts.upsert(
@@ -57,7 +67,7 @@ def write_due(texts: SqlTexts, consumer: int, name: Name, failure: bytes, key_di
     )
 
 
-def read_due(texts: SqlTexts, consumer: int, name: Name) -> Steps[bytes | None]:
+def read_due(texts: SqlBuilder, consumer: int, name: Name) -> Steps[bytes | None]:
     """Returns the failure that ``write_due`` stored for a message whose ``on_dead`` callback is still due, or None. Runs
     outside a transaction."""
     result = yield texts.sql(
@@ -69,7 +79,7 @@ def read_due(texts: SqlTexts, consumer: int, name: Name) -> Steps[bytes | None]:
     return bytes(result.rows[0][0]) if result.rows else None
 
 
-def lock(texts: SqlTexts, consumer: int, name: Name) -> Steps[CallState]:
+def lock(texts: SqlBuilder, consumer: int, name: Name) -> Steps[OnDeadCallbackState]:
     """Locks a message's ``on_dead`` row, creating it if needed, and returns its state. For a consumer without an inbox, nothing
     else makes two copies of a message wait for each other. Runs in the caller's transaction."""
     result = yield from texts.upsert(
@@ -83,10 +93,10 @@ def lock(texts: SqlTexts, consumer: int, name: Name) -> Steps[CallState]:
         failure=None,
         key_digest=None,
     )
-    return CallState(result.rows[0][0])
+    return OnDeadCallbackState(result.rows[0][0])
 
 
-def read_precedents(texts: SqlTexts, consumer: int, name: Name) -> Steps[Precedents]:
+def read_precedents(texts: SqlBuilder, consumer: int, name: Name) -> Steps[MessageEffectHistory]:
     """Returns what earlier runs of a message may have done: the state of each external call, and whether a dead letter says
     that its transaction may have committed. A call that an operator allowed to ``repeat`` counts as unknown unless it has
     completed. Runs in the caller's transaction, before the dead letter is stored."""
@@ -101,10 +111,10 @@ def read_precedents(texts: SqlTexts, consumer: int, name: Name) -> Steps[Precede
         f"or reason = 'transaction_ended' and substr(error, 1, {len(_ENDED)}) = '{_ENDED}') limit 1",
         **message,
     )
-    return Precedents({name: state for name, state in calls.rows}, bool(letters.rows))
+    return MessageEffectHistory({name: state for name, state in calls.rows}, bool(letters.rows))
 
 
-def close(texts: SqlTexts, consumer: int, name: Name, state: CallState) -> Steps[None]:
+def close(texts: SqlBuilder, consumer: int, name: Name, state: OnDeadCallbackState) -> Steps[None]:
     """Stores the final state of a message's ``on_dead`` callback, which rules out any later call. Runs in the caller's
     transaction, after ``lock``."""
     yield texts.change(
@@ -116,7 +126,7 @@ def close(texts: SqlTexts, consumer: int, name: Name, state: CallState) -> Steps
     )
 
 
-def withdraw(texts: SqlTexts, consumer: int, name: Name) -> Steps[None]:
+def withdraw(texts: SqlBuilder, consumer: int, name: Name) -> Steps[None]:
     """Deletes a message's ``on_dead`` row if the callback is still due, so that a later dead letter of the message may get the
     call. Runs in the caller's transaction."""
     yield texts.change(

@@ -12,16 +12,16 @@ from collections.abc import Collection
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from bothends.core.circuit import IDLE_S, Circuit, CircuitState
+from bothends.core.circuit import IDLE_S, CircuitState, HandlerCircuitBreaker
 from bothends.stores.common.lines import IN_LINE
-from bothends.stores.dialect import COUNT, SqlTexts
+from bothends.stores.dialect import COUNT, SqlBuilder
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
 __all__ = [
     "LINE_PREFIXES",
-    "Circuits",
+    "StoredCircuitBreakers",
     "delete",
     "delete_unused_values",
     "digest_of",
@@ -46,7 +46,7 @@ _DUE = (
 )
 """A query for the first due keys. Keys are leased in this order, so the leased ones are among them."""
 _COLUMNS = ("serial", "since", "next_at", "state", "system", "call", "keys", "probes", "probe", "pace")
-"""The columns of ``outages``, in the order of the fields of ``Circuit``."""
+"""The columns of ``outages``, in the order of the fields of ``HandlerCircuitBreaker``."""
 _AS_READ = "where consumer = :consumer and handler = :handler and version = :version"
 _OPEN = "where consumer = :consumer and state = 'open'"
 _HAS_NO_LINE = " and ".join(
@@ -55,16 +55,18 @@ _HAS_NO_LINE = " and ".join(
 )
 
 
-class Circuits(NamedTuple):
+class StoredCircuitBreakers(NamedTuple):
     """Some of a consumer's circuit breakers as read from the database, and the versions of their rows, by name."""
 
-    by_name: dict[str, Circuit]
+    by_name: dict[str, HandlerCircuitBreaker]
     versions: dict[str, int]
     now_s: float
     """The database's clock, in Unix seconds."""
 
 
-def read(texts: SqlTexts, consumer: int, names: Collection[str] | None = None, *, most: int = _LISTED_MAX) -> Steps[Circuits]:
+def read(
+    texts: SqlBuilder, consumer: int, names: Collection[str] | None = None, *, most: int = _LISTED_MAX
+) -> Steps[StoredCircuitBreakers]:
     """Reads the consumer's circuit breakers with these names. Without names it returns the ``most`` oldest, the tripped ones
     first."""
     if names is None:
@@ -72,7 +74,7 @@ def read(texts: SqlTexts, consumer: int, names: Collection[str] | None = None, *
     return _select(texts, consumer, "and handler {text:names}", names=texts.values(names))
 
 
-def read_unused(texts: SqlTexts, consumer: int) -> Steps[Circuits]:
+def read_unused(texts: SqlBuilder, consumer: int) -> Steps[StoredCircuitBreakers]:
     """Returns some circuit breakers that can be deleted: no key waits for them, and they are idle or resuming. An open circuit
     is not returned while retries are overdue, as they are after a time without workers."""
     return _select(
@@ -83,24 +85,24 @@ def read_unused(texts: SqlTexts, consumer: int) -> Steps[Circuits]:
     )
 
 
-def _select(texts: SqlTexts, consumer: int, ending: str, **params: Any) -> Steps[Circuits]:
+def _select(texts: SqlBuilder, consumer: int, ending: str, **params: Any) -> Steps[StoredCircuitBreakers]:
     result = yield texts.sql(
         f"select {{unix}}, found.* from (select 1 as one) clock left join (select handler, version, {', '.join(_COLUMNS)} "
         f"from {{s}}.outages o where consumer = :consumer {ending}) found on true",
         consumer=consumer,
         **params,
     )
-    circuits = Circuits({}, {}, float(result.rows[0][0]))
+    circuits = StoredCircuitBreakers({}, {}, float(result.rows[0][0]))
     for _, name, version, serial, since_s, next_s, state, system, call, keys, *rest in result.rows:
         if name is not None:
             circuits.versions[name] = version
-            circuits.by_name[name] = Circuit(
+            circuits.by_name[name] = HandlerCircuitBreaker(
                 serial / 1e6, since_s, next_s, CircuitState(state), system, bool(call), tuple(keys.split()), *rest
             )
     return circuits
 
 
-def write(texts: SqlTexts, consumer: int, name: str, circuit: Circuit, version: int | None) -> Steps[bool]:
+def write(texts: SqlBuilder, consumer: int, name: str, circuit: HandlerCircuitBreaker, version: int | None) -> Steps[bool]:
     """Stores a circuit breaker if its row still has this ``version``, or with None if it has no row. Returns whether it did.
     Runs outside a transaction."""
     values = dict(zip(_COLUMNS, circuit, strict=True)) | {
@@ -133,12 +135,12 @@ def write(texts: SqlTexts, consumer: int, name: str, circuit: Circuit, version: 
     return done.count == 1
 
 
-def delete(texts: SqlTexts, consumer: int, name: str, version: int) -> Steps[None]:
+def delete(texts: SqlBuilder, consumer: int, name: str, version: int) -> Steps[None]:
     """Deletes a circuit breaker's row if it still has this ``version``. Runs outside a transaction."""
     yield texts.change(f"delete from {{s}}.outages {_AS_READ}", consumer=consumer, handler=name, version=version)
 
 
-def delete_unused_values(texts: SqlTexts, consumer: int) -> Steps[None]:
+def delete_unused_values(texts: SqlBuilder, consumer: int) -> Steps[None]:
     """Deletes the circuit breakers that are named after a field's value, unless a key is in their wait queues. Losing one only
     costs extra calls to the other system. Runs in the caller's transaction."""
     yield texts.change(
@@ -154,7 +156,7 @@ def digest_of(key: OrderingKey) -> str:
     return sha256(ascii((key.topic, bool(key.keyed), bytes(key.key))).encode()).hexdigest()[:16]
 
 
-def read_leased_keys(texts: SqlTexts, consumer: int) -> Steps[set[str]]:
+def read_leased_keys(texts: SqlBuilder, consumer: int) -> Steps[set[str]]:
     """Returns the digests of the keys on which a worker has a lease. The lease of a killed worker runs out."""
     result = yield texts.sql(
         f"select topic, keyed, key from ({_DUE}) due where lease_until > {{leaseclock}}",
@@ -164,7 +166,7 @@ def read_leased_keys(texts: SqlTexts, consumer: int) -> Steps[set[str]]:
     return {digest_of(OrderingKey(*row)) for row in result.rows}
 
 
-def read_failing_keys(texts: SqlTexts, consumer: int, older_s: float) -> Steps[dict[str, float]]:
+def read_failing_keys(texts: SqlBuilder, consumer: int, older_s: float) -> Steps[dict[str, float]]:
     """Returns the handlers of some messages that wait for another try at an unavailable system, each with the seconds for which
     one has been failing."""
     result = yield texts.sql(
@@ -179,14 +181,14 @@ def read_failing_keys(texts: SqlTexts, consumer: int, older_s: float) -> Steps[d
     return {name_in(type, headers): float(age_s) for type, headers, age_s in sorted(result.rows, key=lambda row: row[2])}
 
 
-def probe_now(texts: SqlTexts, consumer: int) -> Steps[bool]:
+def probe_now(texts: SqlBuilder, consumer: int) -> Steps[bool]:
     """Makes the next probe of each of the consumer's open circuit breakers due now, and returns whether it has any. Runs in the
     caller's transaction."""
     done = yield texts.sql(f"update {{s}}.outages set version = version + 1, next_at = {{unix}} {_OPEN}", consumer=consumer)
     return done.count > 0
 
 
-def probe_with(texts: SqlTexts, consumer: int, key: OrderingKey) -> Steps[None]:
+def probe_with(texts: SqlBuilder, consumer: int, key: OrderingKey) -> Steps[None]:
     """Makes this key the probe of the consumer's open circuit breakers, so that it runs although they are open. Runs in the
     caller's transaction."""
     yield texts.change(

@@ -8,10 +8,19 @@ from collections.abc import Sequence
 from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.stores import dated_rows, meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["KEPT_S", "Fate", "GivesReceipts", "Receipt", "StoredReceipt", "remove", "store", "stored"]
+__all__ = [
+    "KEPT_S",
+    "Fate",
+    "BrokerWithPublishReceipts",
+    "BrokerPublishReceipt",
+    "StoredPublishReceipt",
+    "remove",
+    "store",
+    "stored",
+]
 
 KEPT_S = 7 * 86_400.0
 _ROWS_MAX = 1_000
@@ -19,7 +28,7 @@ _ROWS_MAX = 1_000
 Fate = Literal["no_failover", "kept", "lost"]
 
 
-class Receipt(NamedTuple):
+class BrokerPublishReceipt(NamedTuple):
     """The position of the last record that a broker has confirmed to a relay."""
 
     history: str
@@ -32,9 +41,9 @@ class Receipt(NamedTuple):
     """The offset after the confirmed record."""
 
 
-class StoredReceipt(NamedTuple):
+class StoredPublishReceipt(NamedTuple):
     row: str
-    receipt: Receipt
+    receipt: BrokerPublishReceipt
     final: bool
     """False while the relay is publishing, or if it was killed while publishing: the broker may then have confirmed later
     records."""
@@ -43,7 +52,7 @@ class StoredReceipt(NamedTuple):
 
 
 @runtime_checkable
-class GivesReceipts(Protocol):
+class BrokerWithPublishReceipts(Protocol):
     """A broker that can check, after a failover, whether it still has a record that it confirmed earlier."""
 
     def add_outbox(self, database_url: str) -> bool:
@@ -51,27 +60,30 @@ class GivesReceipts(Protocol):
         need not if the topics are in the same database, because a failover then rolls its cursor back too, and it publishes the
         events again."""
 
-    def receipt(self) -> Receipt | None:
+    def receipt(self) -> BrokerPublishReceipt | None:
         """Returns the position of the last record that the broker has confirmed to this object's publishers, or None. Does no
         I/O."""
 
-    def fate(self, receipt: Receipt) -> Fate:
+    def fate(self, receipt: BrokerPublishReceipt) -> Fate:
         """Returns whether the broker has had a failover since ``receipt``, and if so whether it has kept or lost that record. A
         record of another broker or of a deleted topic counts as ``no_failover``. Raises PublishError."""
 
 
-def store(texts: SqlTexts, relay: str, receipt: Receipt, *, final: bool) -> Steps[None]:
+def store(texts: SqlBuilder, relay: str, receipt: BrokerPublishReceipt, *, final: bool) -> Steps[None]:
     """Stores the last record that the broker has confirmed to ``relay``, replacing the relay's earlier receipt from the same
     broker history."""
     yield from dated_rows.write(texts, f"{meta.RECEIPT}{relay}:{receipt.history}", [receipt, final])
 
 
-def stored(texts: SqlTexts) -> Steps[list[StoredReceipt]]:
+def stored(texts: SqlBuilder) -> Steps[list[StoredPublishReceipt]]:
     """Returns the stored receipts of all relays, each the last record that the broker confirmed, the latest first."""
     rows = yield from dated_rows.read(texts, meta.RECEIPT, _ROWS_MAX)
-    return [StoredReceipt(row, Receipt(*receipt), final, at_s, age_s) for row, (receipt, final, *_), at_s, age_s in rows]
+    return [
+        StoredPublishReceipt(row, BrokerPublishReceipt(*receipt), final, at_s, age_s)
+        for row, (receipt, final, *_), at_s, age_s in rows
+    ]
 
 
-def remove(texts: SqlTexts, receipts: Sequence[StoredReceipt]) -> Steps[None]:
+def remove(texts: SqlBuilder, receipts: Sequence[StoredPublishReceipt]) -> Steps[None]:
     for receipt in receipts:
         yield texts.change("delete from {s}.meta where name = :name", name=receipt.row)

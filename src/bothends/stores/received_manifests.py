@@ -13,17 +13,17 @@ import msgspec
 
 from bothends.codecs import manifests
 from bothends.codecs.cloudevents import is_name
-from bothends.codecs.manifests import Manifest, Page
-from bothends.core.gaps import Gap, filled, opened
-from bothends.core.times import believable
-from bothends.stores.dialect import SqlTexts
+from bothends.codecs.manifests import Page, PublishedEventsManifest
+from bothends.core.gaps import MissingNumberRange, filled, opened
+from bothends.core.times import plausible_time
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
 __all__ = [
     "AWAY_S",
     "FORGOTTEN",
-    "Open",
-    "Source",
+    "UnresolvedManifest",
+    "ManifestSourceState",
     "absent",
     "after_heartbeats",
     "checked",
@@ -56,7 +56,7 @@ AWAY_S = 60.0
 zero."""
 
 
-class Source(NamedTuple):
+class ManifestSourceState(NamedTuple):
     """What a consumer knows about the manifests of one producer for one topic, such as the last number and the gaps: a row of
     ``sources``. An implausible time is 0."""
 
@@ -67,7 +67,7 @@ class Source(NamedTuple):
     epoch: str
     began: float
     number: int
-    gaps: list[Gap]
+    gaps: list[MissingNumberRange]
     since: float
     until: float
     stated: float
@@ -77,7 +77,7 @@ class Source(NamedTuple):
     checked_at: float
 
 
-class Open(NamedTuple):
+class UnresolvedManifest(NamedTuple):
     """A received manifest that is not fully accounted for, with the events that the inbox lacked at the last check."""
 
     id: int
@@ -90,7 +90,7 @@ class Open(NamedTuple):
 # Probes of resends
 
 
-def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
+def probed(texts: SqlBuilder, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
     """Returns how many probe messages of a resend have arrived for this key, and the place of the newest event that they found
     in the inbox. Runs in the caller's transaction."""
     result = yield texts.sql(
@@ -104,7 +104,9 @@ def probed(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes) 
     return (result.rows[0][0], result.rows[0][1]) if result.rows else (0, 0)
 
 
-def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: bytes, number: int, newest: int) -> Steps[None]:
+def record_probe(
+    texts: SqlBuilder, consumer: int, resend: str, topic: str, key: bytes, number: int, newest: int
+) -> Steps[None]:
     """Records that probe message ``number`` of a resend has arrived for this key, and the ``newest`` event that it found. A
     probe that follows a lost one is not counted. Runs in the caller's transaction. Safe to repeat."""
     yield from texts.upsert(
@@ -126,23 +128,26 @@ def record_probe(texts: SqlTexts, consumer: int, resend: str, topic: str, key: b
 # Receiving
 
 
-def sources(texts: SqlTexts, consumer: int) -> Steps[list[Source]]:
+def sources(texts: SqlBuilder, consumer: int) -> Steps[list[ManifestSourceState]]:
     result = yield texts.sql(
-        f"select {', '.join(Source._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer order by id desc "
+        f"select {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer order "
+        "by id desc "
         f"limit {_ROWS_MAX}",
         consumer=consumer,
     )
-    return [source_of(Source(*row), now_s) for *row, now_s in reversed(result.rows)]
+    return [source_of(ManifestSourceState(*row), now_s) for *row, now_s in reversed(result.rows)]
 
 
-def source_of(stored: Source, now_s: float) -> Source:
+def source_of(stored: ManifestSourceState, now_s: float) -> ManifestSourceState:
     """Converts the raw values of a ``sources`` row: parses its gaps, and replaces implausible times by 0."""
     return stored._replace(
-        gaps=[Gap(first, last, believable(since, now_s)) for first, last, since in json.loads(str(stored.gaps))],
+        gaps=[
+            MissingNumberRange(first, last, plausible_time(since, now_s)) for first, last, since in json.loads(str(stored.gaps))
+        ],
         ended=bool(stored.ended),
-        began=believable(stored.began, now_s),
-        since=believable(stored.since, now_s),
-        until=believable(stored.until, now_s),
+        began=plausible_time(stored.began, now_s),
+        since=plausible_time(stored.since, now_s),
+        until=plausible_time(stored.until, now_s),
     )
 
 
@@ -158,7 +163,9 @@ def lock_of(consumer: int) -> str:
     return f"manifests {consumer}"
 
 
-def after_heartbeats(known: Sequence[Source], received: Sequence[Manifest], now_s: float) -> list[Source] | None:
+def after_heartbeats(
+    known: Sequence[ManifestSourceState], received: Sequence[PublishedEventsManifest], now_s: float
+) -> list[ManifestSourceState] | None:
     """Applies manifests without events (heartbeats) to the ``known`` sources in memory, and returns the changed sources as
     ``receive`` would leave them. Returns None if more than those rows must be written."""
     rows = {source[1:5]: source for source in reversed(known)}
@@ -176,9 +183,9 @@ def after_heartbeats(known: Sequence[Source], received: Sequence[Manifest], now_
 
 
 def receive(
-    texts: SqlTexts,
+    texts: SqlBuilder,
     consumer: int,
-    received: Sequence[tuple[Manifest, list[Page]]],
+    received: Sequence[tuple[PublishedEventsManifest, list[Page]]],
     *,
     young_s: float,
 ) -> Steps[None]:
@@ -234,7 +241,10 @@ def receive(
 
 
 def _note_forgotten(
-    texts: SqlTexts, consumer: int, known: Sequence[Source], received: Sequence[tuple[Manifest, list[Page]]]
+    texts: SqlBuilder,
+    consumer: int,
+    known: Sequence[ManifestSourceState],
+    received: Sequence[tuple[PublishedEventsManifest, list[Page]]],
 ) -> Steps[None]:
     """Marks stored manifests as ``FORGOTTEN`` if a resent manifest with the same number lists none of their missing events. The
     producer has then reused the number, and no resend of it will bring those events."""
@@ -262,15 +272,15 @@ def _ids(pages: Sequence[Page]) -> set[str]:
 
 
 def _new_source(
-    texts: SqlTexts,
+    texts: SqlBuilder,
     consumer: int,
-    manifest: Manifest,
-    family: Sequence[Source],
+    manifest: PublishedEventsManifest,
+    family: Sequence[ManifestSourceState],
     began: float,
     since: float,
     *,
     from_first: bool,
-) -> Steps[Source]:
+) -> Steps[ManifestSourceState]:
     """Inserts and returns the ``sources`` row for a new source, as it would be before this manifest. A new epoch continues
     where the latest one has ended."""
     number, until = (0, began) if from_first else (manifest.number - 1, since)
@@ -295,7 +305,7 @@ def _new_source(
         consumer=consumer,
         **values,
     )
-    return Source(
+    return ManifestSourceState(
         made.rows[0][0],
         manifest.topic,
         manifest.source,
@@ -314,7 +324,7 @@ def _new_source(
     )
 
 
-def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
+def _advanced(was: ManifestSourceState, manifest: PublishedEventsManifest, until: float) -> ManifestSourceState | None:
     """Returns a source's state after receiving ``manifest``, or None if the manifest is a duplicate."""
     gaps = was.gaps
     is_old = manifest.again or manifest.until <= was.stated
@@ -324,11 +334,11 @@ def _advanced(was: Source, manifest: Manifest, until: float) -> Source | None:
         return None
     # An old number with a later time fills no gap: the producer's file was restored, and counts on from there.
     if manifest.number > was.number + 1:
-        gaps = opened(gaps, Gap(was.number + 1, manifest.number - 1, was.until))
+        gaps = opened(gaps, MissingNumberRange(was.number + 1, manifest.number - 1, was.until))
     return was._replace(number=manifest.number, gaps=gaps, until=until, stated=manifest.until, ended=manifest.last)
 
 
-def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Steps[None]:
+def verify_from(texts: SqlBuilder, consumer: int, of: ManifestSourceState, since: float) -> Steps[None]:
     """Records that the events which this source's outbox published to the topic before ``since`` cannot be verified, because
     manifests do not list them all. Runs in the caller's transaction."""
     yield texts.change(
@@ -342,7 +352,7 @@ def verify_from(texts: SqlTexts, consumer: int, of: Source, since: float) -> Ste
     )
 
 
-def verify_from_now(texts: SqlTexts, consumer: int, topic: str) -> Steps[None]:
+def verify_from_now(texts: SqlBuilder, consumer: int, topic: str) -> Steps[None]:
     """Records that the consumer's events of this topic are only verified from now on, because earlier checks left out events
     that it may yet get. Runs in the caller's transaction."""
     yield texts.change(
@@ -352,7 +362,7 @@ def verify_from_now(texts: SqlTexts, consumer: int, topic: str) -> Steps[None]:
     )
 
 
-def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: bool) -> Steps[None]:
+def checked(texts: SqlBuilder, consumer: int, topics: Sequence[str], *, listens: bool) -> Steps[None]:
     """Records that a worker is checking the manifests of these topics now. The time for which a source has been silent only
     counts while the worker ``listens`` for manifests."""
     yield texts.change(
@@ -369,7 +379,7 @@ def checked(texts: SqlTexts, consumer: int, topics: Sequence[str], *, listens: b
 # Comparing
 
 
-def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
+def pending(texts: SqlBuilder, consumer: int) -> Steps[tuple[int, int]]:
     """Returns how many of the consumer's manifests still await their check against the inbox, up to 10,000, and the id of the
     newest of these."""
     result = yield texts.sql(
@@ -381,13 +391,13 @@ def pending(texts: SqlTexts, consumer: int) -> Steps[tuple[int, int]]:
     return result.rows[0][0], result.rows[0][1]
 
 
-def has_open(texts: SqlTexts, consumer: int) -> Steps[bool]:
+def has_open(texts: SqlBuilder, consumer: int) -> Steps[bool]:
     """Returns whether any of the consumer's manifests still awaits its check, or has missing events."""
     text = "select 1 from {s}.manifests where consumer = :consumer order by missing limit 1"
     return bool((yield texts.sql(text, consumer=consumer)).rows)
 
 
-def unsettled_s(texts: SqlTexts, consumer: int, most_s: float) -> Steps[float]:
+def unsettled_s(texts: SqlBuilder, consumer: int, most_s: float) -> Steps[float]:
     """Returns the age of the consumer's oldest event that is missing or may still turn out to be, among those younger than
     ``most_s``."""
     result = yield texts.sql(
@@ -410,14 +420,14 @@ def unsettled_s(texts: SqlTexts, consumer: int, most_s: float) -> Steps[float]:
 
 
 def open_manifests(
-    texts: SqlTexts,
+    texts: SqlBuilder,
     consumer: int,
     *,
     missing: bool,
     after: int,
     most: int,
     but: Sequence[int] = (),
-) -> Steps[list[Open]]:
+) -> Steps[list[UnresolvedManifest]]:
     """Returns up to ``most`` of the consumer's manifests after the id ``after``: those with ``missing`` events, or else those
     that await their check. Leaves out manifests of the sources in ``but``."""
     result = yield texts.sql(
@@ -428,10 +438,13 @@ def open_manifests(
         after=after,
         but=texts.values(but),
     )
-    return [Open(id, origin, number, missing, manifests.decode_pages(pages)) for id, origin, number, pages in result.rows]
+    return [
+        UnresolvedManifest(id, origin, number, missing, manifests.decode_pages(pages))
+        for id, origin, number, pages in result.rows
+    ]
 
 
-def absent(texts: SqlTexts, consumer: int, source: str, ids: Sequence[str]) -> Steps[set[str]]:
+def absent(texts: SqlBuilder, consumer: int, source: str, ids: Sequence[str]) -> Steps[set[str]]:
     """Returns those event ``ids`` of a source that have not reached the consumer. Parked, dead, discarded and dropped events
     count as arrived."""
     impossible = {id for id in ids if not is_name(id)}
@@ -445,7 +458,9 @@ def absent(texts: SqlTexts, consumer: int, source: str, ids: Sequence[str]) -> S
     return impossible.union(id for (id,) in result.rows)
 
 
-def settle(texts: SqlTexts, was: Open, left: Sequence[Page], *, missing: bool, unverified: int = 0) -> Steps[None]:
+def settle(
+    texts: SqlBuilder, was: UnresolvedManifest, left: Sequence[Page], *, missing: bool, unverified: int = 0
+) -> Steps[None]:
     """Stores which events of a manifest are still absent (``left``), and whether they count as missing. Deletes the manifest if
     none are. Runs in the caller's transaction."""
     if left:

@@ -9,26 +9,26 @@ from contextlib import closing
 from bothends.config.urls import mask
 from bothends.errors import BothendsError
 from bothends.stores import Store, troubles
-from bothends.stores.common.hosts import Connect
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
 
-__all__ = ["RENEW_S", "Refusals"]
+__all__ = ["RENEW_S", "PermanentErrorReporter"]
 
 RENEW_S = 10.0
 """Seconds between two writes of a permanent error's report. ``status`` ignores a report that is not renewed."""
 _log = logs.get("troubles")
 
 
-class Refusals:
+class PermanentErrorReporter:
     """Logs a component's failures to use a server, and stores the permanent ones (refusals) for ``health``. It is for one
     thread.
 
     ``place`` is as in ``troubles.note``, ``user`` is the component's name in the log, and ``who`` names it in a sentence.
     """
 
-    def __init__(self, store: Store, place: str, user: str, who: str, connect: Connect | None = None) -> None:
+    def __init__(self, store: Store, place: str, user: str, who: str, connect: ConnectionFactory | None = None) -> None:
         self._connect = connect or store.connect
         self._store = store
         self._place = place
@@ -49,9 +49,9 @@ class Refusals:
             self._url = url
         if refused and time.monotonic() >= self._renew_at:
             self._renew_at = time.monotonic() + RENEW_S
-            trouble = troubles.Trouble(
+            trouble = troubles.HealthProblem(
                 "refused",
-                f"{mask(url)} refuses {self._who}: {troubles.told(error)}",
+                f"{mask(url)} refuses {self._who}: {troubles.safe_error_text(error)}",
                 "see `refused` in the log, and remove the cause; it is tried again, and nothing is lost meanwhile",
             )
             self._write(troubles.note(self._store.admin, self._place, self._reporter, trouble))

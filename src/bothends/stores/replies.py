@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["RequestFailure", "RequestState", "read_failure", "read_state", "record_deadline", "store_reply"]
+__all__ = ["RequestFailure", "RequestInboxState", "read_failure", "read_state", "record_deadline", "store_reply"]
 
 _ROW = "where consumer = :consumer and source = :source and id = :id"
 _OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = :id"
 
 
-class RequestState(NamedTuple):
+class RequestInboxState(NamedTuple):
     """The inbox row of a received request. ``state`` is a value of ``InboxState``, and ``result`` the encoded reply."""
 
     state: str
@@ -30,7 +30,7 @@ class RequestFailure(NamedTuple):
     error: str
 
 
-def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: bytes, key_digest: bytes) -> Steps[None]:
+def store_reply(texts: SqlBuilder, consumer: int, name: tuple[str, str], result: bytes, key_digest: bytes) -> Steps[None]:
     """Writes the encoded reply into the inbox row of the request ``name`` (source, id). Runs in the caller's transaction."""
     yield texts.change(
         f"update {{s}}.inbox set result = :result, key_digest = :key_digest {_ROW}",
@@ -42,16 +42,16 @@ def store_reply(texts: SqlTexts, consumer: int, name: tuple[str, str], result: b
     )
 
 
-def read_state(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestState | None]:
+def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestInboxState | None]:
     """Returns the inbox state and stored reply of the request ``name`` (source, id), or None if it is not in the inbox. Runs in
     the caller's transaction."""
     result = yield texts.sql(
         f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
     )
-    return RequestState(*result.rows[0]) if result.rows else None
+    return RequestInboxState(*result.rows[0]) if result.rows else None
 
 
-def read_failure(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:
+def read_failure(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:
     """Returns the reason and error of a request's latest dead letter, ignoring conflicts; None if it has none. Runs in the
     caller's transaction."""
     result = yield texts.sql(
@@ -63,7 +63,7 @@ def read_failure(texts: SqlTexts, consumer: int, name: tuple[str, str]) -> Steps
     return RequestFailure(*result.rows[0]) if result.rows else None
 
 
-def record_deadline(texts: SqlTexts, consumer: int, name: tuple[str, str], *, is_missed: bool) -> Steps[bool]:
+def record_deadline(texts: SqlBuilder, consumer: int, name: tuple[str, str], *, is_missed: bool) -> Steps[bool]:
     """Records in ``effects`` whether a received request has missed its deadline, and returns the stored verdict. The first
     verdict stands, and a request that has begun an external call has met its deadline. Runs outside a transaction."""
     stored = yield from texts.upsert(

@@ -7,22 +7,22 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["RedrivableLetter", "lock_dead_letter", "reopen_dead_letter", "was_edited_to"]
+__all__ = ["RedrivableDeadLetter", "lock_dead_letter", "reopen_dead_letter", "was_edited_to"]
 
 _OF_MESSAGE = "where consumer = :consumer and message_id = :id and source = :source"
 
 
-class RedrivableLetter(NamedTuple):
+class RedrivableDeadLetter(NamedTuple):
     """A dead letter that is open or discarded, with the number of its redrives so far."""
 
     id: int
     redrives: int
 
 
-def was_edited_to(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
+def was_edited_to(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
     """Returns whether a dead letter of the message was given a body with this hash."""
     result = yield texts.sql(
         f"select 1 from {{s}}.dead_letters {_OF_MESSAGE} and edited_hash = :hash limit 1",
@@ -35,8 +35,8 @@ def was_edited_to(texts: SqlTexts, consumer: int, name: tuple[str, str], hash: b
 
 
 def lock_dead_letter(
-    texts: SqlTexts, consumer: int, name: tuple[str, str], *, hash: bytes, inbox_hash: bytes
-) -> Steps[RedrivableLetter | None]:
+    texts: SqlBuilder, consumer: int, name: tuple[str, str], *, hash: bytes, inbox_hash: bytes
+) -> Steps[RedrivableDeadLetter | None]:
     """Locks and returns the open or discarded dead letter of the message ``name``, or None. One id can have dead letters with
     two different bodies, and an edit must not overwrite the wrong one. So it prefers the one with ``hash``, then the one with
     ``inbox_hash``, then the latest."""
@@ -50,8 +50,8 @@ def lock_dead_letter(
         hash=hash,
         held=inbox_hash,
     )
-    return RedrivableLetter(*result.rows[0]) if result.rows else None
+    return RedrivableDeadLetter(*result.rows[0]) if result.rows else None
 
 
-def reopen_dead_letter(texts: SqlTexts, dead_letter: int) -> Steps[None]:
+def reopen_dead_letter(texts: SqlBuilder, dead_letter: int) -> Steps[None]:
     yield texts.change("update {s}.dead_letters set state = 'open' where id = :id", id=dead_letter)

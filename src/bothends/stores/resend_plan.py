@@ -7,10 +7,10 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-__all__ = ["Planned", "ResendPlan"]
+__all__ = ["PlannedResendEvent", "ResendPlan"]
 
 
-class Planned(NamedTuple):
+class PlannedResendEvent(NamedTuple):
     topic: str
     key: bytes | None
     id: str
@@ -34,7 +34,7 @@ class ResendPlan:
             create index events_key on events (topic, key, place);""")
         self._place = 0
 
-    def add(self, events: Iterable[Planned]) -> None:
+    def add(self, events: Iterable[PlannedResendEvent]) -> None:
         """Adds events to the resend plan, in the order of their publication. An event that comes again takes the later place:
         after a crash a relay publishes from an earlier event on, so only the last copies are in order."""
         rows = [(place, *event) for place, event in enumerate(events, self._place + 1)]
@@ -54,19 +54,19 @@ class ResendPlan:
     def has(self, id: str) -> bool:
         return self._file.execute("select 1 from events where id = ? and chosen", (id,)).fetchone() is not None
 
-    def chosen(self) -> Iterator[tuple[int, Planned]]:
+    def chosen(self) -> Iterator[tuple[int, PlannedResendEvent]]:
         """Yields the events chosen for the resend in order, each with its place in that order."""
         for place, *event in self._file.execute("select * from events where chosen order by place"):
-            yield place, Planned(*event)
+            yield place, PlannedResendEvent(*event)
 
-    def later(self, event: Planned, place: int) -> Iterator[tuple[int, str]]:
+    def later(self, event: PlannedResendEvent, place: int) -> Iterator[tuple[int, str]]:
         """Yields (place, id) of the events with the same topic and key as ``event`` that come after ``place``."""
         return self._file.execute(
             "select place, id from events where topic = ? and key = ? and place > ? order by place",
             (event.topic, event.key, place),
         )
 
-    def others(self, event: Planned, most: int) -> int:
+    def others(self, event: PlannedResendEvent, most: int) -> int:
         """Counts the events with the same topic and key as ``event`` that are not chosen for the resend, up to ``most``."""
         counted = self._file.execute(
             "select count(*) from (select 1 from events where topic = ? and key = ? and not chosen limit ?)",

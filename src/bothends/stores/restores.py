@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from bothends.core.relay_rules import MESSAGE_SEQ
 from bothends.stores import dated_rows, meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["RECENT_S", "Restore", "due_times", "note", "note_if_quiet", "quiet_since", "recorded"]
+__all__ = ["RECENT_S", "DatabaseRestoreRecord", "due_times", "note", "note_if_quiet", "quiet_since", "recorded"]
 
 RECENT_S = 300.0
 """Seconds within which a duplicate counts as a normal repeat after a crash, which every inbox still recognises. A failover
@@ -18,7 +18,7 @@ takes less."""
 _RESTORES_MAX = 10
 
 
-class Restore(NamedTuple):
+class DatabaseRestoreRecord(NamedTuple):
     """A restore of the outbox's database from a backup, with the range of events that the original may have published
     already."""
 
@@ -35,7 +35,7 @@ class Restore(NamedTuple):
         return seq <= self.last_seq or MESSAGE_SEQ <= seq <= self.last_message
 
 
-def quiet_since(texts: SqlTexts) -> Steps[float | None]:
+def quiet_since(texts: SqlBuilder) -> Steps[float | None]:
     """Returns the Unix time at which a relay last stored a cursor, which an idle one does too; 0 if none ever did. Returns None
     if that was within ``RECENT_S``, as after a mere failover."""
     result = yield texts.sql("select {unix}, (select {age:at} from {s}.relay_progress order by id desc limit 1)")
@@ -45,7 +45,7 @@ def quiet_since(texts: SqlTexts) -> Steps[float | None]:
     return float(now_s - age_s) if age_s > RECENT_S else None
 
 
-def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[None]:
+def note(texts: SqlBuilder, since: float, last_seq: int | None = None) -> Steps[None]:
     """Records that the database was restored from a backup in which relays last worked at ``since``, so the events up to
     ``last_seq`` may have been published already. Without ``last_seq`` that applies to all events that wait now. Must be called
     before a relay stores a cursor. Does nothing if another relay has recorded this restore."""
@@ -63,19 +63,19 @@ def note(texts: SqlTexts, since: float, last_seq: int | None = None) -> Steps[No
         )
 
 
-def note_if_quiet(texts: SqlTexts) -> Steps[None]:
+def note_if_quiet(texts: SqlBuilder) -> Steps[None]:
     """Records a possible restore from a backup, like ``note``, if no relay has worked recently."""
     if (since := (yield from quiet_since(texts))) is not None:
         yield from note(texts, since)
 
 
-def recorded(texts: SqlTexts) -> Steps[list[Restore]]:
+def recorded(texts: SqlBuilder) -> Steps[list[DatabaseRestoreRecord]]:
     """Returns the most recently recorded restores of this database."""
     rows = yield from dated_rows.read(texts, meta.RESTORED, _RESTORES_MAX)
-    return [Restore(row.fields[0], row.fields[1], row.fields[2], row.at_s) for row in rows]
+    return [DatabaseRestoreRecord(row.fields[0], row.fields[1], row.fields[2], row.at_s) for row in rows]
 
 
-def due_times(texts: SqlTexts, seqs: Sequence[int]) -> Steps[dict[int, float]]:
+def due_times(texts: SqlBuilder, seqs: Sequence[int]) -> Steps[dict[int, float]]:
     """Returns the due time of each delayed event among the outbox numbers ``seqs``."""
     result = yield texts.sql(
         "select seq, {unix} - {age:deliver_at} from {s}.delayed where seq {any:seqs}", seqs=texts.values(seqs)

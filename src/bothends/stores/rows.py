@@ -12,8 +12,8 @@ from bothends.message import Headers, Record, RecordPosition
 
 __all__ = [
     "BlockedKey",
-    "EffectKey",
-    "EffectRow",
+    "ExternalCallKey",
+    "ExternalCallRow",
     "OrderingKey",
     "StoredMessage",
     "pack_headers",
@@ -88,7 +88,7 @@ class StoredMessage(NamedTuple):
         return Record(origin, self.record_key, self.body, unpack_headers(self.headers), self.timestamp_ms, self.log)
 
 
-class EffectKey(NamedTuple):
+class ExternalCallKey(NamedTuple):
     """Identifies one call to another system (``ctx.once``): the call ``name`` in the handler of one message."""
 
     consumer: int
@@ -97,7 +97,7 @@ class EffectKey(NamedTuple):
     name: str
 
 
-class EffectRow(NamedTuple):
+class ExternalCallRow(NamedTuple):
     """The stored state of one call to another system (``ctx.once``)."""
 
     state: str

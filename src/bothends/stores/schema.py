@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from bothends.config.urls import mask
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores import left_positions, meta
-from bothends.stores.common.hosts import Connect
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
-from bothends.stores.shape import Shape, never_on_first_line, shape_of
+from bothends.stores.shape import DetectedSchemaState, shape_of, tables_absent_from_first_release
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
 from bothends.telemetry import logs
@@ -34,13 +34,13 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Migration",
-    "Plan",
+    "SchemaMigrationPlan",
     "SchemaStatus",
     "apply",
     "grants",
     "migrate",
     "migrations",
-    "misfit",
+    "schema_mismatch_error",
     "need",
     "plan",
     "script",
@@ -75,7 +75,7 @@ class SchemaStatus(NamedTuple):
         return self.version == self.latest and not self.pending
 
 
-class Plan(NamedTuple):
+class SchemaMigrationPlan(NamedTuple):
     """The migrations that take the tables from their current version to another one."""
 
     steps: list[tuple[str, str]]
@@ -86,14 +86,14 @@ class Plan(NamedTuple):
     """False if the workers and relays that run on the tables now must be stopped first."""
 
 
-class _RelaysRun(ConfigError):
+class _RelaysStillRunning(ConfigError):
     """Raised when running relays hold leases on tables that they could not use after the migration."""
 
 
 # Inspecting
 
 
-def shape(store: Store, *, connection: Connection | None = None) -> Shape:
+def shape(store: Store, *, connection: Connection | None = None) -> DetectedSchemaState:
     """Returns the version of bothends's tables in the database, and how they differ from what that version should have. Writes
     nothing."""
     if connection is not None:
@@ -116,7 +116,7 @@ def need(store: Store, *, connection: Connection | None = None) -> None:
         raise ConfigError(f"{mask(store.url)} {problem}")
 
 
-def misfit(store: Store, error: BaseException, connect: Connect | None = None) -> ConfigError | None:
+def schema_mismatch_error(store: Store, error: BaseException, connect: ConnectionFactory | None = None) -> ConfigError | None:
     """Checks whether a statement's ``error`` is explained by tables of the wrong version, and if so returns the ConfigError
     that ``need`` raises. Waiting would not help then, so it must not be taken for an outage."""
     if fault_within(error) is StoreFault.OTHER:
@@ -135,7 +135,7 @@ def misfit(store: Store, error: BaseException, connect: Connect | None = None) -
 # Changing
 
 
-def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
+def plan(store: Store, found: DetectedSchemaState, target: int | None = None) -> SchemaMigrationPlan:
     """Returns the migrations that take the tables from their current state ``found`` up or down to version ``target`` (default:
     the newest). Tables of a later release stay as they are. Raises ConfigError if that is not possible."""
     available = migrations(store.dialect.name)
@@ -158,13 +158,13 @@ def plan(store: Store, found: Shape, target: int | None = None) -> Plan:
         undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(available) if m.number in found.stray]
         steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
     rolling = not found.first_line and not 0 < current < _oldest_code(available[current:target])
-    return Plan(steps, finish + _recorded(store, available[:target]) if target else "", rolling)
+    return SchemaMigrationPlan(steps, finish + _recorded(store, available[:target]) if target else "", rolling)
 
 
 def _undo_stray(store: Store, migration: Migration) -> str:
     """Returns the SQL that undoes a migration which was wrongly run on the tables of the first release. It leaves out changes
     to tables that the first release lacks, since those changes had failed."""
-    absent = never_on_first_line(store.dialect.name)
+    absent = tables_absent_from_first_release(store.dialect.name)
     return "".join(
         f"{statement};\n"
         for statement in statements(migration.down, "{s}")
@@ -223,7 +223,7 @@ def _no_relay_runs(store: Store) -> Steps[None]:
         for host, pid, process in leased.rows
         if lives(process, store.dialect.has_server) is not False
     ]:
-        raise _RelaysRun(f"a relay is running ({running[0]}); {NOT_ROLLING}")
+        raise _RelaysStillRunning(f"a relay is running ({running[0]}); {NOT_ROLLING}")
 
 
 def apply(store: Store, target: int | None = None, *, connection: Connection | None = None) -> list[str]:
@@ -237,7 +237,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
             try:
                 done = run(migrate(store, target), active_connection)
             except Exception as error:
-                runs = isinstance(error, _RelaysRun) or sqlstate_of(error) == _WORKERS_RUN
+                runs = isinstance(error, _RelaysStillRunning) or sqlstate_of(error) == _WORKERS_RUN
                 if runs and tries_left:
                     reason = "a relay or worker of the earlier release has not ended"
                 elif fault_of(error) is StoreFault.CONTENTION:
@@ -265,7 +265,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
 def _refusal(error: Exception) -> str | None:
     """Returns a message with the cause and the remedy if ``error`` is a migration failure that the operator can fix, else
     None."""
-    if isinstance(error, _RelaysRun) or sqlstate_of(error) in (_WORKERS_RUN, _SLOT_TOO_SMALL):
+    if isinstance(error, _RelaysStillRunning) or sqlstate_of(error) in (_WORKERS_RUN, _SLOT_TOO_SMALL):
         return str(error).partition("\n")[0]
     if sqlstate_of(error) in _IN_USE:
         return f"{' '.join(str(error).split())}; drop that object, migrate, and create it again"
@@ -280,7 +280,7 @@ def script(store: Store, *, since: int = 0, first_line: bool = False) -> str:
     migration tool or a person."""
     name = store.admin.quoted
     latest = len(migrations(store.dialect.name))
-    planned = plan(store, Shape(min(since, latest), latest, first_line=first_line))
+    planned = plan(store, DetectedSchemaState(min(since, latest), latest, first_line=first_line))
     parts = [] if planned.rolling else [f"-- Not for a rolling upgrade: {NOT_ROLLING}.\n"]
     if since and not first_line:
         parts.append(

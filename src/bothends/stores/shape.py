@@ -18,7 +18,7 @@ from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["Columns", "Shape", "columns_file", "is_own_table", "never_on_first_line", "shape_of"]
+__all__ = ["Columns", "DetectedSchemaState", "columns_file", "is_own_table", "tables_absent_from_first_release", "shape_of"]
 
 Columns = Mapping[str, frozenset[str]]
 """The names of the columns, by table."""
@@ -29,7 +29,7 @@ ignored, which then goes on with the later migrations."""
 _FAULTS_SHOWN = 3
 
 
-class Shape(NamedTuple):
+class DetectedSchemaState(NamedTuple):
     """The state of bothends's tables in a database: their version, and how they differ from what that version should have."""
 
     version: int
@@ -114,20 +114,20 @@ def is_own_table(name: str) -> bool:
     return table == "left_positions" or any(table in tables for dialect in dialects for tables in _known(dialect).values())
 
 
-def never_on_first_line(dialect: str) -> frozenset[str]:
+def tables_absent_from_first_release(dialect: str) -> frozenset[str]:
     """Returns the tables that later migrations expect but that the first release lacks, so that changes to them failed if those
     migrations were run on its tables."""
     return frozenset(_known(dialect)[_STAMPED].keys() - _known(dialect, first_line=True)[_FIRST_LINE_VERSION].keys())
 
 
-def shape_of(admin: AdminSteps, latest: int) -> Steps[Shape]:
+def shape_of(admin: AdminSteps, latest: int) -> Steps[DetectedSchemaState]:
     """Reads the version and state of bothends's tables, for a package that needs schema version ``latest``. Writes nothing."""
     shape = yield from _read(admin, latest)
     # Read again before reporting faults: a migration may have committed between two statements.
     return (yield from _read(admin, latest)) if shape.faults else shape
 
 
-def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
+def _read(admin: AdminSteps, latest: int) -> Steps[DetectedSchemaState]:
     columns = yield from admin.columns()
     stamps: dict[str, str] = {}
     if (yield admin.exists()).rows[0][0] and {"name", "value"} <= columns.get(_short(admin, "meta"), frozenset()):
@@ -136,7 +136,7 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
         )
         stamps = dict(read.rows)
     if odd := [name for name, value in stamps.items() if not (str(value).isdecimal() and len(str(value)) < 10)]:
-        return Shape(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
+        return DetectedSchemaState(0, latest, faults=(f"the row {odd[0]} of meta has no number",))
     version = int(stamps.get(meta.SCHEMA_VERSION, 0))
     oldest_code = int(stamps.get(meta.OLDEST_CODE, 1))
     known = _known(admin.dialect.name)
@@ -152,7 +152,7 @@ def _read(admin: AdminSteps, latest: int) -> Steps[Shape]:
     stray = known[version].keys() - known[_STAMPED] if first_line and version in known else set()
     others = columns.keys() - expected - stray
     faults += [f"a table {table} is there already" for table in known.get(latest, {}) if table in others]
-    return Shape(version, latest, oldest_code, first_line and not faults, tuple(faults))
+    return DetectedSchemaState(version, latest, oldest_code, first_line and not faults, tuple(faults))
 
 
 def _short(admin: AdminSteps, table: str) -> str:

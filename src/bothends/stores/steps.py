@@ -15,12 +15,12 @@ from functools import lru_cache, partial
 from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
 
 __all__ = [
-    "Asking",
-    "AsyncExecutor",
+    "PrefetchingExecutor",
+    "AsyncSqlExecutor",
     "Calls",
-    "Executor",
-    "Result",
-    "Run",
+    "SqlExecutor",
+    "SqlResult",
+    "StepFunctionRunner",
     "Sql",
     "Steps",
     "begin",
@@ -46,7 +46,7 @@ class Sql(NamedTuple):
     rows: bool = True
 
 
-class Result(NamedTuple):
+class SqlResult(NamedTuple):
     rows: list[tuple[Any, ...]]
     count: int  # type: ignore[assignment]  # tuple's method of that name is not needed here
     """The number of rows affected (or returned); -1 if the driver does not report it."""
@@ -54,51 +54,51 @@ class Result(NamedTuple):
     """The command tag (PostgreSQL), for instance ``COMMIT``."""
 
 
-Steps = Generator[Sql, Result, T]
+Steps = Generator[Sql, SqlResult, T]
 Calls = Generator[Callable[[], Any], Any, T]
 """A generator that yields functions to call, and is sent their results. An asynchronous caller awaits each result first."""
 
 
-class Executor(Protocol):
-    def execute(self, statement: Sql, /) -> Result: ...
+class SqlExecutor(Protocol):
+    def execute(self, statement: Sql, /) -> SqlResult: ...
 
 
 @runtime_checkable
-class Asking(Executor, Protocol):
+class PrefetchingExecutor(SqlExecutor, Protocol):
     """An executor that can send a statement ahead and fetch its result later, so that the database works meanwhile."""
 
-    def ask(self, statement: Sql, /) -> Callable[[], Result]:
+    def ask(self, statement: Sql, /) -> Callable[[], SqlResult]:
         """Sends the statement without waiting for its result. Returns a function that waits for the result and returns it.
         That function may be called at any later time, also after other statements."""
         ...
 
 
-class AsyncExecutor(Protocol):
-    async def execute(self, statement: Sql, /) -> Result: ...
+class AsyncSqlExecutor(Protocol):
+    async def execute(self, statement: Sql, /) -> SqlResult: ...
 
 
-class Run(Protocol):
+class StepFunctionRunner(Protocol):
     """A function that runs a step function on a connection that was chosen earlier, and returns its value."""
 
     def __call__(self, steps: Steps[T], /) -> T: ...
 
 
-def run(steps: Steps[T], executor: Executor) -> T:
+def run(steps: Steps[T], executor: SqlExecutor) -> T:
     """Runs a step function: executes each SQL statement that it yields on ``executor``, and returns its value. A driver's error
     is thrown into the generator, which may handle it."""
     return drive(steps, executor.execute)
 
 
-def begin(steps: Steps[T], executor: Executor) -> Callable[[], T]:
+def begin(steps: Steps[T], executor: SqlExecutor) -> Callable[[], T]:
     """Starts a step function, and returns a function that finishes it and returns its value. The first statement is sent now if
     the executor is a ``PrefetchingExecutor``; everything else runs when the returned function is called, which must happen
     once. ``steps`` must have at least one statement."""
-    if not isinstance(executor, Asking):
+    if not isinstance(executor, PrefetchingExecutor):
         return partial(run, steps, executor)
     return partial(_go_on, steps, executor.ask(next(steps)), executor)
 
 
-def _go_on(steps: Steps[T], answer: Callable[[], Result], executor: Executor) -> T:
+def _go_on(steps: Steps[T], answer: Callable[[], SqlResult], executor: SqlExecutor) -> T:
     """Finishes a step function whose first statement was sent ahead. ``answer`` waits for that statement's result."""
     try:
         while True:
@@ -114,7 +114,7 @@ def _go_on(steps: Steps[T], answer: Callable[[], Result], executor: Executor) ->
         return done.value  # type: ignore[no-any-return]
 
 
-def run_async(steps: Steps[T], executor: AsyncExecutor) -> Coroutine[Any, Any, T]:
+def run_async(steps: Steps[T], executor: AsyncSqlExecutor) -> Coroutine[Any, Any, T]:
     """Runs a step function on an asynchronous executor, and returns its value. A driver's error is thrown into the generator,
     as in ``run``."""
     return drive_async(steps, executor.execute)

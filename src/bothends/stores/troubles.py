@@ -13,23 +13,23 @@ from bothends.core.times import unix_of
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.stores import Store, dated_rows, json_rows, meta, schema
 from bothends.stores.carried_over import NOTE
-from bothends.stores.common.hosts import Connect
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.common.hosts import ConnectionFactory
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
 
 __all__ = [
     "OUTBOX",
-    "Noted",
-    "Trouble",
+    "StoredHealthProblem",
+    "HealthProblem",
     "backlog_old",
     "clear",
     "clear_stops",
     "note",
     "note_stop",
     "noted",
-    "told",
+    "safe_error_text",
     "unreadable",
 ]
 
@@ -41,7 +41,7 @@ _KEPT_S = 3_600.0
 _log = logs.get("troubles")
 
 
-class Trouble(NamedTuple):
+class HealthProblem(NamedTuple):
     """A problem that keeps a worker or relay from its work, with a description and a fix. The texts never quote a message."""
 
     kind: str
@@ -49,43 +49,47 @@ class Trouble(NamedTuple):
     fix: str
 
 
-class Noted(NamedTuple):
+class StoredHealthProblem(NamedTuple):
     """A problem that a worker or relay has stored, with where it occurred, who reported it, and its age."""
 
     row: str
     place: str
     reporter: str
     """Names the live worker that renews the row. Empty if the worker or relay has stopped."""
-    trouble: Trouble
+    trouble: HealthProblem
     age_s: float
 
 
-def told(error: object) -> str:
+def safe_error_text(error: object) -> str:
     """Returns a description of ``error`` that is safe to store: its text for configuration, lost-position and publish errors,
     and otherwise only its class name, since the text may quote a message."""
     return describe_error(error) if isinstance(error, ConfigError | PositionLost | PublishError) else type(error).__name__
 
 
-def note(texts: SqlTexts, place: str, reporter: str, trouble: Trouble) -> Steps[None]:
+def note(texts: SqlBuilder, place: str, reporter: str, trouble: HealthProblem) -> Steps[None]:
     """Stores a worker's or relay's problem with the database's time, replacing the reporter's last one for this ``place``."""
     yield from dated_rows.write(texts, _row(place, reporter), [place, reporter, *trouble])
 
 
-def noted(texts: SqlTexts) -> Steps[list[Noted]]:
+def noted(texts: SqlBuilder) -> Steps[list[StoredHealthProblem]]:
     """Returns the problems that workers and relays have stored, the latest first."""
     rows = yield from dated_rows.read(texts, meta.TROUBLE, _ROWS_MAX)
     return [
-        Noted(row, place, reporter, Trouble(kind, what, fix), age_s)
+        StoredHealthProblem(row, place, reporter, HealthProblem(kind, what, fix), age_s)
         for row, (place, reporter, kind, what, fix, *_), _, age_s in rows
     ]
 
 
-def unreadable(texts: SqlTexts) -> Steps[list[Trouble]]:
+def unreadable(texts: SqlBuilder) -> Steps[list[HealthProblem]]:
     """Returns a problem report if any rows of ``meta`` cannot be read. Such a row may itself describe a problem, or keep a loss
     of events from being reported."""
     marks = yield texts.sql(f"select name, value from {{s}}.meta where name = '{meta.DEBEZIUM}'")
     names = [name for name, value in marks.rows if unix_of(value.partition(" ")[0]) is None]
-    plain = {meta.KEEP: json_rows.KeepFields, meta.RETENTION: json_rows.RetentionFields, meta.CARRIED_OVER: NOTE}
+    plain = {
+        meta.KEEP: json_rows.EventRetentionFields,
+        meta.RETENTION: json_rows.ServiceRetentionFields,
+        meta.CARRIED_OVER: NOTE,
+    }
     for kind in (*dated_rows.KINDS, *plain):
         result = yield texts.sql(
             f"select name, value from {{s}}.meta where {BEGINS} order by name limit :most", **beginning(kind), most=_ROWS_MAX
@@ -96,14 +100,18 @@ def unreadable(texts: SqlTexts) -> Steps[list[Trouble]]:
     if not names:
         return []
     rows, first = ("1 row", "") if len(names) == 1 else (f"{len(names)} rows", "the first is ")
-    return [Trouble("row_unreadable", f"{rows} of the table meta cannot be read: {first}{names[0]!r}", json_rows.MEND)]
+    return [
+        HealthProblem(
+            "row_unreadable", f"{rows} of the table meta cannot be read: {first}{names[0]!r}", json_rows.UNREADABLE_ROW_FIX
+        )
+    ]
 
 
-def clear(texts: SqlTexts, place: str, reporter: str) -> Steps[None]:
+def clear(texts: SqlBuilder, place: str, reporter: str) -> Steps[None]:
     yield from _delete(texts, [_row(place, reporter)])
 
 
-def clear_stops(texts: SqlTexts, place: str) -> Steps[None]:
+def clear_stops(texts: SqlBuilder, place: str) -> Steps[None]:
     """Deletes the problems that stopped or killed processes have stored for ``place``. Writes only if there are any."""
     stored = yield from noted(texts)
     yield from _delete(
@@ -112,7 +120,7 @@ def clear_stops(texts: SqlTexts, place: str) -> Steps[None]:
     )
 
 
-def note_stop(store: Store, place: str, error: Exception, connect: Connect | None = None) -> None:
+def note_stop(store: Store, place: str, error: Exception, connect: ConnectionFactory | None = None) -> None:
     """Stores the error with which a worker or relay stops. Never raises, so that ``error`` is the one that is reported:
     ``status`` notices by itself if the database is unreachable or has the wrong tables."""
     kind, who, command = ("relay_stopped", "relay", "relay") if place == OUTBOX else ("worker_stopped", "worker", "work")
@@ -125,12 +133,15 @@ def note_stop(store: Store, place: str, error: Exception, connect: Connect | Non
     try:
         with closing((connect or store.connect)(name=f"bothends {who} stop")) as connection:
             schema.need(store, connection=connection)
-            run(note(store.admin, place, "", Trouble(kind, f"a {who} has stopped: {told(error)}", fix)), connection)
+            run(
+                note(store.admin, place, "", HealthProblem(kind, f"a {who} has stopped: {safe_error_text(error)}", fix)),
+                connection,
+            )
     except Exception as failure:
         _log.debug("stop_not_noted", error=failure)
 
 
-def _delete(texts: SqlTexts, rows: Sequence[str]) -> Steps[None]:
+def _delete(texts: SqlBuilder, rows: Sequence[str]) -> Steps[None]:
     for row in rows:
         yield texts.change("delete from {s}.meta where name = :name", name=row)
 
@@ -139,12 +150,12 @@ def _row(place: str, reporter: str) -> str:
     return f"{meta.TROUBLE}{sha256(json.dumps([place, reporter]).encode()).hexdigest()[:32]}"
 
 
-def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Trouble | None:
+def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> HealthProblem | None:
     """Returns a problem report if the oldest message of a queue or topic has waited for half of its retention period, else
     None."""
     if age_s is None or keep_s is None or age_s < keep_s / 2:
         return None
-    return Trouble(
+    return HealthProblem(
         "backlog_old",
         f"a message has waited {age_s / 3600:.3g} h in {queue}, which deletes it after {keep_s / 3600:.3g} h",
         "raise its retention, and remove the cause of the lag: too few workers, a limit, an outage or a pause",

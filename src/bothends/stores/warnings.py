@@ -5,10 +5,10 @@ from __future__ import annotations
 import json
 
 from bothends.stores import dated_rows, meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 
 __all__ = ["FOR_EARLIER_RELEASES", "clear", "lasting", "note"]
 
@@ -18,7 +18,7 @@ report that the bands are not read."""
 _ROWS_MAX = 2_000
 
 
-def note(texts: SqlTexts, place: str, warning: Trouble, lasts_s: float) -> Steps[None]:
+def note(texts: SqlBuilder, place: str, warning: HealthProblem, lasts_s: float) -> Steps[None]:
     """Stores a warning for ``lasts_s`` seconds of the database's clock, in place of the last one of that place and kind."""
     yield from texts.upsert(
         "insert into {s}.meta (name, value) "
@@ -31,11 +31,11 @@ def note(texts: SqlTexts, place: str, warning: Trouble, lasts_s: float) -> Steps
     )
 
 
-def clear(texts: SqlTexts, place: str, kind: str) -> Steps[None]:
+def clear(texts: SqlBuilder, place: str, kind: str) -> Steps[None]:
     yield texts.change("delete from {s}.meta where name = :name", name=_row(place, kind))
 
 
-def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
+def lasting(texts: SqlBuilder) -> Steps[list[tuple[str, HealthProblem]]]:
     """Returns the stored warnings that have not expired, each with the ``place`` that it is about."""
     result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by name limit :most",
@@ -47,7 +47,7 @@ def lasting(texts: SqlTexts) -> Steps[list[tuple[str, Trouble]]]:
         if (row := dated_rows.parsed(name, value, now_s)) is not None and row.at_s > now_s:
             place, kind, what, fix, *_ = row.fields
             if kind != FOR_EARLIER_RELEASES:
-                warnings.append((place, Trouble(kind, what, fix)))
+                warnings.append((place, HealthProblem(kind, what, fix)))
     return warnings
 
 

@@ -17,7 +17,7 @@ import time
 
 __all__ = [
     "QUIET_S",
-    "Page",
+    "SharedDeadlineMemory",
     "attach",
     "beat",
     "computed_since",
@@ -53,7 +53,7 @@ def new_memory() -> int:
     return descriptor
 
 
-class Page:
+class SharedDeadlineMemory:
     """Maps the memory that a worker shares with its supervisor: the handlers' latest deadline, and when the supervisor last saw
     the worker computing. The descriptor may be closed afterwards."""
 
@@ -69,10 +69,10 @@ class Page:
         self.times[_VOUCHED] = now_s
 
 
-class _Runs:
+class _HandlerDeadlineTracker:
     """Tracks the deadlines of the handlers that run in this process, and shares the latest with the supervisor. Thread-safe."""
 
-    def __init__(self, page: Page) -> None:
+    def __init__(self, page: SharedDeadlineMemory) -> None:
         self._times = page.times
         self._lock = threading.Lock()
         self._deadlines: dict[object, float] = {}
@@ -166,14 +166,14 @@ class _Runs:
         self._publish()
 
 
-_runs: _Runs | None = None
+_runs: _HandlerDeadlineTracker | None = None
 
 
-def attach(page: Page) -> None:
+def attach(page: SharedDeadlineMemory) -> None:
     """Starts sharing the handlers' deadlines with the supervisor. From now on ``beat`` must be called more often than every
     ``QUIET_S`` seconds."""
     global _runs
-    _runs = _Runs(page)
+    _runs = _HandlerDeadlineTracker(page)
 
 
 def detach() -> None:

@@ -14,7 +14,7 @@ from typing import IO
 
 from bothends.errors import ConfigError
 
-__all__ = ["MEMBERS_MAX", "MemberNumber", "directory"]
+__all__ = ["MEMBERS_MAX", "GroupMemberNumberLock", "directory"]
 
 MEMBERS_MAX = 256
 """Largest number of members of one group on one host."""
@@ -50,7 +50,7 @@ def directory(given: str | None = None) -> Path:
     return path
 
 
-class MemberNumber:
+class GroupMemberNumberLock:
     """Holds a member number that no other process of this user and host has in any of ``groups``, until the process ends.
 
     The number is held by file locks, which the kernel releases however the process dies. Numbers of members that died

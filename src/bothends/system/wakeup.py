@@ -21,7 +21,7 @@ from bothends.config.urls import addresses, parts_of
 from bothends.errors import ConfigError
 from bothends.system.runtime_dir import directory
 
-__all__ = ["WakeUp", "database_of", "notify"]
+__all__ = ["RelayWakeUpListener", "database_of", "notify"]
 
 RELAYS_MAX = 16
 """Largest number of relays of one database that are notified."""
@@ -103,11 +103,11 @@ def notify(database: str, runtime_dir: str | None = None) -> None:
         _send(path)
 
 
-class Readable(Protocol):
+class HasFileDescriptor(Protocol):
     def fileno(self) -> int: ...
 
 
-class WakeUp:
+class RelayWakeUpListener:
     """Receives notifications for one relay, through a socket in the runtime directory."""
 
     def __init__(self, database: str, runtime_dir: str | None = None) -> None:
@@ -125,7 +125,7 @@ class WakeUp:
         self._socket = receiver
         self._path = path
 
-    def wait(self, timeout_s: float, also: Sequence[Readable] = ()) -> bool:
+    def wait(self, timeout_s: float, also: Sequence[HasFileDescriptor] = ()) -> bool:
         """Waits for a notification, or until one of ``also`` can be read. Returns False if ``timeout_s`` ran out."""
         waits = also if self._socket is None else [self._socket, *also]
         if not waits:

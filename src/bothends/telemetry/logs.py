@@ -21,15 +21,15 @@ from functools import partialmethod
 from typing import Any, TextIO
 
 from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
-from bothends.core.terminal import inert
+from bothends.core.terminal import escape_for_terminal
 from bothends.errors import hint
 
 __all__ = [
-    "EventLogger",
+    "StructuredLogger",
     "JsonFormatter",
     "MessageFields",
-    "TextFormatter",
-    "about",
+    "TextLogFormatter",
+    "LogFieldsContext",
     "get",
     "importing",
     "mute",
@@ -47,10 +47,10 @@ _JSON = json.JSONEncoder(separators=(",", ":"))
 """Writes ASCII, since a key with a lone surrogate would make the line unprintable."""
 
 Fields = Mapping[str, object]
-_about: ContextVar[about | None] = ContextVar("bothends_log_about", default=None)
+_about: ContextVar[LogFieldsContext | None] = ContextVar("bothends_log_about", default=None)
 
 
-class EventLogger:
+class StructuredLogger:
     """Writes structured log lines: ``log.warning("run_failed", consumer="shop.stock", error=error)``. Fields that are None are
     left out.
 
@@ -85,12 +85,12 @@ class EventLogger:
     critical = partialmethod(_write, logging.CRITICAL)
 
 
-def get(name: str = "") -> EventLogger:
+def get(name: str = "") -> StructuredLogger:
     """Returns the ``StructuredLogger`` for the logger ``bothends.<name>``, or for ``bothends`` without a name."""
-    return EventLogger(f"bothends.{name}" if name else "bothends")
+    return StructuredLogger(f"bothends.{name}" if name else "bothends")
 
 
-class about:
+class LogFieldsContext:
     """A context manager that adds fields to every log line which this thread or task writes within the block. ``hide`` redacts
     the texts of these lines. It is a class because it surrounds each run of a handler, and a generator would be slower."""
 
@@ -105,7 +105,7 @@ class about:
         _about.reset(self._token)
 
 
-class _Muted(logging.Filter):
+class _ThreadNameLogFilter(logging.Filter):
     """Drops the log records of threads whose names begin with the filter's name."""
 
     def filter(self, record: logging.LogRecord) -> bool:
@@ -117,8 +117,10 @@ def mute(package: str, threads: str) -> None:
     ``outages`` reports their connection errors. Lines from the application's own use of the library stay."""
     for name in list(logging.root.manager.loggerDict):
         logger = logging.getLogger(name)
-        if name.partition(".")[0] == package and not any(isinstance(log_filter, _Muted) for log_filter in logger.filters):
-            logger.addFilter(_Muted(threads))
+        if name.partition(".")[0] == package and not any(
+            isinstance(log_filter, _ThreadNameLogFilter) for log_filter in logger.filters
+        ):
+            logger.addFilter(_ThreadNameLogFilter(threads))
 
 
 class MessageFields(logging.Filter):
@@ -178,9 +180,9 @@ def setup(format: str = "auto", level: str = "info", stream: TextIO | None = Non
     """
     stream = sys.stderr if stream is None else stream
     as_json = format == "json" or (format == "auto" and not stream.isatty())
-    handler = _Quiet(stream)
+    handler = _PipeSafeStreamHandler(stream)
     handler.addFilter(MessageFields())
-    handler.setFormatter(JsonFormatter(always) if as_json else TextFormatter(always))
+    handler.setFormatter(JsonFormatter(always) if as_json else TextLogFormatter(always))
     warnings.showwarning = _log_warning
     get().logger.setLevel(level.upper())
     _install(handler, max(logging.INFO, get().logger.level))
@@ -191,7 +193,9 @@ def importing() -> Iterator[None]:
     """Surrounds the import of the application, after ``setup``. The application's ``logging.basicConfig`` would do nothing
     while the root logger has a handler, so the handler of bothends is moved to ``logging.lastResort`` meanwhile."""
     root, last_resort = logging.getLogger(), logging.lastResort
-    handler = logging.lastResort = next(candidate for candidate in root.handlers if isinstance(candidate, _Quiet))
+    handler = logging.lastResort = next(
+        candidate for candidate in root.handlers if isinstance(candidate, _PipeSafeStreamHandler)
+    )
     level, own_level = root.level, get().logger.level
     root.removeHandler(handler)
     try:
@@ -206,10 +210,17 @@ def _install(handler: logging.Handler, level: int) -> None:
     """Makes ``handler`` the first handler of the root logger, so that its filter has redacted a record before the application's
     handlers get it."""
     root = logging.getLogger()
-    kept = [existing for existing in root.handlers if not isinstance(existing, _Quiet) and not _writes_to_console(existing)]
+    kept = [
+        existing
+        for existing in root.handlers
+        if not isinstance(existing, _PipeSafeStreamHandler) and not _writes_to_console(existing)
+    ]
     root.handlers[:] = [
         handler,
-        *(existing if isinstance(existing, _Forwarder) else _Forwarder(existing, root.level) for existing in kept),
+        *(
+            existing if isinstance(existing, _LogForwardingHandler) else _LogForwardingHandler(existing, root.level)
+            for existing in kept
+        ),
     ]
     root.setLevel(level)
 
@@ -224,7 +235,7 @@ def _writes_to_console(handler: logging.Handler) -> bool:
         return False
 
 
-class _Forwarder(logging.Handler):
+class _LogForwardingHandler(logging.Handler):
     """Passes records to a root handler of the application, as if the root logger still had the application's level.
 
     A handler that sends mails gets no records of bothends: it would send one for each dead letter, while the worker waits.
@@ -265,7 +276,7 @@ def _log_warning(
     get("python").warning("python_warning", category=category.__name__, warning=str(message), where=f"{filename}:{lineno}")
 
 
-class _Quiet(logging.StreamHandler[TextIO]):
+class _PipeSafeStreamHandler(logging.StreamHandler[TextIO]):
     """A stream handler that ignores write errors, so that a closed pipe does not stop the process."""
 
     def handleError(self, record: logging.LogRecord) -> None:
@@ -336,7 +347,7 @@ class JsonFormatter(logging.Formatter):
         return _JSON.encode(_record_fields(record, self._always))
 
 
-class TextFormatter(JsonFormatter):
+class TextLogFormatter(JsonFormatter):
     """Formats a line as ``at level event key=value ...``, with a traceback on the lines below."""
 
     def format(self, record: logging.LogRecord) -> str:
@@ -344,7 +355,7 @@ class TextFormatter(JsonFormatter):
         trace = line.pop("traceback", None)
         head = f"{line.pop('at')} {str(line.pop('level')).ljust(7)} {one_line(str(line.pop('event')))}"
         tail = "".join(f" {name}={_quoted(value)}" for name, value in line.items())
-        return inert(head + tail + (f"\n{trace}" if trace else ""))
+        return escape_for_terminal(head + tail + (f"\n{trace}" if trace else ""))
 
 
 def one_line(text: str) -> str:

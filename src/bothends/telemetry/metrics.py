@@ -12,7 +12,7 @@ from itertools import accumulate
 from types import ModuleType
 from typing import TYPE_CHECKING, NamedTuple
 
-from bothends.core.terminal import inert
+from bothends.core.terminal import escape_for_terminal
 from bothends.errors import MissingExtra
 
 if TYPE_CHECKING:
@@ -26,9 +26,9 @@ __all__ = [
     "OTHER",
     "TASKS_MAX",
     "TOPICS_MAX",
-    "Collector",
+    "PrometheusCollector",
     "Series",
-    "Tally",
+    "MetricsAccumulator",
     "Values",
     "client",
     "text",
@@ -51,95 +51,123 @@ Values = Mapping[Series, Sequence[float]]
 """One number per series. A histogram has the count of each bucket, the count above the last bucket, and the sum."""
 
 
-class Metric(NamedTuple):
+class MetricDefinition(NamedTuple):
     kind: str
     labels: str
     help: str
 
 
 OF_PROCESSES = {
-    "relay_published_total": Metric(
+    "relay_published_total": MetricDefinition(
         "counter", "destination outcome", "Events by topic: published, rejected (each refusal by the broker) or dead."
     ),
-    "messages_total": Metric(
+    "messages_total": MetricDefinition(
         "counter", "consumer outcome", "Deliveries and retries: processed, parked, dead, duplicate, conflict or ignored."
     ),
-    "handler_attempts_total": Metric("counter", "consumer outcome", "Attempts as the retry policy counts them: ok or error."),
-    "inbox_duplicates_total": Metric("counter", "consumer", "Duplicates that the inbox kept from the handlers."),
-    "handler_duration_seconds": Metric(
+    "handler_attempts_total": MetricDefinition(
+        "counter", "consumer outcome", "Attempts as the retry policy counts them: ok or error."
+    ),
+    "inbox_duplicates_total": MetricDefinition("counter", "consumer", "Duplicates that the inbox kept from the handlers."),
+    "handler_duration_seconds": MetricDefinition(
         "histogram", "consumer handler outcome", "Calls of a handler, including repeats after a rollback: ok or error."
     ),
-    "task_duration_seconds": Metric(
+    "task_duration_seconds": MetricDefinition(
         "histogram", "consumer task outcome", "Those calls of a handler that run a Django task, by the task: ok or error."
     ),
-    "delivery_latency_seconds": Metric(
+    "delivery_latency_seconds": MetricDefinition(
         "histogram", "consumer", "From the event's time to its handler's commit, including delays, retries and redrives."
     ),
-    "process_restarts_total": Metric("counter", "child", "Child processes that died or could not be started."),
-    "process_live": Metric("gauge", "", "1 if /livez answers 200."),
-    "process_ready": Metric("gauge", "", "1 if /readyz answers 200."),
+    "process_restarts_total": MetricDefinition("counter", "child", "Child processes that died or could not be started."),
+    "process_live": MetricDefinition("gauge", "", "1 if /livez answers 200."),
+    "process_ready": MetricDefinition("gauge", "", "1 if /readyz answers 200."),
 }
 OF_DATABASES = {
-    "database_up": Metric("gauge", "outbox", "1 if the database could be read. If not, its other gauges are left out."),
-    "broker_up": Metric("gauge", "consumer", "1 if the broker reported the lag. If not, lag and work are left out."),
-    "relays_alive": Metric("gauge", "outbox", "Relays with a lease."),
-    "outbox_pending": Metric("gauge", "outbox", "Events that are due and not yet published."),
-    "outbox_topic_pending": Metric("gauge", "outbox destination", "Waiting events by topic, for topics that have any."),
-    "outbox_oldest_age_seconds": Metric("gauge", "outbox", "Age of the oldest waiting event."),
-    "outbox_drain_seconds": Metric("gauge", "outbox", "Time until no event waits, at the current rates; +Inf for never."),
-    "outbox_delayed": Metric("gauge", "outbox", "Events that wait for their delivery time."),
-    "outbox_timers": Metric("gauge", "outbox", "Named timers that wait, counted up to 10,000."),
-    "outbox_timers_due": Metric("gauge", "outbox", "Those of them that are due, and have not fired yet."),
-    "outbox_dead": Metric("gauge", "outbox", "Events that relays have given up."),
-    "outbox_troubles": Metric("gauge", "outbox", "Above 0 if a relay has stopped with an error, or cannot use the broker."),
-    "outbox_retained_bytes": Metric("gauge", "outbox", "Write-ahead log that the relays' slots hold back."),
-    "consumer_info": Metric("gauge", "consumer owner runbook", "Always 1. Join it to send alerts to the owner."),
-    "consumer_alive": Metric("gauge", "consumer", "1 if a worker is alive."),
-    "consumer_troubles": Metric("gauge", "consumer", "Above 0 if workers have stopped, crash, are stuck, or lack a topic."),
-    "consumer_paused": Metric("gauge", "consumer", "1 if an operator has paused the consumer."),
-    "consumer_lag": Metric("gauge", "consumer", "Messages at the broker that the consumer has not yet finished."),
-    "consumer_drain_seconds": Metric("gauge", "consumer", "Time to handle the lag at the current rate; +Inf for never."),
-    "consumer_work": Metric(
+    "database_up": MetricDefinition(
+        "gauge", "outbox", "1 if the database could be read. If not, its other gauges are left out."
+    ),
+    "broker_up": MetricDefinition("gauge", "consumer", "1 if the broker reported the lag. If not, lag and work are left out."),
+    "relays_alive": MetricDefinition("gauge", "outbox", "Relays with a lease."),
+    "outbox_pending": MetricDefinition("gauge", "outbox", "Events that are due and not yet published."),
+    "outbox_topic_pending": MetricDefinition(
+        "gauge", "outbox destination", "Waiting events by topic, for topics that have any."
+    ),
+    "outbox_oldest_age_seconds": MetricDefinition("gauge", "outbox", "Age of the oldest waiting event."),
+    "outbox_drain_seconds": MetricDefinition(
+        "gauge", "outbox", "Time until no event waits, at the current rates; +Inf for never."
+    ),
+    "outbox_delayed": MetricDefinition("gauge", "outbox", "Events that wait for their delivery time."),
+    "outbox_timers": MetricDefinition("gauge", "outbox", "Named timers that wait, counted up to 10,000."),
+    "outbox_timers_due": MetricDefinition("gauge", "outbox", "Those of them that are due, and have not fired yet."),
+    "outbox_dead": MetricDefinition("gauge", "outbox", "Events that relays have given up."),
+    "outbox_troubles": MetricDefinition(
+        "gauge", "outbox", "Above 0 if a relay has stopped with an error, or cannot use the broker."
+    ),
+    "outbox_retained_bytes": MetricDefinition("gauge", "outbox", "Write-ahead log that the relays' slots hold back."),
+    "consumer_info": MetricDefinition("gauge", "consumer owner runbook", "Always 1. Join it to send alerts to the owner."),
+    "consumer_alive": MetricDefinition("gauge", "consumer", "1 if a worker is alive."),
+    "consumer_troubles": MetricDefinition(
+        "gauge", "consumer", "Above 0 if workers have stopped, crash, are stuck, or lack a topic."
+    ),
+    "consumer_paused": MetricDefinition("gauge", "consumer", "1 if an operator has paused the consumer."),
+    "consumer_lag": MetricDefinition("gauge", "consumer", "Messages at the broker that the consumer has not yet finished."),
+    "consumer_drain_seconds": MetricDefinition(
+        "gauge", "consumer", "Time to handle the lag at the current rate; +Inf for never."
+    ),
+    "consumer_work": MetricDefinition(
         "gauge", "consumer", "For autoscalers: messages that wait, run, or are due within two minutes. 0 while paused."
     ),
-    "consumer_useful_workers": Metric(
+    "consumer_useful_workers": MetricDefinition(
         "gauge", "consumer", "For autoscalers: how many workers can share that work (partitions with lag, and due keys)."
     ),
-    "parked_messages": Metric("gauge", "consumer", "Messages that wait for a retry, or behind another one of their key."),
-    "parked_keys": Metric("gauge", "consumer", "Keys of those messages, and keys that are held."),
-    "waiting_messages": Metric("gauge", "consumer", "Messages that wait at no attempt, as for a limit. They are not `parked`."),
-    "limit_waiting_keys": Metric("gauge", "consumer limit", "Keys that wait for a limit. Left out while none does."),
-    "limit_oldest_age_seconds": Metric("gauge", "consumer limit", "How long the first message has waited for that limit."),
-    "parked_oldest_age_seconds": Metric("gauge", "consumer", "The longest time that a parked key has waited."),
-    "parked_full": Metric("gauge", "consumer", "1 if the consumer takes in nothing new, because too much is parked."),
-    "outage_age_seconds": Metric(
+    "parked_messages": MetricDefinition(
+        "gauge", "consumer", "Messages that wait for a retry, or behind another one of their key."
+    ),
+    "parked_keys": MetricDefinition("gauge", "consumer", "Keys of those messages, and keys that are held."),
+    "waiting_messages": MetricDefinition(
+        "gauge", "consumer", "Messages that wait at no attempt, as for a limit. They are not `parked`."
+    ),
+    "limit_waiting_keys": MetricDefinition("gauge", "consumer limit", "Keys that wait for a limit. Left out while none does."),
+    "limit_oldest_age_seconds": MetricDefinition(
+        "gauge", "consumer limit", "How long the first message has waited for that limit."
+    ),
+    "parked_oldest_age_seconds": MetricDefinition("gauge", "consumer", "The longest time that a parked key has waited."),
+    "parked_full": MetricDefinition("gauge", "consumer", "1 if the consumer takes in nothing new, because too much is parked."),
+    "outage_age_seconds": MetricDefinition(
         "gauge", "consumer name system", "How long a handler or task has waited for an unavailable system. Left out if none."
     ),
-    "held_keys": Metric("gauge", "consumer", "Keys that are held behind a dead letter."),
-    "dead_letters": Metric("gauge", "consumer reason", "Open dead letters, by the reason of their cause."),
-    "dead_letters_on_hold": Metric("gauge", "consumer", "Open dead letters whose cause an operator has put on hold."),
-    "alerts_firing": Metric("gauge", "kind where", "Alerts of `bothends metrics --port` that have not ended."),
-    "alerts_unsent": Metric("gauge", "", "Alerts that have not yet reached their webhook."),
-    "dead_letter_causes": Metric("gauge", "consumer", "Different fingerprints among the open dead letters."),
-    "dead_letter_oldest_age_seconds": Metric("gauge", "consumer", "Age of the oldest open dead letter that is not on hold."),
-    "sagas_open": Metric("gauge", "consumer", "Instances of a saga that a message can still change, up to 10,000."),
-    "sagas_overdue": Metric("gauge", "consumer", "Instances whose deadline was due five minutes ago, and has had no effect."),
-    "sagas_stuck": Metric("gauge", "consumer", "Instances that need a person for another reason."),
-    "consumer_verified": Metric("gauge", "consumer", "1 if manifests come for all its topics and for its latest sources."),
-    "events_missing": Metric("gauge", "consumer", "Published events that never arrived. Left out until a manifest has come."),
-    "manifests_missing": Metric("gauge", "consumer", "Manifests that never arrived. Left out until one has come."),
-    "verified_age_seconds": Metric(
+    "held_keys": MetricDefinition("gauge", "consumer", "Keys that are held behind a dead letter."),
+    "dead_letters": MetricDefinition("gauge", "consumer reason", "Open dead letters, by the reason of their cause."),
+    "dead_letters_on_hold": MetricDefinition("gauge", "consumer", "Open dead letters whose cause an operator has put on hold."),
+    "alerts_firing": MetricDefinition("gauge", "kind where", "Alerts of `bothends metrics --port` that have not ended."),
+    "alerts_unsent": MetricDefinition("gauge", "", "Alerts that have not yet reached their webhook."),
+    "dead_letter_causes": MetricDefinition("gauge", "consumer", "Different fingerprints among the open dead letters."),
+    "dead_letter_oldest_age_seconds": MetricDefinition(
+        "gauge", "consumer", "Age of the oldest open dead letter that is not on hold."
+    ),
+    "sagas_open": MetricDefinition("gauge", "consumer", "Instances of a saga that a message can still change, up to 10,000."),
+    "sagas_overdue": MetricDefinition(
+        "gauge", "consumer", "Instances whose deadline was due five minutes ago, and has had no effect."
+    ),
+    "sagas_stuck": MetricDefinition("gauge", "consumer", "Instances that need a person for another reason."),
+    "consumer_verified": MetricDefinition(
+        "gauge", "consumer", "1 if manifests come for all its topics and for its latest sources."
+    ),
+    "events_missing": MetricDefinition(
+        "gauge", "consumer", "Published events that never arrived. Left out until a manifest has come."
+    ),
+    "manifests_missing": MetricDefinition("gauge", "consumer", "Manifests that never arrived. Left out until one has come."),
+    "verified_age_seconds": MetricDefinition(
         "gauge", "consumer", "Age of the time up to which all its sources are verified. Lag and missing events let it grow."
     ),
-    "verification_stalled": Metric(
+    "verification_stalled": MetricDefinition(
         "gauge", "consumer", "Above 0 if, while a worker lives, no manifest has come or none was compared for ten minutes."
     ),
-    "job_late_seconds": Metric("gauge", "consumer", "How long ago a scheduled job's next run should have begun."),
+    "job_late_seconds": MetricDefinition("gauge", "consumer", "How long ago a scheduled job's next run should have begun."),
 }
 _ALL = OF_PROCESSES | OF_DATABASES
 
 
-class Tally:
+class MetricsAccumulator:
     """Adds up counters and histograms, from any thread."""
 
     def __init__(self) -> None:
@@ -175,7 +203,7 @@ def client() -> ModuleType:
     return prometheus_client
 
 
-class Collector:
+class PrometheusCollector:
     """A collector for a registry of ``prometheus-client``. Calls ``read`` at each scrape."""
 
     def __init__(self, read: Callable[[], Values]) -> None:
@@ -189,7 +217,7 @@ class Collector:
             if name not in families:
                 families[name] = client().Metric(name.removesuffix("_total"), metric.help, metric.kind)
             add = families[name].add_sample
-            labels = dict(zip(metric.labels.split(), map(inert, label_values), strict=True))
+            labels = dict(zip(metric.labels.split(), map(escape_for_terminal, label_values), strict=True))
             if metric.kind != "histogram":
                 add(name, labels, numbers[0])
                 continue
@@ -202,4 +230,4 @@ class Collector:
 
 def text(values: Values) -> str:
     """Returns the values in Prometheus' text format."""
-    return str(client().generate_latest(Collector(lambda: values)).decode())
+    return str(client().generate_latest(PrometheusCollector(lambda: values)).decode())

@@ -30,7 +30,7 @@ _log = logs.get("outages")
 
 
 @dataclass(slots=True)
-class _Outage:
+class _ServerOutageState:
     began_at: float
     told_at: float
     told: bool = False
@@ -42,7 +42,7 @@ class _Outage:
     """Relays and consumers that cannot use the server, and the time of their last try. Empty: the outage is over."""
 
 
-_outages: dict[str, _Outage] = {}
+_outages: dict[str, _ServerOutageState] = {}
 _lock = threading.Lock()
 
 
@@ -59,7 +59,7 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
         if outage is None:
             if len(_outages) >= _SERVERS_MAX:
                 _outages.clear()
-            outage = _outages[url] = _Outage(now, now - APART_S)
+            outage = _outages[url] = _ServerOutageState(now, now - APART_S)
         if not outage.failing:
             outage.began_at = now
             outage.failures = 0

@@ -23,7 +23,7 @@ Problems = Callable[[], Sequence[str]]
 _log = logs.get("metrics")
 
 
-class _Server(socketserver.ThreadingTCPServer):
+class _MetricsHttpServer(socketserver.ThreadingTCPServer):
     allow_reuse_address = daemon_threads = True
     request_queue_size = CLIENTS_MAX
 
@@ -32,7 +32,7 @@ class _Server(socketserver.ThreadingTCPServer):
         self.metrics = metrics
         self.probes = probes
         self._clients: list[socket.socket] = []
-        super().__init__((host, port), _Request)
+        super().__init__((host, port), _MetricsRequestHandler)
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Accepts a connection, and closes the oldest one if there are too many. If the newest were refused instead, idle
@@ -52,8 +52,8 @@ class _Server(socketserver.ThreadingTCPServer):
             _log.error("metrics_not_served", exc_info=error)
 
 
-class _Request(BaseHTTPRequestHandler):
-    server: _Server
+class _MetricsRequestHandler(BaseHTTPRequestHandler):
+    server: _MetricsHttpServer
     timeout = 10
     server_version, sys_version = "bothends", ""
 
@@ -89,7 +89,7 @@ def serving(host: str, port: int, metrics: Callable[[], str], dead: Problems = l
     ``unready`` return the reasons why ``/livez`` and ``/readyz`` must fail."""
     client()
     try:
-        server = _Server(host or "127.0.0.1", port, metrics, {"/livez": dead, "/readyz": unready})
+        server = _MetricsHttpServer(host or "127.0.0.1", port, metrics, {"/livez": dead, "/readyz": unready})
     except OSError as error:
         raise ConfigError(
             f"metrics cannot be served on port {port} of {host}: {error.strerror}; "

@@ -10,9 +10,9 @@ from contextvars import copy_context
 from typing import Any, NamedTuple
 
 from bothends.telemetry import logs
-from bothends.telemetry.sentry_redaction import Hiding
+from bothends.telemetry.sentry_redaction import SentryEventRedactor
 
-__all__ = ["Scopes", "Sentry", "active", "flush", "guarded"]
+__all__ = ["SentryScopes", "SentryReporter", "active", "flush", "guarded"]
 
 _log = logs.get("sentry")
 _TAGS = ("consumer", "type", "task")
@@ -23,7 +23,7 @@ _HOOKS = ("before_send", "before_send_transaction", "before_send_log", "before_s
 stack is not attached yet."""
 
 
-def active() -> Sentry | None:
+def active() -> SentryReporter | None:
     """Returns a ``SentryReporter`` if the application has initialised Sentry, otherwise None. Adds the hooks of bothends to a
     client that lacks them. Called for every handler run."""
     if (sdk := sys.modules.get("sentry_sdk")) is None:
@@ -33,14 +33,14 @@ def active() -> Sentry | None:
         return None
     options = client.options
     for name in _HOOKS:
-        if not isinstance(application_hook := options.get(name), _Hook):
+        if not isinstance(application_hook := options.get(name), _SentryBeforeSendHook):
             experiments = options.get("_experiments") or {}  # older SDK releases look for new hooks here
             application_hook = application_hook or experiments.get(name)
-            options[name] = hook = _Hook(
+            options[name] = hook = _SentryBeforeSendHook(
                 sdk, _never_dropping(application_hook) if application_hook and name == "before_send_span" else application_hook
             )
             options["_experiments"] = experiments | {name: hook}
-    return Sentry(sdk)
+    return SentryReporter(sdk)
 
 
 def flush() -> None:
@@ -50,7 +50,7 @@ def flush() -> None:
             sentry.sdk.flush()
 
 
-class Scopes(NamedTuple):
+class SentryScopes(NamedTuple):
     """The Sentry scopes and the transaction name of one handler run."""
 
     isolation: Any
@@ -58,12 +58,12 @@ class Scopes(NamedTuple):
     name: str
 
 
-class Sentry(NamedTuple):
+class SentryReporter(NamedTuple):
     """Creates Sentry scopes for handler runs and reports dead letters, through the application's ``sentry_sdk`` module."""
 
     sdk: Any
 
-    def scopes(self, name: str, fields: Mapping[str, object], hiding: Hiding | None) -> Scopes:
+    def scopes(self, name: str, fields: Mapping[str, object], hiding: SentryEventRedactor | None) -> SentryScopes:
         """Returns new Sentry scopes for one run. They inherit what the application has set at its start, except for
         breadcrumbs."""
         isolation = self.sdk.Scope.get_isolation_scope().fork()
@@ -76,15 +76,15 @@ class Sentry(NamedTuple):
         isolation.set_context("bothends", known)
         for tag in known.keys() & _TAGS:
             isolation.set_tag(f"bothends.{tag}", known[tag])
-        isolation.add_event_processor(_Run(hiding))
-        return Scopes(isolation, current, name)
+        isolation.add_event_processor(_SentryEventProcessor(hiding))
+        return SentryScopes(isolation, current, name)
 
-    def enter(self, scopes: Scopes) -> None:
+    def enter(self, scopes: SentryScopes) -> None:
         """Makes ``scopes`` the Sentry scopes of the current ``contextvars`` context. The previous scopes are not restored."""
         self.sdk.Scope.set_isolation_scope(scopes.isolation)
         self.sdk.Scope.set_current_scope(scopes.current)
 
-    def dead(self, scopes: Scopes, reason: str, error: BaseException | str, group: str) -> None:
+    def dead(self, scopes: SentryScopes, reason: str, error: BaseException | str, group: str) -> None:
         """Reports a dead letter to Sentry. Reports without a traceback are grouped into one issue if they have the same
         ``group``."""
         context = copy_context()
@@ -113,17 +113,17 @@ def guarded() -> Iterator[None]:
         _log.warning("sentry_failed", error=type(error).__name__, effect="Sentry may lack an event, or a run's scope")
 
 
-class _Run(NamedTuple):
+class _SentryEventProcessor(NamedTuple):
     """The Sentry event processor of one handler run. It carries the run's redactor and, unlike a context variable, also reaches
     the threads that the handler starts."""
 
-    hiding: Hiding | None
+    hiding: SentryEventRedactor | None
 
     def __call__(self, event: dict[str, Any], hint: object) -> dict[str, Any] | None:
         return None if event.get("logger") in _TASK_LOGGERS else event  # Django logs each failed attempt, the last one too
 
 
-class _Hook(NamedTuple):
+class _SentryBeforeSendHook(NamedTuple):
     """A Sentry ``before_send`` hook that runs after the application's own hook. It redacts the item, and drops log lines about
     dead letters. Sentry drops an event if this raises an error."""
 
@@ -141,7 +141,7 @@ class _Hook(NamedTuple):
             if _is_ours(frame.get("module")):
                 frame.pop("vars", None)
         for run in self.sdk.Scope.get_isolation_scope()._event_processors:
-            if isinstance(run, _Run) and run.hiding is not None:
+            if isinstance(run, _SentryEventProcessor) and run.hiding is not None:
                 item = run.hiding.shown(item, hint)
         return item
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from bothends.core.redaction import HIDDEN, SEARCHED_MAX, Redactor
 
-__all__ = ["Hiding"]
+__all__ = ["SentryEventRedactor"]
 
 _DEPTH_MAX = 20
 _CUT_MIN = 30
@@ -34,7 +34,7 @@ _TOKEN = re.compile(rf"""(?P<name>\b\w++)=|['"](?P<key>[\w.-]++)['"]: ?|{_TEXT}|
 Path = tuple[str, ...]
 
 
-class Hiding:
+class SentryEventRedactor:
     """Redacts the data that Sentry sends for one handler run. ``hide`` redacts a text that may quote the run's messages."""
 
     def __init__(self, redactor: Redactor, hide: Callable[[str], str]) -> None:

@@ -14,12 +14,12 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from bothends.codecs.cloudevents import carrier_of
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.consuming import Failure, describe_error, plain, traceback_of
+from bothends.core.consuming import FailureDecision, describe_error, plain, traceback_of
 from bothends.core.message_names import task_from, task_of
 from bothends.message import Message
 from bothends.telemetry import logs
 
-__all__ = ["Span", "Spans", "spans_of"]
+__all__ = ["Span", "SpanRecorder", "spans_of"]
 
 _W3C = TraceContextTextMapPropagator()
 _KINDS = {"create": SpanKind.PRODUCER, "send": SpanKind.CLIENT, "process": SpanKind.CONSUMER, "settle": SpanKind.CLIENT}
@@ -32,16 +32,16 @@ _WARN_AGAIN_S = 60.0
 _log = logs.get("traces")
 
 
-def spans_of(provider: trace.TracerProvider) -> Spans | None:
+def spans_of(provider: trace.TracerProvider) -> SpanRecorder | None:
     """Returns a ``SpanRecorder`` for the tracer provider, or None if the provider records nothing: there is no SDK, or
     ``OTEL_SDK_DISABLED`` is set."""
     if isinstance(provider, trace.ProxyTracerProvider):
         return None
     tracer = provider.get_tracer("bothends")
-    return None if isinstance(tracer, trace.NoOpTracer) else Spans(tracer)
+    return None if isinstance(tracer, trace.NoOpTracer) else SpanRecorder(tracer)
 
 
-class Spans:
+class SpanRecorder:
     """Records OpenTelemetry spans for adding, sending and handling events. An error in the application's sampler loses only the
     span, never the event."""
 
@@ -133,7 +133,7 @@ class Spans:
         parent = trace.get_current_span().get_span_context()
         return _current(self._begin("once", parent, SpanKind.INTERNAL, {"bothends.effect": plain(name)}))
 
-    def set_aside(self, consumer: str, message: Message, operation: str, failure: Failure | None) -> None:
+    def set_aside(self, consumer: str, message: Message, operation: str, failure: FailureDecision | None) -> None:
         """Records that a message was parked or became a dead letter, also if no handler has run."""
         span = self._start(
             operation,

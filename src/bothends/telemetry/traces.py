@@ -10,16 +10,16 @@ from bothends.codecs.cloudevents import carrier_of
 
 if TYPE_CHECKING:
     from bothends.message import Message
-    from bothends.telemetry.spans import Spans
+    from bothends.telemetry.spans import SpanRecorder
 
 __all__ = ["active", "log_fields", "trace_id"]
 
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
-_known: tuple[object, Spans | None] = (None, None)
+_known: tuple[object, SpanRecorder | None] = (None, None)
 """The tracer provider that was seen last, and its ``SpanRecorder``."""
 
 
-def active() -> Spans | None:
+def active() -> SpanRecorder | None:
     """Returns the ``SpanRecorder`` if the application has set a tracer provider, otherwise None. Called for every event."""
     global _known
     if (api := sys.modules.get("opentelemetry.trace")) is None:

@@ -6,39 +6,39 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from bothends.asking.caller import Caller
-from bothends.asking.request import Request
-from bothends.codecs.requests import Reply
+from bothends.asking.caller import RequestReplyClient
+from bothends.asking.request import PendingRequest
+from bothends.codecs.requests import EncodedReply
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.common.requests import ended_requests
 from bothends.testing.clock import VirtualClock
-from bothends.testing.databases import StageDatabase
+from bothends.testing.databases import HarnessDatabase
 from bothends.testing.patches import replacing
 
-__all__ = ["RefusingCaller", "SettlingCaller", "asking_through"]
+__all__ = ["RefusingRequestCaller", "HarnessRequestCaller", "asking_through"]
 
 
 @contextmanager
-def asking_through(service: Service, caller: Caller) -> Iterator[None]:
+def asking_through(service: Service, caller: RequestReplyClient) -> Iterator[None]:
     """Makes ``service.ask`` send its requests through ``caller`` until the end of the block."""
     with replacing() as put:
         put(service, "caller", caller)
         yield
 
 
-class RefusingCaller:
+class RefusingRequestCaller:
     """Makes ``Service.ask`` raise ``ConfigError`` in tests that have no receiver, so it never reaches the service's real
     database."""
 
-    def ask(self, request: Request) -> NoReturn:
+    def ask(self, request: PendingRequest) -> NoReturn:
         raise ConfigError("ask has no receiver in this kind of test; test it in a Harness, or replace the function that asks")
 
-    async def ask_async(self, request: Request) -> NoReturn:
+    async def ask_async(self, request: PendingRequest) -> NoReturn:
         self.ask(request)
 
 
-class SettlingCaller:
+class HarnessRequestCaller:
     """Implements ``Service.ask`` in a harness: sends the request, runs relays and workers until they are idle, and returns the
     reply.
 
@@ -47,7 +47,7 @@ class SettlingCaller:
 
     def __init__(
         self,
-        database: StageDatabase,
+        database: HarnessDatabase,
         clock: VirtualClock,
         settle: Callable[[], object],
         settle_async: Callable[[], Awaitable[object]],
@@ -57,20 +57,20 @@ class SettlingCaller:
         self._settle = settle
         self._settle_async = settle_async
 
-    def ask(self, request: Request) -> Any:
+    def ask(self, request: PendingRequest) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:
             self._settle()
         return self._answer(request, stored)
 
-    async def ask_async(self, request: Request) -> Any:
+    async def ask_async(self, request: PendingRequest) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:
             await self._settle_async()
         return self._answer(request, stored)
 
-    def _send(self, request: Request) -> Reply | None:
+    def _send(self, request: PendingRequest) -> EncodedReply | None:
         self._database.refuse_open_writers()
         return self._database.run(request.send(self._database.store, self._clock.forwarded_s))
 
-    def _answer(self, request: Request, stored: Reply | None) -> Any:
+    def _answer(self, request: PendingRequest, stored: EncodedReply | None) -> Any:
         ended = self._database.run(ended_requests(self._database.store.admin, request.source, [request.id]))
         return request.answer(stored or ended.get(request.id))

@@ -16,8 +16,8 @@ from types import MethodType
 from typing import Any
 
 from bothends.system import wakeup
-from bothends.testing.guard import Action, OutsideGuard, is_users
-from bothends.testing.leftovers import Job
+from bothends.testing.guard import SideEffectGuard, SideEffectKind, is_user_file
+from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.native import native_watched
 from bothends.testing.patches import Put, replacing
 
@@ -31,7 +31,7 @@ _EMIT = "publish with ctx.emit(event), which is written in the handler's transac
 
 
 @contextmanager
-def watched(guard: OutsideGuard) -> Iterator[None]:
+def watched(guard: SideEffectGuard) -> Iterator[None]:
     """Patches network clients to check with ``guard`` before they connect or send, until the end of the block. Nothing is
     refused until the guard is activated with ``up``."""
     with replacing() as put, native_watched(guard, put):
@@ -55,7 +55,7 @@ def _held(types: Set[type[Any]], objects: Collection[Any] = ()) -> Iterator[tupl
                 yield module, name, value
 
 
-def _watch_threads(guard: OutsideGuard, put: Put) -> None:
+def _watch_threads(guard: SideEffectGuard, put: Put) -> None:
     start = threading.Thread.start
     join = threading.Thread.join
     submit = ThreadPoolExecutor.submit
@@ -69,7 +69,7 @@ def _watch_threads(guard: OutsideGuard, put: Put) -> None:
         join(thread, timeout)
 
     def submitted(pool: ThreadPoolExecutor, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
-        guard.started(job := Job(function))
+        guard.started(job := AbortableThreadJob(function))
         job.future = submit(pool, job, *arguments, **options)
         return job.future
 
@@ -79,7 +79,7 @@ def _watch_threads(guard: OutsideGuard, put: Put) -> None:
     put(threading.Thread, "join", joined)
 
 
-def _watch_sockets(guard: OutsideGuard, put: Put) -> None:
+def _watch_sockets(guard: SideEffectGuard, put: Put) -> None:
     """Watches sends on connections that were opened before, for example in a client's pool."""
     import socket
 
@@ -126,7 +126,7 @@ def places(conninfo: str, **options: Any) -> set[str]:
     return {wakeup.postgresql_of(host, port, name) for host, port in zip(hosts, ports, strict=False)}
 
 
-def _watch_psycopg(guard: OutsideGuard, put: Put) -> None:
+def _watch_psycopg(guard: SideEffectGuard, put: Put) -> None:
     if not guard.psycopg:
         return
     try:
@@ -139,7 +139,7 @@ def _watch_psycopg(guard: OutsideGuard, put: Put) -> None:
         def connect(cls: Any, conninfo: str = "", **options: Any) -> Any:
             wanted = places(conninfo, **{name: value for name, value in options.items() if name not in PSYCOPG_OPTIONS})
             if guard.is_up() and not wanted <= known:
-                guard.refuse(Action.CALL, f"a connection to {sorted(wanted - known)[0]}", _RECORDED)
+                guard.refuse(SideEffectKind.CALL, f"a connection to {sorted(wanted - known)[0]}", _RECORDED)
             return plain(cls, conninfo, **options)
 
         return connect
@@ -165,7 +165,7 @@ def replace_connect(making: Mapping[Any, Callable[[Any], Any]], put: Put) -> Non
 # Kafka
 
 
-def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
+def _watch_kafka(guard: SideEffectGuard, put: Put) -> None:
     """Patches the librdkafka client classes so that the guard refuses new clients, and calls on clients that the user's modules
     already hold."""
     try:
@@ -182,7 +182,7 @@ def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
 
     def refuse() -> None:
         if guard.is_up():
-            guard.refuse(Action.CALL, "a Kafka client of the handler's own", _EMIT)
+            guard.refuse(SideEffectKind.CALL, "a Kafka client of the handler's own", _EMIT)
 
     def asking(plain: Any) -> Any:
         def make(client: Any, *arguments: Any, **options: Any) -> None:
@@ -191,7 +191,7 @@ def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
 
         return make
 
-    references = list(_held({*client_classes, *derived, _Opened}, client_classes))
+    references = list(_held({*client_classes, *derived, _GuardedKafkaClient}, client_classes))
     for subclass in derived:
         put(subclass, "__init__", asking(subclass.__init__))
     watched = {
@@ -201,16 +201,16 @@ def _watch_kafka(guard: OutsideGuard, put: Put) -> None:
     for module, name, value in references:
         if isinstance(value, type):
             put(module, name, watched[value])
-        elif is_users(getattr(module, "__file__", None) or "<"):
-            put(module, name, _Opened(value, refuse))
+        elif is_user_file(getattr(module, "__file__", None) or "<"):
+            put(module, name, _GuardedKafkaClient(value, refuse))
 
 
 def opened_client(value: object) -> object:
     """Returns the real Kafka client if ``value`` is a guard's proxy for it, otherwise None."""
-    return value._client if type(value) is _Opened else None
+    return value._client if type(value) is _GuardedKafkaClient else None
 
 
-class _Opened:
+class _GuardedKafkaClient:
     """Wraps a Kafka client that was created before the guard started, and checks with the guard before each method call."""
 
     def __init__(self, client: Any, refuse: Callable[[], None]) -> None:

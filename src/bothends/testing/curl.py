@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 import pycurl
 
-from bothends.testing.http_messages import Answer, Headers, head_of, parts_of
+from bothends.testing.http_messages import Answer, CaseInsensitiveHeaders, head_of, parts_of
 from bothends.testing.stand_ins import CallFailed, CallTimedOut
 
 __all__ = ["Curl"]
@@ -30,7 +30,7 @@ _AS_FUNCTION = {
 _BODY_MAX = 100_000_000
 
 
-class Server(Protocol):
+class FakeServerProtocol(Protocol):
     """A fake HTTP server that can answer an intercepted pycurl request."""
 
     def answer(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer: ...
@@ -40,7 +40,7 @@ class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
     """A pycurl handle that sends requests to the fake server that ``find`` returns. Without ``find`` it is an ordinary
     handle."""
 
-    find: ClassVar[Callable[[str, int], Server | None] | None] = None
+    find: ClassVar[Callable[[str, int], FakeServerProtocol | None] | None] = None
     """A function that returns the fake server for a host and port, or None."""
 
     def __init__(self) -> None:
@@ -93,11 +93,11 @@ class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
     def perform_rs(self) -> str:
         return self.perform_rb().decode()
 
-    def _ask(self, server: Server, path: str) -> None:
+    def _ask(self, server: FakeServerProtocol, path: str) -> None:
         options = self._options
         lines = [_text(line).partition(":") for line in options.get(pycurl.HTTPHEADER) or ()]
         default = [("content-type", "application/x-www-form-urlencoded")] if self._verb == "POST" else []
-        headers = Headers([*default, *((name, value.strip()) for name, _, value in lines)])
+        headers = CaseInsensitiveHeaders([*default, *((name, value.strip()) for name, _, value in lines)])
         try:
             answer = server.answer(_text(options.get(pycurl.CUSTOMREQUEST) or self._verb), path, headers, self._read_body())
         except CallFailed as error:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
     from sqlalchemy.orm import Session
 
-__all__ = ["StageDatabase", "memory_name", "memory_url"]
+__all__ = ["HarnessDatabase", "memory_name", "memory_url"]
 
 T = TypeVar("T")
 
@@ -37,7 +37,7 @@ def memory_url() -> str:
     return f"sqlite:///:memory:{memory_name()}"
 
 
-class StageDatabase:
+class HarnessDatabase:
     """A database that a test harness uses, identified by URL and schema. It is usable from ``open`` to ``close``; an in-memory
     database is deleted at ``close``."""
 

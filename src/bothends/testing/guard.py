@@ -25,19 +25,19 @@ from weakref import WeakSet
 
 from bothends.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
-from bothends.testing.leftovers import Job, end_pools
+from bothends.testing.leftovers import AbortableThreadJob, end_pools
 from bothends.testing.opened import path_of
 
 __all__ = [
     "GUARDS",
     "WRITING",
-    "Action",
-    "Attempt",
-    "OutsideGuard",
+    "SideEffectKind",
+    "RefusedSideEffect",
+    "SideEffectGuard",
     "OutsideRefused",
-    "Where",
+    "SourceLocation",
     "is_logging",
-    "is_users",
+    "is_user_file",
     "sqlite_file",
 ]
 
@@ -58,7 +58,7 @@ class OutsideRefused(ConnectionError):
     """Raised in code under test when it attempts a side effect outside the test, such as a network call."""
 
 
-class Action(enum.Enum):
+class SideEffectKind(enum.Enum):
     """The kind of side effect that the guard refused or reported."""
 
     CALL = "call"
@@ -84,7 +84,7 @@ _WAIT = "wait for it in the handler, or emit an event for work that may come lat
 
 
 @dataclass(frozen=True, slots=True)
-class Where:
+class SourceLocation:
     """A location in the user's source code: file, line number and function."""
 
     file: str
@@ -96,35 +96,35 @@ class Where:
 
 
 @dataclass(frozen=True, slots=True)
-class Attempt:
+class RefusedSideEffect:
     """A side effect that a handler attempted and the guard refused, with its source location and advice for the user."""
 
-    action: Action
+    action: SideEffectKind
     text: str
     """The action in words, such as ``a call to 10.0.0.7:25``."""
     advice: str
     consumer: str
-    where: Where | None
+    where: SourceLocation | None
 
 
-class _Guards:
+class _ActiveGuardHolder:
     """Holds the process's active guard. Python's audit hook cannot be removed, so all guards share a single hook."""
 
-    now: OutsideGuard | None = None
+    now: SideEffectGuard | None = None
     hooked = False
 
 
-GUARDS = _Guards()
+GUARDS = _ActiveGuardHolder()
 
 
-def is_users(file: str) -> bool:
+def is_user_file(file: str) -> bool:
     """Returns whether a source file belongs to the user, not to a library or this package."""
     if file.startswith(_PACKAGE):
         return file.startswith(_DEMO)
     return not file.startswith(("<", *_LIBRARIES)) and "/site-packages/" not in file and "/dist-packages/" not in file
 
 
-class OutsideGuard:
+class SideEffectGuard:
     """Blocks and records the side effects that code under test attempts outside the test: network calls, file writes,
     processes.
 
@@ -141,7 +141,7 @@ class OutsideGuard:
         *,
         reachable: Iterable[str] = (),
         psycopg: bool = True,
-        handling: Callable[[], tuple[str, Where | None]] = lambda: ("", None),
+        handling: Callable[[], tuple[str, SourceLocation | None]] = lambda: ("", None),
         strict: bool = False,
     ) -> None:
         self.databases = [normal_database(url) for url in databases]
@@ -158,7 +158,7 @@ class OutsideGuard:
         self.made: list[str] = []
         """The paths that ``tempfile`` has created for handlers in the user's directories. They live in the explorer's file
         overlay."""
-        self.attempts: dict[Attempt, None] = {}
+        self.attempts: dict[RefusedSideEffect, None] = {}
         self.unrelated: dict[str, None] = {}
         """Descriptions of refused actions by threads that no handler is known to use, such as a metrics exporter."""
         self.on_allowed: Callable[[str, tuple[object, ...]], None] | None = None
@@ -173,7 +173,9 @@ class OutsideGuard:
         self._indirect: WeakSet[threading.Thread] = WeakSet()
         """Threads that the standard library has started for a handler. The guard cannot tell whether they still have work."""
         self._joined: set[threading.Thread] = set()
-        self._running: list[tuple[int, list[tuple[threading.Thread | asyncio.Task[Any] | Job, Where]]]] = []
+        self._running: list[
+            tuple[int, list[tuple[threading.Thread | asyncio.Task[Any] | AbortableThreadJob, SourceLocation]]]
+        ] = []
         """The thread of each running handler, and the threads and tasks that it has started. Handlers can be nested."""
 
     @contextmanager
@@ -207,7 +209,7 @@ class OutsideGuard:
         handlers may be interleaved."""
         return max((n for n, (thread, _) in enumerate(self._running) if thread == threading.get_ident()), default=-1)
 
-    def refuse(self, action: Action, text: str, advice: str) -> NoReturn:
+    def refuse(self, action: SideEffectKind, text: str, advice: str) -> NoReturn:
         """Raises OutsideRefused, and records the action and the line that caused it."""
         if self.works_for_handlers():
             self.note(action, text, advice, _users_line())
@@ -215,10 +217,10 @@ class OutsideGuard:
             self.note_unrelated(text)
         raise OutsideRefused(f"{text} is refused in a test, where nothing stands in for it: {advice}")
 
-    def note(self, action: Action, text: str, advice: str, where: Where | None) -> None:
+    def note(self, action: SideEffectKind, text: str, advice: str, where: SourceLocation | None) -> None:
         consumer, handler = self.handling()
         if len(self.attempts) < _ATTEMPTS_MAX:
-            self.attempts.setdefault(Attempt(action, text, advice, consumer, where or handler))
+            self.attempts.setdefault(RefusedSideEffect(action, text, advice, consumer, where or handler))
 
     def note_unrelated(self, text: str) -> None:
         if len(self.unrelated) < _ATTEMPTS_MAX:
@@ -232,7 +234,7 @@ class OutsideGuard:
         """Returns whether handlers are responsible for what this thread does now. That includes older threads while they run
         the user's code or a job of a thread pool."""
         return self.is_own_thread() or any(
-            is_users(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames()
+            is_user_file(frame.f_code.co_filename) or _POOLS in frame.f_code.co_filename for frame in _frames()
         )
 
     # Checks called by the audit hook
@@ -242,7 +244,7 @@ class OutsideGuard:
         name = host.decode("ascii", "replace") if isinstance(host, bytes) else str(host)
         place = f"{name}:{port}" if port is not None else name
         if not self.is_reachable(name, port):
-            self.refuse(Action.CALL, f"a call to {place}", _STAND_IN.format(place=place))
+            self.refuse(SideEffectKind.CALL, f"a call to {place}", _STAND_IN.format(place=place))
 
     def look_up(self, host: Any, port: Any) -> None:
         """Refuses a DNS lookup, the first step of a connection, unless the host is allowed."""
@@ -284,7 +286,7 @@ class OutsideGuard:
         name = os.path.realpath(os.fsdecode(path))
         if not (name.startswith(("/dev/", "/proc/")) or self.is_temporary(name) or _is_bytecode(name) or is_logging()):
             kind = "folder" if os.path.isdir(name) else "file"
-            self.refuse(Action.WRITE, f"a change of the {kind} {os.fsdecode(path)}", _RECORDED)
+            self.refuse(SideEffectKind.WRITE, f"a change of the {kind} {os.fsdecode(path)}", _RECORDED)
 
     def temporary(self, path: Any) -> None:
         """Allows writes to a path that ``tempfile`` has created, since only this process uses it. In the explorer, a handler's
@@ -305,7 +307,7 @@ class OutsideGuard:
         if path in ("", ":memory:") or "mode=memory" in name or "mode=ro" in name:
             return
         if os.path.realpath(path) not in self._files:
-            self.refuse(Action.WRITE, f"a connection to another SQLite database, {path},", _OTHER_DATABASE)
+            self.refuse(SideEffectKind.WRITE, f"a connection to another SQLite database, {path},", _OTHER_DATABASE)
 
     # Tracking a handler and the threads and tasks that it starts
 
@@ -324,39 +326,43 @@ class OutsideGuard:
             if isinstance(spawned, threading.Thread):
                 if spawned not in self._joined:
                     if spawned in self._indirect:
-                        self.note(Action.LASTS, "threads that Python starts for this line", "", where)
+                        self.note(SideEffectKind.LASTS, "threads that Python starts for this line", "", where)
                     else:
                         self.note_left(spawned, where)
                     if self.strict and isinstance(spawned, threading.Timer):
                         spawned.cancel()
                     spawned.join(_JOIN_S)
                 self._joined.discard(spawned)
-                if isinstance(spawned.run, Job):
+                if isinstance(spawned.run, AbortableThreadJob):
                     spawned.run.end()
-            elif isinstance(spawned, Job):
+            elif isinstance(spawned, AbortableThreadJob):
                 if spawned.future is not None and not spawned.future.done():
                     if not self.is_disturbed:
                         self.note_left(spawned, where)
                     spawned.end(_JOIN_S)
             elif not spawned.done():
-                self.note(Action.LEFT, f"the task {getattr(spawned.get_coro(), '__qualname__', '')}", _WAIT, where)
+                self.note(SideEffectKind.LEFT, f"the task {getattr(spawned.get_coro(), '__qualname__', '')}", _WAIT, where)
                 spawned.cancel()
         self.collect()
 
-    def note_left(self, spawned: threading.Thread | Job, where: Where) -> None:
-        text = f"{spawned.name} in a thread pool" if isinstance(spawned, Job) else f"the thread {_NUMBER.sub('', spawned.name)}"
-        self.note(Action.LEFT, text, _WAIT, where)
+    def note_left(self, spawned: threading.Thread | AbortableThreadJob, where: SourceLocation) -> None:
+        text = (
+            f"{spawned.name} in a thread pool"
+            if isinstance(spawned, AbortableThreadJob)
+            else f"the thread {_NUMBER.sub('', spawned.name)}"
+        )
+        self.note(SideEffectKind.LEFT, text, _WAIT, where)
 
-    def started(self, spawned: threading.Thread | asyncio.Task[Any] | Job) -> None:
+    def started(self, spawned: threading.Thread | asyncio.Task[Any] | AbortableThreadJob) -> None:
         """Records that the current thread is starting a thread, an asyncio task or a thread pool job."""
         if isinstance(spawned, threading.Thread) and self.is_up() and self.works_for_handlers():
             self._threads.add(spawned)
         if self._running and (where := _find_starting_line()) is not None:
             self._running[self._innermost()][1].append((spawned, where))
             if self.strict and isinstance(spawned, threading.Thread):
-                vars(spawned)["run"] = Job(spawned.run)
+                vars(spawned)["run"] = AbortableThreadJob(spawned.run)
                 files = (frame.f_code.co_filename for frame in _frames())
-                if not is_users(next(file for file in files if is_users(file) or not file.startswith(_PACKAGE))):
+                if not is_user_file(next(file for file in files if is_user_file(file) or not file.startswith(_PACKAGE))):
                     self._indirect.add(spawned)
 
     def joined(self, thread: threading.Thread) -> None:
@@ -398,19 +404,19 @@ def _frames() -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def _where(frame: FrameType) -> Where:
-    return Where(frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name)
+def _where(frame: FrameType) -> SourceLocation:
+    return SourceLocation(frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name)
 
 
-def _users_line() -> Where | None:
-    return next((_where(frame) for frame in _frames() if is_users(frame.f_code.co_filename)), None)
+def _users_line() -> SourceLocation | None:
+    return next((_where(frame) for frame in _frames() if is_user_file(frame.f_code.co_filename)), None)
 
 
-def _find_starting_line() -> Where | None:
+def _find_starting_line() -> SourceLocation | None:
     """Returns the user's line that started a thread or task. None if a library started it for its own purposes."""
     for frame in _frames():
         file = frame.f_code.co_filename
-        if is_users(file):
+        if is_user_file(file):
             return _where(frame)
         is_bothends = file.startswith(_PACKAGE) and not file.endswith("/testing/clients.py")
         if is_bothends or "site-packages" in file or _POOLS in file:
@@ -427,7 +433,7 @@ def is_logging() -> bool:
     """Returns whether the ``logging`` package is making the current call. Writing a log file does not count as a handler's side
     effect."""
     for frame in _frames():
-        if is_users(frame.f_code.co_filename):
+        if is_user_file(frame.f_code.co_filename):
             return False
         if frame.f_globals.get("__name__", "").partition(".")[0] == "logging":
             return True
@@ -437,38 +443,38 @@ def is_logging() -> bool:
 # The audit hook
 
 
-def _connect(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _connect(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     address = arguments[1]
     guard.call(*(address[:2] if isinstance(address, tuple) else (address, None)))
 
 
-def _open(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _open(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     path, _, flags = arguments
     if flags & WRITING:
         guard.write(path)
 
 
-def _run(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _run(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     program = os.fsdecode(arguments[0]) if arguments else "this one"
-    guard.refuse(Action.WRITE, f"another process ({program})", _RECORDED)
+    guard.refuse(SideEffectKind.WRITE, f"another process ({program})", _RECORDED)
 
 
-def _signal(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _signal(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     if arguments[0] != os.getpid():
         _signal_others(guard, arguments)
 
 
-def _signal_others(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _signal_others(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     if guard.strict and arguments[1]:  # signal 0 only asks whether the process is there
-        guard.refuse(Action.WRITE, "a signal to another process", _RECORDED)
+        guard.refuse(SideEffectKind.WRITE, "a signal to another process", _RECORDED)
 
 
-def _change(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _change(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     if not _is_relative(arguments):
         guard.write(arguments[0])
 
 
-def _link(guard: OutsideGuard, arguments: tuple[Any, ...]) -> None:
+def _link(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
     if not guard.strict:  # else ``change_entry`` checks the link itself, and not its target
         _change(guard, arguments)
 
@@ -488,7 +494,7 @@ _ENTRIES = {
 }
 """The audit events that change the file system without opening a file, each with the slice of its arguments that are paths."""
 _FILES = {**_ENTRIES, **dict.fromkeys(("open", "sqlite3.connect", "tempfile.mkstemp", "tempfile.mkdtemp"), slice(1))}
-_AUDIT_CHECKS: dict[str, Callable[[OutsideGuard, tuple[Any, ...]], None]] = {
+_AUDIT_CHECKS: dict[str, Callable[[SideEffectGuard, tuple[Any, ...]], None]] = {
     "socket.connect": _connect,
     "socket.sendto": _connect,
     "socket.getaddrinfo": lambda guard, arguments: guard.look_up(*arguments[:2]),

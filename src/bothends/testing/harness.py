@@ -14,13 +14,13 @@ from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError
 from bothends.events import describe
 from bothends.service import Service
-from bothends.testing.callers import SettlingCaller
+from bothends.testing.callers import HarnessRequestCaller
 from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
-from bothends.testing.http import Answering
+from bothends.testing.http import FakeHttpServer
 from bothends.testing.relay_driver import records_of
 from bothends.testing.scheduler import settling
-from bothends.testing.stage import Stage
+from bothends.testing.stage import HarnessEnvironment
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
@@ -58,7 +58,7 @@ class Harness:
         *services: Service,
         database: str | Mapping[str, str] | None = None,
         resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (),
+        servers: Sequence[str | FakeHttpServer] = (),
         deliver_twice: bool = False,
         guard: bool = True,
     ) -> None:
@@ -75,7 +75,7 @@ class Harness:
         self._urls = _urls(names, database)
         self._deliver_twice = deliver_twice
         self._guard = guard
-        self._opened: Stage | None = None
+        self._opened: HarnessEnvironment | None = None
 
     def __enter__(self) -> Self:
         stage = self._new_stage()
@@ -97,13 +97,13 @@ class Harness:
         if stage is not None:
             await stage.close_async()
 
-    def _new_stage(self) -> Stage:
-        return Stage(self._services, self._urls, self._resources, self._servers, guard=self._guard)
+    def _new_stage(self) -> HarnessEnvironment:
+        return HarnessEnvironment(self._services, self._urls, self._resources, self._servers, guard=self._guard)
 
-    def _enter(self, stage: Stage) -> Self:
+    def _enter(self, stage: HarnessEnvironment) -> Self:
         self._opened = stage
         for service in self._services:  # closing the test environment restores the real caller
-            service.caller = SettlingCaller(stage.database_of(service), stage.clock, self.settle, self.settle_async)
+            service.caller = HarnessRequestCaller(stage.database_of(service), stage.clock, self.settle, self.settle_async)
         return self
 
     # Inspecting results
@@ -181,7 +181,7 @@ class Harness:
         return self
 
     @property
-    def _stage(self) -> Stage:
+    def _stage(self) -> HarnessEnvironment:
         if self._opened is None:
             raise RuntimeError("this harness is not open: use it as `with Harness(...) as h:`")
         return self._opened

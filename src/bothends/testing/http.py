@@ -21,13 +21,20 @@ from urllib.parse import parse_qsl, urlsplit
 
 from bothends.errors import ConfigError
 from bothends.testing.guard import GUARDS
-from bothends.testing.http_messages import Answer, Headers, head_of, parts_of
+from bothends.testing.http_messages import Answer, CaseInsensitiveHeaders, head_of, parts_of
 from bothends.testing.patches import Put, replacing
-from bothends.testing.stand_ins import WATCHING, CallFailed, CallTimedOut, Effect, OutsideCall, RecordedPort
+from bothends.testing.stand_ins import (
+    WATCHING,
+    CallFailed,
+    CallRecordingProxy,
+    CallTimedOut,
+    RecordedExternalCall,
+    RepeatedCallEffect,
+)
 
-__all__ = ["Answer", "Answering", "answering", "http_answered"]
+__all__ = ["Answer", "FakeHttpServer", "answering", "http_answered"]
 
-Find: TypeAlias = Callable[[str, int], "Answering | None"]
+Find: TypeAlias = Callable[[str, int], "FakeHttpServer | None"]
 """A function that returns the stand-in for a host and a port, or None."""
 _KEY = re.compile("idempoten(cy|t|ce)|^paypal-request-id$|dedup(lication)?_?(key|id)", re.IGNORECASE)
 _OVERWRITING = frozenset({"PUT", "DELETE"})
@@ -35,7 +42,7 @@ _ID = re.compile(r"/(?!v\d+(/|$))[^/]*\d[^/]*")
 _READING = frozenset({"GET", "HEAD", "OPTIONS"})
 
 
-class Answering(RecordedPort):
+class FakeHttpServer(CallRecordingProxy):
     """A fake HTTP server, created by ``answering``, that passes requests to a function and records them for the explorer."""
 
     def __init__(self, url: str, app: Any) -> None:
@@ -58,7 +65,7 @@ class Answering(RecordedPort):
         answered: Answer = watcher.call(self._described(verb, path, headers, body), ask)
         return answered
 
-    def _described(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> OutsideCall:
+    def _described(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> RecordedExternalCall:
         """Describes an HTTP request as a ``RecordedExternalCall``. Each query or body field, and a path that contains ids,
         becomes a separate argument, so a value that varies between runs does not hide differences in the others."""
         plain, _, query = path.partition("?")
@@ -68,12 +75,12 @@ class Answering(RecordedPort):
         key = next((value for name, value in (*headers.items(), *fields.items()) if _KEY.search(name) and value), None)
         overwrites = verb in _OVERWRITING
         reads = verb in _READING or fields.get("grant_type") == "client_credentials"  # OAuth gives any number of tokens
-        return OutsideCall(
+        return RecordedExternalCall(
             f"{verb} {self._name}{general}",
             key,
             tuple(fields.items()),
             reads,
-            effect=Effect.LAST if overwrites else Effect.EACH,
+            effect=RepeatedCallEffect.LAST if overwrites else RepeatedCallEffect.EACH,
             target=f"{self._name}{path}" if overwrites else "",
             scope=self._name,
         )
@@ -101,7 +108,7 @@ def _parts(body: bytes, content_type: str) -> dict[str, str]:
     return fields
 
 
-def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answer]) -> Answering:
+def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answer]) -> FakeHttpServer:
     """Makes a stand-in for the server at ``url`` (``http://host[:port]``).
 
     While the explorer runs, requests that handlers make with ``http.client``, ``urllib``, ``requests``, ``httpx`` or
@@ -114,10 +121,10 @@ def answering(url: str, app: Callable[[str, str, Mapping[str, str], bytes], Answ
 
     Raises ConfigError for another kind of URL.
     """
-    return Answering(url, app)
+    return FakeHttpServer(url, app)
 
 
-class _Response(io.BytesIO):
+class _LazyResponseStream(io.BytesIO):
     """A response stream that calls the stand-in only when the status line is read. An injected crash any earlier would leave a
     half-initialised ``HTTPResponse``, whose finalizer prints a traceback on Python 3.13 and later."""
 
@@ -134,10 +141,10 @@ class _Response(io.BytesIO):
         return super().readline(size)
 
 
-class _Socket:
+class _FakeHttpSocket:
     """A fake socket for ``http.client``: it parses the bytes sent as a request to a stand-in, and returns the response."""
 
-    def __init__(self, server: Answering) -> None:
+    def __init__(self, server: FakeHttpServer) -> None:
         self._server = server
         self._sent = bytearray()
 
@@ -149,8 +156,8 @@ class _Socket:
         self._sent.clear()
         first, _, rest = head.partition(b"\r\n")
         verb, path, _ = first.decode("latin-1").split(" ", 2)
-        headers = Headers(BytesParser().parsebytes(rest, headersonly=True).items())
-        return _Response(lambda: self._server.answer(verb, path, headers, body))
+        headers = CaseInsensitiveHeaders(BytesParser().parsebytes(rest, headersonly=True).items())
+        return _LazyResponseStream(lambda: self._server.answer(verb, path, headers, body))
 
     def close(self) -> None:
         self._sent.clear()
@@ -163,12 +170,12 @@ class _Socket:
 
 
 @contextmanager
-def http_answered(servers: Sequence[RecordedPort], others: Find = lambda host, port: None) -> Iterator[None]:
+def http_answered(servers: Sequence[CallRecordingProxy], others: Find = lambda host, port: None) -> Iterator[None]:
     """Within the block, routes HTTP requests to the matching stand-in in ``servers``, or to the stand-in that ``others``
     returns. Other requests take their normal path, where the guard refuses them."""
-    places = {server.place: server for server in servers if isinstance(server, Answering)}
+    places = {server.place: server for server in servers if isinstance(server, FakeHttpServer)}
 
-    def find(host: str, port: int) -> Answering | None:
+    def find(host: str, port: int) -> FakeHttpServer | None:
         return places.get((host, port)) or others(host, port)
 
     with replacing() as put:
@@ -199,7 +206,7 @@ def _connecting(find: Find, plain: Any) -> Callable[[Any], None]:
     def connect(connection: Any) -> None:
         server = find(connection.host, connection.port)
         if server is not None:
-            connection.sock, connection.is_verified = _Socket(server), True  # else urllib3 warns
+            connection.sock, connection.is_verified = _FakeHttpSocket(server), True  # else urllib3 warns
         else:
             plain(connection)
 
@@ -210,7 +217,7 @@ def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
     plain = httpx.HTTPTransport.handle_request
     plain_async = httpx.AsyncHTTPTransport.handle_async_request
 
-    def server_for(request: Any) -> Answering | None:
+    def server_for(request: Any) -> FakeHttpServer | None:
         """Returns the stand-in for the request's server. If there is none, checks the call with the guard right here, while the
         user's line is still on the stack."""
         host = request.url.host
@@ -220,10 +227,12 @@ def _replace_transports(httpx: Any, find: Find, put: Put) -> None:
             GUARDS.now.call(host, port)
         return server
 
-    def answered(server: Answering, request: Any, body: bytes) -> Any:
+    def answered(server: FakeHttpServer, request: Any, body: bytes) -> Any:
         path = request.url.raw_path.decode("ascii")
         try:
-            status, answer, headers = parts_of(server.answer(request.method, path, Headers(request.headers.items()), body))
+            status, answer, headers = parts_of(
+                server.answer(request.method, path, CaseInsensitiveHeaders(request.headers.items()), body)
+            )
         except CallFailed as error:  # as httpx's own transports raise it
             error_class = httpx.ReadTimeout if isinstance(error, CallTimedOut) else httpx.ReadError
             raise error_class(str(error), request=request) from error

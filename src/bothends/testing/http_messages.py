@@ -9,7 +9,7 @@ from typing import TypeAlias
 
 from bothends.errors import ConfigError
 
-__all__ = ["Answer", "Headers", "head_of", "parts_of"]
+__all__ = ["Answer", "CaseInsensitiveHeaders", "head_of", "parts_of"]
 
 Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
 """A stand-in's HTTP response: status, body and, optionally, headers."""
@@ -18,7 +18,7 @@ _FRAMING = ("content-length", "transfer-encoding", "connection")
 """Headers that describe the transport, and that a stand-in therefore cannot set."""
 
 
-class Headers(Mapping[str, str]):
+class CaseInsensitiveHeaders(Mapping[str, str]):
     """A read-only mapping of HTTP headers with case-insensitive lookup. Iteration gives names in lower case."""
 
     def __init__(self, given: Iterable[tuple[str, str]]) -> None:

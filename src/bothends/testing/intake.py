@@ -8,29 +8,29 @@ from datetime import datetime
 from typing import Any
 
 from bothends.brokers.contract import Broker, StartAt, Subscription
-from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.async_runner import AsyncHandlerRunner
 from bothends.handling.running.middleware import check_middleware
-from bothends.handling.running.orm import Orm
-from bothends.handling.running.runner import Runner
+from bothends.handling.running.orm import OrmAdapter
+from bothends.handling.running.runner import SyncHandlerRunner
 from bothends.handling.running.sqlalchemy_orm import check_factory
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.commands import Commands
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
 from bothends.handling.transactions.job_runs import plan
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import LineWaker, Woken
+from bothends.handling.transactions.line_waker import WaitQueueWaker, WokenKeys
 from bothends.message import Record
-from bothends.sagas.deadlines import DeadlineFiring
+from bothends.sagas.deadlines import SagaDeadlineEmitter
 from bothends.service import Consumer
 from bothends.stores.common.sagas import find_due
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.testing.clock import VirtualClock
-from bothends.testing.databases import StageDatabase
-from bothends.testing.outages import SettlingOutageGate
+from bothends.testing.databases import HarnessDatabase
+from bothends.testing.outages import HarnessOutageGate
 
-__all__ = ["TAKE_MAX", "Intake"]
+__all__ = ["TAKE_MAX", "HarnessConsumerDriver"]
 
 TAKE_MAX = 500
 """Largest number of records taken from the broker at once."""
@@ -42,7 +42,7 @@ _MARGIN_S = 0.001
 """The resolution of SQLite's clock, in seconds."""
 
 
-class _InterruptibleRunner(Runner):
+class _InterruptibleRunner(SyncHandlerRunner):
     """A handler runner that lets Ctrl-C stop a test. Handlers run on the test's thread, so they receive the
     ``KeyboardInterrupt``; it is re-raised once their transaction has been rolled back."""
 
@@ -54,23 +54,24 @@ class _InterruptibleRunner(Runner):
         if interrupt is not None:
             raise interrupt
 
-    def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
+    def _run_user_code(self, call: Callable[[], Any], orm: OrmAdapter, culprits: Sequence[Delivery]) -> BaseException | None:
         error = super()._run_user_code(call, orm, culprits)
         if isinstance(error, KeyboardInterrupt):
             self._interrupt = error
         return error
 
 
-class Intake:
+class HarnessConsumerDriver:
     """Drives one consumer in a test harness: fetches its records from the broker and finds its due retries.
 
-    Run the batches and retries that it returns on ``runner``, which is an ``AsyncRunner`` if the handlers are coroutines.
+    Run the batches and retries that it returns on ``runner``, which is an ``AsyncHandlerRunner`` if the handlers are
+    coroutines.
     """
 
     def __init__(
         self,
         consumer: Consumer,
-        database: StageDatabase,
+        database: HarnessDatabase,
         broker: Broker,
         clock: VirtualClock,
         resources: Any = None,
@@ -94,7 +95,7 @@ class Intake:
         )
         self.number: int = registered.id
         database.run(inbox.wake_schema(self.number))
-        self.outages = SettlingOutageGate(sets_aside=obeys_limits)
+        self.outages = HarnessOutageGate(sets_aside=obeys_limits)
         self.plan = ConsumerConfig(
             consumer=consumer,
             number=self.number,
@@ -107,12 +108,12 @@ class Intake:
             outages=self.outages,
             gates=limit_gates(consumer) if obeys_limits else (),
         )
-        self._waker = LineWaker(self.plan)
+        self._waker = WaitQueueWaker(self.plan)
         self.has_lines = False
         """Whether any key was in a wait queue at the last check for retries."""
         check_middleware(self.plan)
-        runner_class = AsyncRunner if consumer.is_async else _InterruptibleRunner
-        self.runner: Runner | AsyncRunner = runner_class(self.plan, resources=resources)
+        runner_class = AsyncHandlerRunner if consumer.is_async else _InterruptibleRunner
+        self.runner: SyncHandlerRunner | AsyncHandlerRunner = runner_class(self.plan, resources=resources)
         self._subscription: Subscription = broker.subscribe(
             consumer.name,
             consumer.topics,
@@ -136,32 +137,32 @@ class Intake:
             records.sort(key=lambda record: self.consumer.bands.index(record.origin.topic))
         return records
 
-    def read(self, records: Sequence[Record]) -> list[Batch]:
+    def read(self, records: Sequence[Record]) -> list[NewMessageBatch]:
         """Makes batches as a worker would, to be run one after another."""
         deliveries = [read(self.consumer, record) for record in records]
         size = self.consumer.batch_max
-        return [Batch(self.plan, deliveries[at : at + size]) for at in range(0, len(deliveries), size)]
+        return [NewMessageBatch(self.plan, deliveries[at : at + size]) for at in range(0, len(deliveries), size)]
 
     def settle(self, deliveries: Sequence[Delivery]) -> None:
         """Acknowledges finished messages, after their batch has run."""
         assert all(delivery.outcome is not None for delivery in deliveries)
         self._subscription.ack([delivery.record.origin for delivery in deliveries])
 
-    def due(self) -> list[KeyRetry]:
+    def due(self) -> list[ParkedKeyRetry]:
         """Returns one retry for each key that is due."""
         self._plan_job()
         self._wake_lines()
-        leases: list[Lease] = self.database.run(
+        leases: list[BlockedKeyLease] = self.database.run(
             self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
         )
-        return [KeyRetry(self.plan, lease) for lease in leases]
+        return [ParkedKeyRetry(self.plan, lease) for lease in leases]
 
     def fire_deadlines(self) -> bool:
         """Fires a saga's due deadlines, once all records are handled. Returns whether any was due."""
         store = self.database.store
         if self.consumer.saga is None or not (due := self.database.run(find_due(store.admin, [self.number]))):
             return False
-        firing = DeadlineFiring(self.consumer, self.number, store, store.outbox)
+        firing = SagaDeadlineEmitter(self.consumer, self.number, store, store.outbox)
         parked = self.database.run(firing.find_parked())
         has_fired = False
         while self.database.run(firing.fire_batch(due[self.number], parked)):
@@ -180,12 +181,12 @@ class Intake:
             self.database.run(self.outages.refresh(self.plan))
         if not any(gate.is_active() for gate in self.plan.gates):
             return None
-        woken: Woken = self.database.run(self._waker.wake_all_lines())
+        woken: WokenKeys = self.database.run(self._waker.wake_all_lines())
         self.has_lines = woken.again_s is not None
         return None if woken.again_s is None else 0.0 if woken.keys else woken.again_s + _MARGIN_S
 
     def close(self) -> None:
-        """Leaves the group, and closes a synchronous runner. An ``AsyncRunner`` must be closed on its event loop."""
+        """Leaves the group, and closes a synchronous runner. An ``AsyncHandlerRunner`` must be closed on its event loop."""
         self._subscription.close()
-        if isinstance(self.runner, Runner):
+        if isinstance(self.runner, SyncHandlerRunner):
             self.runner.close()

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from typing import Any
 
-__all__ = ["Job", "end_pools"]
+__all__ = ["AbortableThreadJob", "end_pools"]
 
 
 def end_pools(threads: Sequence[object]) -> None:
@@ -22,11 +22,11 @@ def end_pools(threads: Sequence[object]) -> None:
             pool.terminate()
 
 
-class _Ended(BaseException):
+class _ThreadJobAborted(BaseException):
     """Raised in a job that has outlived its handler."""
 
 
-class Job:
+class AbortableThreadJob:
     """Wraps the function of a thread or a thread pool job so that the guard can abort it. ``_lock`` guards ``_thread`` and
     ``_is_ended``."""
 
@@ -50,7 +50,7 @@ class Job:
             finally:
                 with self._lock:
                     self._thread = None
-        except _Ended:
+        except _ThreadJobAborted:
             return None
 
     def end(self, after_s: float = 0.0) -> None:
@@ -61,4 +61,4 @@ class Job:
         with self._lock:
             self._is_ended = True
             if self._thread is not None:
-                ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self._thread), ctypes.py_object(_Ended))
+                ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(self._thread), ctypes.py_object(_ThreadJobAborted))

@@ -15,7 +15,7 @@ from importlib.machinery import ModuleSpec
 from typing import Any
 from urllib.parse import urlsplit
 
-from bothends.testing.guard import Action, OutsideGuard
+from bothends.testing.guard import SideEffectGuard, SideEffectKind
 from bothends.testing.patches import Put
 
 __all__ = ["native_watched"]
@@ -25,11 +25,11 @@ _OF_A_LOOP = "create_connection create_unix_connection create_datagram_endpoint 
 _PORTS = {"http": 80, "https": 443}
 
 
-class _Watcher:
+class _NativeLibraryPatcher:
     """Patches C libraries so that they check with the guard before they connect. It is also a ``sys.meta_path`` finder, so that
     it can patch libraries that are imported later."""
 
-    def __init__(self, guard: OutsideGuard, put: Put) -> None:
+    def __init__(self, guard: SideEffectGuard, put: Put) -> None:
         self.guard = guard
         self._put = put
         self._finding: set[str] = set()
@@ -52,7 +52,7 @@ class _Watcher:
 
     def call(self, library: str, place: str = "") -> None:
         """Refuses a call that ``library`` makes to ``place`` (``host:port``), or to an unknown server if ``place`` is empty."""
-        self.guard.refuse(Action.CALL, f"a call {f'to {place} ' if place else ''}with {library}", _RECORDED)
+        self.guard.refuse(SideEffectKind.CALL, f"a call {f'to {place} ' if place else ''}with {library}", _RECORDED)
 
     def find_spec(self, name: str, *_: object) -> ModuleSpec | None:
         if name not in _LIBRARIES or name in self._finding:
@@ -75,7 +75,7 @@ class _Watcher:
 
 
 @contextmanager
-def native_watched(guard: OutsideGuard, put: Put) -> Iterator[None]:
+def native_watched(guard: SideEffectGuard, put: Put) -> Iterator[None]:
     """Within the block, makes the known C libraries check with ``guard`` before they connect or start a process.
 
     Does nothing unless the guard is strict, as in the explorer. Tests with a ``Harness`` rely on these libraries, and do not
@@ -84,7 +84,7 @@ def native_watched(guard: OutsideGuard, put: Put) -> Iterator[None]:
     if not guard.strict:
         yield
         return
-    watcher = _Watcher(guard, put)
+    watcher = _NativeLibraryPatcher(guard, put)
     for name, watch in _LIBRARIES.items():
         if (module := sys.modules.get(name)) is not None:
             watch(watcher, module)
@@ -98,7 +98,7 @@ def native_watched(guard: OutsideGuard, put: Put) -> Iterator[None]:
             ]  # an import may be reading the old list
 
 
-def _pycurl(watcher: _Watcher, pycurl: Any) -> None:
+def _pycurl(watcher: _NativeLibraryPatcher, pycurl: Any) -> None:
     def ask(curl: Any = None, *_: object) -> None:
         watcher.call("pycurl", _server_in(curl.getinfo(pycurl.EFFECTIVE_URL) or "") if curl is not None else "")
 
@@ -115,7 +115,7 @@ def _server_in(url: str) -> str:
         return ""
 
 
-def _grpc(watcher: _Watcher, grpc: Any) -> None:
+def _grpc(watcher: _NativeLibraryPatcher, grpc: Any) -> None:
     def ask(channel: Any, *_: object) -> None:
         target = getattr(channel, "target", "")
         target = target() if callable(target) else target
@@ -126,21 +126,21 @@ def _grpc(watcher: _Watcher, grpc: Any) -> None:
     watcher.ask_before(getattr(core, "AioChannel", None), "call", ask)
 
 
-def _driver(name: str, watcher: _Watcher, module: Any) -> None:
+def _driver(name: str, watcher: _NativeLibraryPatcher, module: Any) -> None:
     watcher.ask_before(module, "_connect" if name == "psycopg2" else "connect Connect", lambda *_: watcher.call(name))
 
 
-def _methods(library: str, owner: str, names: str, watcher: _Watcher, module: Any) -> None:
+def _methods(library: str, owner: str, names: str, watcher: _NativeLibraryPatcher, module: Any) -> None:
     watcher.ask_before(getattr(module, owner, None), names, lambda *_: watcher.call(library))
 
 
-def _multiprocessing(watcher: _Watcher, module: Any) -> None:
+def _multiprocessing(watcher: _NativeLibraryPatcher, module: Any) -> None:
     """Refuses every process that ``multiprocessing`` starts. The audit hook only sees the forked ones."""
-    refuse = partial(watcher.guard.refuse, Action.WRITE, "another process (multiprocessing)", _RECORDED)
+    refuse = partial(watcher.guard.refuse, SideEffectKind.WRITE, "another process (multiprocessing)", _RECORDED)
     watcher.ask_before(module.BaseProcess, "start", lambda *_: refuse())
 
 
-_LIBRARIES: dict[str, Callable[[_Watcher, Any], None]] = {
+_LIBRARIES: dict[str, Callable[[_NativeLibraryPatcher, Any], None]] = {
     "pycurl": _pycurl,
     "grpc": _grpc,
     "curl_cffi.curl": partial(_methods, "curl_cffi", "Curl", "perform"),

@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from bothends.core.states import Outcome
-from bothends.handling.transactions.consumer_view import ConsumerView
+from bothends.core.states import DeliveryOutcome
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.gates import LineRoom
+from bothends.handling.transactions.gates import WaitQueueCapacity
 from bothends.handling.transactions.outage_gate import OutageFailure, OutageGate
 from bothends.stores.steps import Steps
 
-__all__ = ["SettlingOutageGate"]
+__all__ = ["HarnessOutageGate"]
 
 _TRIES_MAX = 30
 _FOLLOWED_MAX_S = 3_600.0
@@ -20,7 +20,7 @@ _FOLLOWED_MAX_S = 3_600.0
 tries would take so long that the message exceeded its maximum wait."""
 
 
-class SettlingOutageGate(OutageGate):
+class HarnessOutageGate(OutageGate):
     """The outage gate of a test harness. It counts consecutive runs that failed without using a retry, and gives up after
     ``_TRIES_MAX`` of them. All time that the test skips counts as time during which messages were tried."""
 
@@ -33,17 +33,17 @@ class SettlingOutageGate(OutageGate):
         """Whether messages that wait for an unavailable system are left parked until the next ``settle``."""
         return self.futile_runs >= _TRIES_MAX
 
-    def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
         failure = yield from super().note_failure(config, delivery, error)
         if failure is not None:
             runs = _TRIES_MAX if failure.wait.waited_s > _FOLLOWED_MAX_S else 1
             self.futile_runs = self.futile_runs + runs if failure.is_excused else 0
         return failure
 
-    def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
-        if any(delivery.outcome is Outcome.PROCESSED for delivery in part):
+    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
+        if any(delivery.outcome is DeliveryOutcome.PROCESSED for delivery in part):
             self.futile_runs = 0
         return super().note_successes(config, part)
 
-    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
         return {} if self.has_given_up else (yield from super().find_room(config, lines))

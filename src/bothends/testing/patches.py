@@ -23,7 +23,7 @@ _IMMUTABLE = 1 << 8
 """``Py_TPFLAGS_IMMUTABLETYPE``, the flag of a C class whose attributes cannot be set."""
 
 
-class _Replaced:
+class _PatchedAttribute:
     """A patched attribute, with its original value and the replacements that are still active, newest last.
 
     The garbage collector may finalize a caller, and so call ``take_back``, between any two lines of these methods.
@@ -76,7 +76,7 @@ def _force(cls: type, name: str, *value: Any) -> None:
     del former
 
 
-_REPLACED: WeakValueDictionary[tuple[int, str], _Replaced] = WeakValueDictionary()
+_REPLACED: WeakValueDictionary[tuple[int, str], _PatchedAttribute] = WeakValueDictionary()
 """Replaced attributes by the owner's ``id()`` and the attribute's name. Global, since the attributes are global too."""
 
 
@@ -86,7 +86,7 @@ def replacing() -> Iterator[Put]:
     with ExitStack() as undo:
 
         def put(owner: Any, name: str, value: Any) -> None:
-            replaced = _REPLACED.setdefault((id(owner), name), _Replaced(owner, name))
+            replaced = _REPLACED.setdefault((id(owner), name), _PatchedAttribute(owner, name))
             undo.callback(replaced.take_back, value)
             replaced.put(value)
 

@@ -17,9 +17,9 @@ from bothends.relay import Relay, RelaySettings
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
-from bothends.testing.databases import StageDatabase
+from bothends.testing.databases import HarnessDatabase
 
-__all__ = ["Publishing", "added_ids", "records_of", "take_events"]
+__all__ = ["HarnessRelayDriver", "added_ids", "records_of", "take_events"]
 
 PASS_MAX_S = 30.0
 """The wall-clock timeout in seconds for draining an outbox. With the memory broker it takes much less."""
@@ -28,10 +28,10 @@ _NEWEST_MAX = 100_000
 _PAGE = 1_000
 
 
-class Publishing:
+class HarnessRelayDriver:
     """Runs a relay on demand to publish the waiting outbox events of one test database."""
 
-    def __init__(self, database: StageDatabase, broker: Broker, policies: Mapping[str, Retry]) -> None:
+    def __init__(self, database: HarnessDatabase, broker: Broker, policies: Mapping[str, Retry]) -> None:
         self._database = database
         # adopt: each harness has a new broker, and the database may have recorded another one before.
         self._relay = Relay(
@@ -44,7 +44,7 @@ class Publishing:
 
     def run(self) -> bool:
         """Publishes until no event is due. Returns whether any was. Raises AssertionError after ``PASS_MAX_S``."""
-        stop = _UntilIdle(lambda: self._database.run(_due(self._database.store)) == 0)
+        stop = _StopWhenIdleEvent(lambda: self._database.run(_due(self._database.store)) == 0)
         self._relay.run(stop, stop_timeout_s=PASS_MAX_S)
         return stop.worked
 
@@ -61,7 +61,7 @@ def records_of(broker: Broker, topic: str, offset: int = 0) -> Iterator[Record]:
         offset = page[-1].origin.offset + 1
 
 
-class _UntilIdle(threading.Event):
+class _StopWhenIdleEvent(threading.Event):
     """A stop event for the relay that counts as set as soon as the outbox has no due events."""
 
     def __init__(self, idle: Callable[[], bool]) -> None:

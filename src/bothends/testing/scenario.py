@@ -15,7 +15,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self
 
 from bothends.codecs.cloudevents import from_record
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import ConfigError, Transient
 from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record
@@ -23,10 +23,10 @@ from bothends.service import Handler, Service
 from bothends.testing.clock import retry_now
 from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
-from bothends.testing.http import Answering
-from bothends.testing.intake import Intake
+from bothends.testing.http import FakeHttpServer
+from bothends.testing.intake import HarnessConsumerDriver
 from bothends.testing.relay_driver import added_ids, records_of
-from bothends.testing.stage import Stage
+from bothends.testing.stage import HarnessEnvironment
 
 if TYPE_CHECKING:
     from sqlalchemy.orm import Session
@@ -37,7 +37,7 @@ ROUNDS_MAX = 10_000
 
 
 @dataclasses.dataclass(slots=True)
-class _Waiting:
+class _PendingScenarioMessage:
     """An unfinished message in a scenario's queue for one consumer."""
 
     number: int
@@ -48,16 +48,16 @@ class _Waiting:
 
 
 @dataclasses.dataclass(slots=True)
-class _Queue:
+class _ScenarioConsumerQueue:
     """A consumer's state in a scenario: its unfinished messages, and how many of its acknowledgements are to be lost."""
 
-    intake: Intake
+    intake: HarnessConsumerDriver
     loses: int = 0
     """Number of the next acknowledgements that will be lost."""
-    waiting: deque[_Waiting] = dataclasses.field(default_factory=deque)
+    waiting: deque[_PendingScenarioMessage] = dataclasses.field(default_factory=deque)
 
 
-class _UnlimitedStage(Stage):
+class _EnvironmentWithoutLimits(HarnessEnvironment):
     """A test environment that ignores rate and concurrency limits, so only the scenario's script decides when a message
     runs."""
 
@@ -85,13 +85,13 @@ class Scenario:
         costs: Mapping[str, int] = {},
         database: str | None = None,
         resources: Any = None,
-        servers: Sequence[str | Answering] = (),
+        servers: Sequence[str | FakeHttpServer] = (),
         guard: bool = True,
     ) -> None:
         self._service = service
         self._failures: Counter[str] = Counter()
         played = _with_failures(service, self._failures)
-        self._stage = stage = _UnlimitedStage(
+        self._stage = stage = _EnvironmentWithoutLimits(
             [played],
             {service.name: database if database is not None else memory_url()},
             {service.name: resources} if resources is not None else {},
@@ -100,7 +100,7 @@ class Scenario:
         )
         stage.open()
         self._finalizer = weakref.finalize(self, stage.close)
-        self._queues = {intake.consumer.short_name: _Queue(intake) for intake in stage.intakes}
+        self._queues = {intake.consumer.short_name: _ScenarioConsumerQueue(intake) for intake in stage.intakes}
         self._seen: dict[str, int] = {}
         self._published = 0
         self.ticks_sync = sum(costs.values())
@@ -179,7 +179,7 @@ class Scenario:
 
     # Internals
 
-    def _queue(self, consumer: str, times: int) -> _Queue:
+    def _queue(self, consumer: str, times: int) -> _ScenarioConsumerQueue:
         if times < 1:
             raise ValueError(f"times={times}: at least 1")
         if consumer not in self._queues:
@@ -202,19 +202,19 @@ class Scenario:
             self._published += 1
             for queue in self._queues.values():
                 if topic in queue.intake.consumer.topics:
-                    queue.waiting.append(_Waiting(self._published, record))
+                    queue.waiting.append(_PendingScenarioMessage(self._published, record))
 
-    def _play(self, queue: _Queue, message: _Waiting) -> Outcome:
+    def _play(self, queue: _ScenarioConsumerQueue, message: _PendingScenarioMessage) -> DeliveryOutcome:
         if message.on_its_way:
             outcome = self._deliver(queue, message)
         else:
             outcome = self._try_again(queue)
-            message.parked = outcome is Outcome.PARKED
+            message.parked = outcome is DeliveryOutcome.PARKED
         if not message.on_its_way and not message.parked:
             queue.waiting.popleft()
         return outcome
 
-    def _deliver(self, queue: _Queue, message: _Waiting) -> Outcome:
+    def _deliver(self, queue: _ScenarioConsumerQueue, message: _PendingScenarioMessage) -> DeliveryOutcome:
         (batch,) = queue.intake.read([message.record])
         self._stage.carry_out(queue.intake, batch.commands())
         (delivery,) = batch.deliveries
@@ -223,27 +223,27 @@ class Scenario:
             queue.loses -= 1  # the message is handled, but the broker does not know
         else:
             message.on_its_way = False
-        if outcome is Outcome.PARKED:
+        if outcome is DeliveryOutcome.PARKED:
             message.parked = not self._is_held(queue, delivery)
         return outcome
 
-    def _is_held(self, queue: _Queue, delivery: Delivery) -> bool:
+    def _is_held(self, queue: _ScenarioConsumerQueue, delivery: Delivery) -> bool:
         """Returns whether the message's key waits for an operator. The scenario then goes on without it."""
         plan = queue.intake.plan
         states = queue.intake.database.run(plan.store.inbox.blocked(plan.number, [delivery.queue]))
         return bool(states.get(delivery.queue) != "retrying")
 
-    def _try_again(self, queue: _Queue) -> Outcome:
+    def _try_again(self, queue: _ScenarioConsumerQueue) -> DeliveryOutcome:
         plan = queue.intake.plan
         queue.intake.database.run(retry_now(plan.store, plan.number))
-        outcome = Outcome.PARKED
+        outcome = DeliveryOutcome.PARKED
         for retry in queue.intake.due():
             self._stage.carry_out(queue.intake, retry.commands())
             outcome = _outcome(retry.done[0])
         return outcome
 
 
-def _outcome(delivery: Delivery) -> Outcome:
+def _outcome(delivery: Delivery) -> DeliveryOutcome:
     assert delivery.outcome is not None
     return delivery.outcome
 

@@ -7,10 +7,10 @@ from typing import NamedTuple, TypeAlias
 
 from bothends.handling.transactions.commands import Commands
 from bothends.message import Record
-from bothends.testing.intake import Intake
+from bothends.testing.intake import HarnessConsumerDriver
 from bothends.testing.relay_driver import records_of
 from bothends.testing.snapshots import Snapshot, difference
-from bothends.testing.stage import Stage
+from bothends.testing.stage import HarnessEnvironment
 
 __all__ = ["ROUNDS_MAX", "settling"]
 
@@ -20,14 +20,14 @@ _LIMITED_ROUNDS_MAX = 50_000
 """The number of extra rounds allowed while messages wait for a limit or an unavailable system, since a round may then handle
 only one message."""
 
-Work: TypeAlias = "tuple[Intake, Commands[None]]"
-Working: TypeAlias = Generator[Work, None, list[str]]
+WorkItem: TypeAlias = "tuple[HarnessConsumerDriver, Commands[None]]"
+WorkItems: TypeAlias = Generator[WorkItem, None, list[str]]
 """A generator of work items, each of which the caller must run before it asks for the next. It returns the names of the
 consumers that had work."""
-Delivered: TypeAlias = list[tuple[Intake, list[Record]]]
+Delivered: TypeAlias = list[tuple[HarnessConsumerDriver, list[Record]]]
 
 
-def settling(stage: Stage, *, deliver_twice: bool) -> Generator[Work, None, None]:
+def settling(stage: HarnessEnvironment, *, deliver_twice: bool) -> Generator[WorkItem, None, None]:
     """Yields work items until no event and no retry is pending. The caller must run each item before it asks for the next.
     Raises AssertionError if the flow does not end, or if a second delivery changes anything."""
     stage.refuse_open_writers()
@@ -39,7 +39,7 @@ def settling(stage: Stage, *, deliver_twice: bool) -> Generator[Work, None, None
         yield from _again(stage, delivered)
 
 
-def _run_until_idle(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
+def _run_until_idle(stage: HarnessEnvironment, delivered: Delivered) -> Generator[WorkItem, None, None]:
     moved: list[str] = []
     rounds = {False: 0, True: 0}
     while rounds[False] < ROUNDS_MAX and rounds[True] < _LIMITED_ROUNDS_MAX:
@@ -59,7 +59,7 @@ def _run_until_idle(stage: Stage, delivered: Delivered) -> Generator[Work, None,
     raise AssertionError(f"this flow does not settle in {sum(rounds.values())} rounds; at the end there still moved: {names}")
 
 
-def _deliver(intake: Intake, delivered: Delivered) -> Working:
+def _deliver(intake: HarnessConsumerDriver, delivered: Delivered) -> WorkItems:
     moved: list[str] = []
     while records := intake.take():
         delivered.append((intake, records))
@@ -70,7 +70,7 @@ def _deliver(intake: Intake, delivered: Delivered) -> Working:
     return moved
 
 
-def _retry(intake: Intake) -> Working:
+def _retry(intake: HarnessConsumerDriver) -> WorkItems:
     moved: list[str] = []
     for retry in intake.due():
         yield intake, retry.commands()
@@ -78,20 +78,20 @@ def _retry(intake: Intake) -> Working:
     return moved
 
 
-def _next_retry_s(stage: Stage) -> float | None:
+def _next_retry_s(stage: HarnessEnvironment) -> float | None:
     waits = [intake.next_retry_s() for intake in stage.intakes]
     waits += [database.next_retry_s([]) for database in stage.databases.values()]
     return min((wait for wait in waits if wait is not None), default=None)
 
 
-def _waiting(stage: Stage) -> list[str]:
+def _waiting(stage: HarnessEnvironment) -> list[str]:
     return [intake.consumer.name for intake in stage.intakes if intake.next_retry_s() is not None]
 
 
 # deliver_twice
 
 
-class _Left(NamedTuple):
+class _HarnessStateSnapshot(NamedTuple):
     """The observable results of a test, which a second delivery must not change: table rows, topic sizes and the dead letter
     count."""
 
@@ -100,17 +100,17 @@ class _Left(NamedTuple):
     dead: int
 
 
-def _left(stage: Stage) -> _Left:
+def _left(stage: HarnessEnvironment) -> _HarnessStateSnapshot:
     replies = {service.replies for service in stage.services}  # a copy of a request is answered again
     replies |= {intake.consumer.own_topic for intake in stage.intakes}
-    return _Left(
+    return _HarnessStateSnapshot(
         stage.snapshots(),
         {topic: len(list(records_of(stage.broker, topic))) for topic in stage.topics if topic not in replies},
         len(stage.dead()),
     )
 
 
-def _again(stage: Stage, delivered: Delivered) -> Generator[Work, None, None]:
+def _again(stage: HarnessEnvironment, delivered: Delivered) -> Generator[WorkItem, None, None]:
     """Delivers every record a second time, and raises AssertionError if that changes any table, topic or the dead letters."""
     once = _left(stage)
     for intake, records in list(delivered):

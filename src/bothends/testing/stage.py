@@ -12,24 +12,24 @@ from typing import Any
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.errors import ConfigError
-from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.async_runner import AsyncHandlerRunner
 from bothends.handling.transactions.commands import Commands
 from bothends.service import Service, check_receivers
 from bothends.service.lifespans import call_lifespan
 from bothends.telemetry import logs
-from bothends.testing.callers import RefusingCaller, asking_through
+from bothends.testing.callers import RefusingRequestCaller, asking_through
 from bothends.testing.clients import watched
 from bothends.testing.clock import VirtualClock, forget_expired
-from bothends.testing.databases import StageDatabase, memory_name
+from bothends.testing.databases import HarnessDatabase, memory_name
 from bothends.testing.dead_letters import Dead, dead_of
-from bothends.testing.guard import Action, OutsideGuard
-from bothends.testing.http import Answering, http_answered
-from bothends.testing.intake import Intake
+from bothends.testing.guard import SideEffectGuard, SideEffectKind
+from bothends.testing.http import FakeHttpServer, http_answered
+from bothends.testing.intake import HarnessConsumerDriver
 from bothends.testing.patches import replacing
-from bothends.testing.relay_driver import Publishing
+from bothends.testing.relay_driver import HarnessRelayDriver
 from bothends.testing.snapshots import Snapshot
 
-__all__ = ["Stage", "refuse_django"]
+__all__ = ["HarnessEnvironment", "refuse_django"]
 
 _log = logs.get("testing")
 _WAYS_OUT = "A server that runs for this test is named in servers=['host:port']; guard=False allows every action"
@@ -45,7 +45,7 @@ def refuse_django(services: Sequence[Service]) -> None:
             )
 
 
-class Stage:
+class HarnessEnvironment:
     """The environment of one test: its services, with their databases, consumers and relays, a memory broker and a virtual
     clock.
 
@@ -60,7 +60,7 @@ class Stage:
         services: Sequence[Service],
         urls: Mapping[str, str],
         resources: Mapping[str, Any] = {},
-        servers: Sequence[str | Answering] = (),
+        servers: Sequence[str | FakeHttpServer] = (),
         *,
         guard: bool = True,
     ) -> None:
@@ -68,17 +68,17 @@ class Stage:
         self._resources = resources
         self._urls = urls
         self._guarded = guard
-        self._stand_ins = [server for server in servers if isinstance(server, Answering)]
-        self._guard = OutsideGuard(
+        self._stand_ins = [server for server in servers if isinstance(server, FakeHttpServer)]
+        self._guard = SideEffectGuard(
             [*urls.values(), *self._admit()], reachable=[server for server in servers if isinstance(server, str)]
         )
         self.broker: Broker = open_broker(f"memory://{memory_name()}")
-        self.databases: dict[tuple[str, str], StageDatabase] = {}
-        self.intakes: list[Intake] = []
+        self.databases: dict[tuple[str, str], HarnessDatabase] = {}
+        self.intakes: list[HarnessConsumerDriver] = []
         self.topics: dict[str, None] = {}
         """Every topic that events are published to, in order of creation."""
         self.clock = VirtualClock()
-        self._publishings: list[Publishing] = []
+        self._publishings: list[HarnessRelayDriver] = []
         self._lifespans: list[AbstractAsyncContextManager[Any]] = []
         self._runner: asyncio.Runner | None = None
         self._kept = ExitStack()
@@ -116,7 +116,7 @@ class Stage:
     def close(self) -> None:
         try:
             for intake in self.intakes:
-                if isinstance(intake.runner, AsyncRunner):
+                if isinstance(intake.runner, AsyncHandlerRunner):
                     self.run(intake.runner.close())
             for database in self.databases.values():
                 while database.async_sessions:
@@ -129,7 +129,7 @@ class Stage:
     async def close_async(self) -> None:
         try:
             for intake in self.intakes:
-                if isinstance(intake.runner, AsyncRunner):
+                if isinstance(intake.runner, AsyncHandlerRunner):
                     await intake.runner.close()
             for database in self.databases.values():
                 while database.async_sessions:
@@ -168,7 +168,7 @@ class Stage:
                 effect="a library's thread tried it while a handler ran; the test goes on",
                 do="if a handler gives that library work, replace it in the test",
             )
-        refused = [attempt for attempt in guard.attempts if attempt.action is not Action.LEFT]
+        refused = [attempt for attempt in guard.attempts if attempt.action is not SideEffectKind.LEFT]
         guard.attempts.clear()
         if refused:
             report = "\n".join(f"{attempt.where}: {attempt.text} was refused: {attempt.advice}" for attempt in refused)
@@ -190,13 +190,13 @@ class Stage:
         by_database: dict[tuple[str, str], list[Service]] = {}
         for service in self.services:
             self._kept.enter_context(service.outbox.kept())
-            self._kept.enter_context(asking_through(service, RefusingCaller()))
+            self._kept.enter_context(asking_through(service, RefusingRequestCaller()))
             by_database.setdefault((self._urls[service.name], service.schema), []).append(service)
         for (url, schema), services in by_database.items():
-            database = self.databases[(url, schema)] = StageDatabase(url, schema)
+            database = self.databases[(url, schema)] = HarnessDatabase(url, schema)
             database.open()
             policies = {service.source: service.publish for service in services}
-            self._publishings.append(Publishing(database, self.broker, policies))
+            self._publishings.append(HarnessRelayDriver(database, self.broker, policies))
         put = self._kept.enter_context(replacing())
         for service in self.services:
             put(service.inbox, "_store", self.database_of(service).store)
@@ -205,7 +205,7 @@ class Stage:
                     self._create_topics(consumer.topics)
                     resource = self._resources.get(service.name, resources.get(service.name))
                     self.intakes.append(
-                        Intake(
+                        HarnessConsumerDriver(
                             consumer,
                             self.database_of(service),
                             self.broker,
@@ -238,18 +238,18 @@ class Stage:
             moved = publishing.run() or moved
         return moved
 
-    def carry_out(self, intake: Intake, commands: Commands[None]) -> None:
+    def carry_out(self, intake: HarnessConsumerDriver, commands: Commands[None]) -> None:
         """Runs a batch or retry of ``intake``'s consumer, given as the engine's commands, in this thread and under the
         guard."""
         with self._refusing():
-            if isinstance(intake.runner, AsyncRunner):
+            if isinstance(intake.runner, AsyncHandlerRunner):
                 self.run(intake.runner.drive(commands))
             else:
                 intake.runner.drive(commands)
 
-    async def carry_out_async(self, intake: Intake, commands: Commands[None]) -> None:
+    async def carry_out_async(self, intake: HarnessConsumerDriver, commands: Commands[None]) -> None:
         """Runs the engine's commands on the running event loop. Synchronous handlers run in a thread, as in a worker."""
-        if isinstance(intake.runner, AsyncRunner):
+        if isinstance(intake.runner, AsyncHandlerRunner):
             with self._refusing():
                 await intake.runner.drive(commands)
         else:
@@ -310,7 +310,7 @@ class Stage:
         """Returns the rows of the users' tables, for each database."""
         return [database.snapshot() for database in self.databases.values()]
 
-    def database_of(self, service: Service | str | None) -> StageDatabase:
+    def database_of(self, service: Service | str | None) -> HarnessDatabase:
         """Returns the database of ``service``, a Service or its name. None is allowed if there is only one database."""
         if isinstance(service, str):
             named = {candidate.name: candidate for candidate in self.services}
@@ -329,7 +329,7 @@ class Stage:
             )
         return next(iter(self.databases.values()))
 
-    def intakes_on(self, database: StageDatabase) -> list[Intake]:
+    def intakes_on(self, database: HarnessDatabase) -> list[HarnessConsumerDriver]:
         return [intake for intake in self.intakes if intake.database is database]
 
     def dead(self) -> list[Dead]:

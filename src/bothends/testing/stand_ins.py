@@ -23,11 +23,11 @@ __all__ = [
     "WATCHING",
     "CallFailed",
     "CallTimedOut",
-    "Effect",
-    "OutsideCall",
-    "RecordedPort",
-    "Role",
-    "Watcher",
+    "RepeatedCallEffect",
+    "RecordedExternalCall",
+    "CallRecordingProxy",
+    "AfterCommitCallKind",
+    "ExternalCallRecorder",
     "make_call",
     "recorded",
 ]
@@ -55,7 +55,7 @@ class CallTimedOut(CallFailed, TimeoutError):
     """The timeout that the explorer injects after an external call has taken effect, to simulate a lost response."""
 
 
-class Effect(enum.Enum):
+class RepeatedCallEffect(enum.Enum):
     """How the explorer counts an external call that is repeated without an idempotency key."""
 
     EACH = "each one counts"
@@ -66,7 +66,7 @@ class Effect(enum.Enum):
     FILE = "it changes a file, and the files are compared in its place"
 
 
-class Role(enum.Enum):
+class AfterCommitCallKind(enum.Enum):
     """The kind of an external call that must not happen before the transaction commits."""
 
     TASK = "task"
@@ -75,7 +75,7 @@ class Role(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class OutsideCall:
+class RecordedExternalCall:
     """A recorded call from a handler to an external system."""
 
     name: str
@@ -86,10 +86,10 @@ class OutsideCall:
     reads: bool
     doubtful: bool = False
     """Whether ``key`` may not be an idempotency key, since its parameter is just called ``key``."""
-    effect: Effect = Effect.EACH
+    effect: RepeatedCallEffect = RepeatedCallEffect.EACH
     target: str = ""
     """What the call overwrites or deletes, with the name of its port."""
-    role: Role | None = None
+    role: AfterCommitCallKind | None = None
     scope: str = ""
     """The HTTP server, on which ``key`` must be unique. Empty for a port, where each method has keys of its own."""
     task: Callable[[], object] | None = field(default=None, compare=False)
@@ -100,40 +100,40 @@ class OutsideCall:
     """Why the real task queue would behave differently from simply running ``task``. Empty if it would not."""
 
 
-class Watcher(Protocol):
+class ExternalCallRecorder(Protocol):
     """Records the calls that handlers make to stand-ins, and decides which of those calls fail."""
 
     def is_handling(self) -> bool:
         """Returns whether a handler runs now. Calls by the test itself are not recorded."""
 
-    def call(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None] = ...) -> Any:
+    def call(self, call: RecordedExternalCall, do: Callable[[], Any], held: Callable[[], bytes | None] = ...) -> Any:
         """Records ``call`` and performs it by running ``do``. ``held`` returns the stand-in's serialised data, for
         comparison."""
 
     def call_async(
-        self, call: OutsideCall, do: Callable[[], Awaitable[Any]], held: Callable[[], bytes | None]
+        self, call: RecordedExternalCall, do: Callable[[], Awaitable[Any]], held: Callable[[], bytes | None]
     ) -> Awaitable[Any]: ...
 
 
-class _Watching:
+class _ActiveRecorderHolder:
     """Holds the process's active call recorder, so that stand-ins can find it from any module and thread.
 
     There is at most one, since the explorer's ``clock.installed`` allows only one exploration at a time.
     """
 
-    now: Watcher | None = None
+    now: ExternalCallRecorder | None = None
 
 
-WATCHING = _Watching()
+WATCHING = _ActiveRecorderHolder()
 
 
-def make_call(call: OutsideCall, do: Callable[[], Any] = lambda: None) -> Any:
+def make_call(call: RecordedExternalCall, do: Callable[[], Any] = lambda: None) -> Any:
     """Returns ``do()``, which is recorded as ``call`` if a handler runs."""
     watcher = WATCHING.now
     return watcher.call(call, do) if watcher is not None and watcher.is_handling() else do()
 
 
-class RecordedPort:
+class CallRecordingProxy:
     """A proxy, created by ``recorded``, that records the calls to a test's stand-in for an external system."""
 
     def __init__(self, port: Any, name: str, key: str | None, reads: frozenset[str]) -> None:
@@ -169,7 +169,7 @@ class RecordedPort:
         return await self._port.__aexit__(*reason)
 
     def _given(self, entered: Any) -> Any:
-        return self if entered is self._port else RecordedPort(entered, self._name, self._key, self._reads)
+        return self if entered is self._port else CallRecordingProxy(entered, self._name, self._key, self._reads)
 
     def _recording(self, name: str, method: Callable[..., Any]) -> Callable[..., Any]:
         label = f"{self._name}.{name}" if name else self._name
@@ -188,7 +188,7 @@ class RecordedPort:
 
     def _describe(
         self, label: str, called: str, method: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]
-    ) -> OutsideCall:
+    ) -> RecordedExternalCall:
         try:
             bound = dict(inspect.signature(method).bind(*arguments, **options).arguments)
         except (TypeError, ValueError):  # wrong arguments: the port itself raises the error
@@ -201,14 +201,14 @@ class RecordedPort:
         effect, role = _classify_method(verb.lower(), self._name, called or self._name)
         place = shown if role is not None else _place(shown)
         target = f"{self._name} {verb if verb == 'expire' else ''}{noun} {[value for _, value in place]}"
-        has_target = effect is not Effect.EACH and bool(shown) and (key_parameter is None or doubtful)
-        return OutsideCall(
+        has_target = effect is not RepeatedCallEffect.EACH and bool(shown) and (key_parameter is None or doubtful)
+        return RecordedExternalCall(
             label,
             str(bound[key_parameter]) if key_parameter else None,
             shown,
             called in self._reads,
             doubtful,
-            effect if has_target else Effect.EACH,
+            effect if has_target else RepeatedCallEffect.EACH,
             target if has_target else "",
             role,
         )
@@ -253,14 +253,23 @@ def _place(arguments: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...
     return arguments[: max(first_value, 1)]
 
 
-def _classify_method(verb: str, port: str, method: str) -> tuple[Effect, Role | None]:
+def _classify_method(verb: str, port: str, method: str) -> tuple[RepeatedCallEffect, AfterCommitCallKind | None]:
     """Guesses from the first word of a method's name whether the method is idempotent, and whether it must wait for the
     commit."""
     if verb in _DELETING:
-        return Effect.LAST, Role.EVICTION if verb in _EVICTING or re.search("cache|redis", port + method) else Role.DELETION
+        return RepeatedCallEffect.LAST, AfterCommitCallKind.EVICTION if verb in _EVICTING or re.search(
+            "cache|redis", port + method
+        ) else AfterCommitCallKind.DELETION
     if verb in _QUEUEING or method in _QUEUEING:
-        return Effect.EACH, Role.TASK
-    return Effect.LAST if verb in _SETTING else Effect.LAST_IF_SEEN if verb in _STORING else Effect.EACH, None
+        return RepeatedCallEffect.EACH, AfterCommitCallKind.TASK
+    return (
+        RepeatedCallEffect.LAST
+        if verb in _SETTING
+        else RepeatedCallEffect.LAST_IF_SEEN
+        if verb in _STORING
+        else RepeatedCallEffect.EACH,
+        None,
+    )
 
 
 def recorded(port: P, *, name: str | None = None, key: str | None = None, reads: Iterable[str] = ()) -> P:
@@ -279,4 +288,4 @@ def recorded(port: P, *, name: str | None = None, key: str | None = None, reads:
     wanted = frozenset(reads)
     if missing := sorted(method_name for method_name in wanted if not callable(getattr(port, method_name, None))):
         raise ConfigError(f"recorded({called}): reads= names {missing[0]!r}, which is no method of it")
-    return cast(P, RecordedPort(port, called, key, wanted))
+    return cast(P, CallRecordingProxy(port, called, key, wanted))

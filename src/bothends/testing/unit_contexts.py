@@ -14,15 +14,23 @@ from typing_extensions import TypeVar
 
 from bothends.codecs.json import codec_for
 from bothends.codecs.outbox_rows import outbox_row, reply_row
-from bothends.codecs.timer_calls import TimerCall
-from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Causes, Context, not_allowed, second_reply
+from bothends.codecs.timer_calls import SetTimerArguments
+from bothends.contexts import (
+    AsyncBatchContext,
+    AsyncContext,
+    BatchCausationTracker,
+    BatchContext,
+    Context,
+    not_allowed,
+    second_reply,
+)
 from bothends.errors import EffectNotAllowed
 from bothends.events import NOT_DONE, EventId
 from bothends.handling.running.once import KEY_MAX, NAME_MAX, effect_key
 from bothends.ids import derived_id
-from bothends.inbox import MustAwait
+from bothends.inbox import MustAwaitCoroutine
 from bothends.message import Message
-from bothends.testing.unit_timers import RecordsTimers, UnitTimers
+from bothends.testing.unit_timers import InMemoryTimers, TimerRecordingMixin
 
 __all__ = [
     "AsyncRecordingBatchContext",
@@ -45,7 +53,7 @@ _MESSAGE = Message(id="00000000-0000-7000-8000-000000000001", source=SOURCE, typ
 _NOTHING: Any = object()
 
 
-class _Recorder:
+class _HandlerContextRecorder:
     """Implements a handler context's methods in a unit test, by recording events, replies, timers and effects in memory.
 
     ``planned`` maps effect names to the results that the test supplies. It is None for a handler without ``effects=True``.
@@ -57,7 +65,7 @@ class _Recorder:
         self.emitted: list[object] = []
         self.replies: list[object] = []
         self.effects: dict[str, object] = {}
-        self.timers = UnitTimers()
+        self.timers = InMemoryTimers()
         self._id_count = 0
         self._db = db
         self._message = message
@@ -103,7 +111,7 @@ class _Recorder:
         self._id_count += 1
         return row.id
 
-    def set_timer(self, call: TimerCall, source: str | None = None) -> Any:
+    def set_timer(self, call: SetTimerArguments, source: str | None = None) -> Any:
         self._require_transaction("timers")
         id = self._check_next_event(call.event, call.options)
         return self._perform(lambda: self.timers.set(call, id))
@@ -111,7 +119,7 @@ class _Recorder:
     def cancel_timer(self, name: str, source: str | None = None) -> Any:
         self._require_transaction("timers")
         done = self._perform(lambda: self.timers.cancel(name))
-        return MustAwait(done, "timers.cancel") if self.is_async else done
+        return MustAwaitCoroutine(done, "timers.cancel") if self.is_async else done
 
     def _perform(self, call: Callable[[], object]) -> Any:
         async def when_awaited() -> object:
@@ -207,7 +215,7 @@ class _Recorder:
         return self._db
 
 
-class _AsyncRecorder(_Recorder):
+class _AsyncContextRecorder(_HandlerContextRecorder):
     is_async = True
 
     async def begin(self) -> Any:
@@ -242,12 +250,12 @@ class _AsyncRecorder(_Recorder):
         return self._completed(name, value, result)
 
 
-class _BatchRecorder(_Recorder):
+class _BatchContextRecorder(_HandlerContextRecorder):
     """Implements a batch handler's context in a unit test, deriving each emitted event's id from the message that caused it."""
 
     def __init__(self, db: Any, events: Sequence[object], messages: Sequence[Message]) -> None:
         super().__init__(db, _MESSAGE, None)
-        self._causes = Causes(events, messages)
+        self._causes = BatchCausationTracker(events, messages)
         self._messages = messages
 
     def _check_next_event(self, event: object, arguments: dict[str, Any]) -> EventId:
@@ -259,33 +267,33 @@ class _BatchRecorder(_Recorder):
         return row.id
 
 
-class _AsyncBatchRecorder(_BatchRecorder):
+class _AsyncBatchContextRecorder(_BatchContextRecorder):
     is_async = True
 
 
-class RecordingBatchContext(RecordsTimers, BatchContext[D]):
+class RecordingBatchContext(TimerRecordingMixin, BatchContext[D]):
     """A ``BatchContext`` that records the handler's events in ``emitted``."""
 
     emitted: list[object]
 
-    def __init__(self, recorder: _BatchRecorder, *, messages: list[Message], attempt: int, resources: Any) -> None:
+    def __init__(self, recorder: _BatchContextRecorder, *, messages: list[Message], attempt: int, resources: Any) -> None:
         super().__init__(recorder, messages=messages, attempt=attempt, resources=resources)
         self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
 
 
-class AsyncRecordingBatchContext(RecordsTimers, AsyncBatchContext[D]):
+class AsyncRecordingBatchContext(TimerRecordingMixin, AsyncBatchContext[D]):
     """``RecordingBatchContext`` for coroutines."""
 
     emitted: list[object]
 
-    def __init__(self, recorder: _BatchRecorder, *, messages: list[Message], attempt: int, resources: Any) -> None:
+    def __init__(self, recorder: _BatchContextRecorder, *, messages: list[Message], attempt: int, resources: Any) -> None:
         super().__init__(recorder, messages=messages, attempt=attempt, resources=resources)
         self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
 
 
-class RecordingContext(RecordsTimers, Context[D]):
+class RecordingContext(TimerRecordingMixin, Context[D]):
     """A ``Context`` that records the handler's requests: events in ``emitted``, and the results (or exceptions) of ``once``
     by name in ``effects``. ``replies`` has the answer that it gave, if any."""
 
@@ -293,7 +301,7 @@ class RecordingContext(RecordsTimers, Context[D]):
     effects: dict[str, object]
     replies: list[object]
 
-    def __init__(self, recorder: _Recorder, *, message: Message, attempt: int, resources: Any) -> None:
+    def __init__(self, recorder: _HandlerContextRecorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
         self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
@@ -301,14 +309,14 @@ class RecordingContext(RecordsTimers, Context[D]):
         self.replies = recorder.replies
 
 
-class AsyncRecordingContext(RecordsTimers, AsyncContext[D]):
+class AsyncRecordingContext(TimerRecordingMixin, AsyncContext[D]):
     """``RecordingContext`` for coroutines."""
 
     emitted: list[object]
     effects: dict[str, object]
     replies: list[object]
 
-    def __init__(self, recorder: _AsyncRecorder, *, message: Message, attempt: int, resources: Any) -> None:
+    def __init__(self, recorder: _AsyncContextRecorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
         self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
@@ -350,7 +358,9 @@ def context(
     ``ctx.resources``.
     """
     envelope = message if message is not None else _MESSAGE
-    return RecordingContext(_Recorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources)
+    return RecordingContext(
+        _HandlerContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
+    )
 
 
 @overload
@@ -380,7 +390,9 @@ def async_context(
 ) -> AsyncRecordingContext[Any]:
     """Makes the context for one call of an asynchronous handler, with the parameters of ``context``."""
     envelope = message if message is not None else _MESSAGE
-    return AsyncRecordingContext(_AsyncRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources)
+    return AsyncRecordingContext(
+        _AsyncContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
+    )
 
 
 @overload
@@ -412,7 +424,7 @@ def batch_context(
     connection; ``messages`` are the envelopes, one for each event. ``attempt`` and ``resources`` are as for ``context``."""
     envelopes = _envelopes(events, messages)
     return RecordingBatchContext(
-        _BatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
+        _BatchContextRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
     )
 
 
@@ -444,7 +456,7 @@ def async_batch_context(
     """Makes the context for one call of an asynchronous batch handler, with the parameters of ``batch_context``."""
     envelopes = _envelopes(events, messages)
     return AsyncRecordingBatchContext(
-        _AsyncBatchRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
+        _AsyncBatchContextRecorder(db, events, envelopes), messages=envelopes, attempt=attempt, resources=resources
     )
 
 

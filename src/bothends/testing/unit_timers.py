@@ -6,15 +6,15 @@ import math
 import time
 from datetime import UTC, datetime, timedelta
 
-from bothends.codecs.timer_calls import TimerCall
+from bothends.codecs.timer_calls import SetTimerArguments
 from bothends.core.timers import TimerSet, due_and_latest
 
-__all__ = ["RecordsTimers", "UnitTimers"]
+__all__ = ["TimerRecordingMixin", "InMemoryTimers"]
 
 _NEVER = (math.inf, math.inf)
 
 
-class UnitTimers:
+class InMemoryTimers:
     """In-memory timers for a unit test's handler context. ``waiting`` maps timer names to their events. An entry that the test
     adds there directly never becomes due unless the handler sets that timer."""
 
@@ -29,7 +29,7 @@ class UnitTimers:
     def _now_s(self) -> float:
         return self._began_s + self._passed.total_seconds()
 
-    def set(self, call: TimerCall, id: str) -> TimerSet:
+    def set(self, call: SetTimerArguments, id: str) -> TimerSet:
         moved = call.name in self.waiting
         _, latest_s = self._times.pop(call.name, _NEVER)
         due_s, _ = self._times[call.name] = due_and_latest(call.times, self._now_s, latest_s if moved else math.inf)
@@ -52,10 +52,10 @@ class UnitTimers:
         return [self.waiting.pop(name) for name in due]
 
 
-class RecordsTimers:
+class TimerRecordingMixin:
     """A mixin that lets tests inspect and fire the timers of a recording context."""
 
-    _unit_timers: UnitTimers
+    _unit_timers: InMemoryTimers
 
     @property
     def waiting_timers(self) -> dict[str, object]:

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.doctor import Examined, risks_at
 from bothends.admin.topics import known_events
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.jobs import JobRun
 from bothends.service import Service
 from bothends.service.verifiable import manifest_topics
 from bothends.verification import missing_events
 from bothends.versions import chain
 
-__all__ = ["Advice", "advise"]
+__all__ = ["ConfigurationAdvice", "advise"]
 
 _LOSSES = frozenset(
     {
@@ -50,7 +50,7 @@ _LOSSES = frozenset(
 """The ``doctor`` rules which mean that a broker, a topic or a queue can lose confirmed events."""
 
 
-class Advice(NamedTuple):
+class ConfigurationAdvice(NamedTuple):
     """A recommendation of ``doctor`` for mitigating risks that remain. It does not make the command fail."""
 
     rule: str
@@ -58,7 +58,7 @@ class Advice(NamedTuple):
     fix: str
 
 
-def advise(console: Console, service: str | None, examined: Examined) -> list[Advice]:
+def advise(console: AdminSession, service: str | None, examined: Examined) -> list[ConfigurationAdvice]:
     """Recommends ``outbox_keep``, once, if a broker can lose events that are not kept."""
     rules = sorted(
         {
@@ -77,7 +77,7 @@ def advise(console: Console, service: str | None, examined: Examined) -> list[Ad
     if not names and not (all(map(_could_keep, console.app.services)) and _lacks_manifests(console, service)):
         return []
     return [
-        Advice(
+        ConfigurationAdvice(
             "outbox-keep",
             f"the broker may lose events that it has confirmed ({', '.join(rules)}), and no copy of them is kept",
             f"add outbox_keep=timedelta(days=7) to the Service {f'of {names}' if names else 'that publishes them'}, and run "
@@ -90,7 +90,7 @@ def _could_keep(service: Service) -> bool:
     return service.outbox_keep is None and not service.debezium
 
 
-def _publishes(app: App, service: Service) -> bool:
+def _publishes(app: LoadedApplication, service: Service) -> bool:
     """Returns whether the code shows that a service publishes events. It may do so even if this returns False, by adding events
     that it also handles. Services in one module know the same events; these are then attributed to the services that keep
     events or have no consumer."""
@@ -105,7 +105,7 @@ def _publishes(app: App, service: Service) -> bool:
     return not service.consumers or bool(known - handled - others)
 
 
-def _lacks_manifests(console: Console, service: str | None) -> bool:
+def _lacks_manifests(console: AdminSession, service: str | None) -> bool:
     """Returns whether a consumer could verify its events, and none is known to get manifests."""
     if not any(map(manifest_topics, console.app.declared(service))):
         return False

@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol
 from bothends.brokers.contract import Broker, Lag, Partition, Queues
 from bothends.repairs.topic_records import has_unread
 
-__all__ = ["LogProgress", "QueueProgress", "ConsumerProgress"]
+__all__ = ["LogConsumerProgress", "QueueConsumerProgress", "ConsumerProgress"]
 
 _MARKS_MAX = 1_000
 _LEASES = 2
@@ -42,7 +42,7 @@ class ConsumerProgress(Protocol):
         ...
 
 
-class _TopicEnds(NamedTuple):
+class _EndOffsetSnapshot(NamedTuple):
     """The end offsets of a consumer's topics at one moment, with the id of the newest manifest at that moment."""
 
     newest: int
@@ -50,7 +50,7 @@ class _TopicEnds(NamedTuple):
     ends: dict[Partition, int]
 
 
-class LogProgress:
+class LogConsumerProgress:
     """Tracks a consumer's progress on a log broker: records the end offsets of its topics, and waits until its stored positions
     have reached them. Reports the progress ``delay_s`` later, when workers have reported which event types they ignored."""
 
@@ -61,7 +61,7 @@ class LogProgress:
         self._group = group
         self._topics = topics
         self._delay_s = delay_s
-        self._awaited: _TopicEnds | None = None
+        self._awaited: _EndOffsetSnapshot | None = None
         self._reached: deque[tuple[float, int]] = deque(maxlen=_MARKS_MAX)
         self._caught_up_to = 0
         self._trimmed: set[str] = set()
@@ -71,7 +71,9 @@ class LogProgress:
         lags = self._broker.lag(self._group, list(topic_ids)) if topic_ids else []
         self._trimmed = {lag.topic for lag in lags if lag.low}
         if self._awaited is None or self._awaited.topic_ids != topic_ids:
-            self._awaited = _TopicEnds(newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags})
+            self._awaited = _EndOffsetSnapshot(
+                newest, topic_ids, {Partition(lag.topic, lag.partition): lag.high for lag in lags}
+            )
         by_partition = {Partition(lag.topic, lag.partition): lag for lag in lags}
         if not all(self._has_all_ends(topic, self._awaited) for topic in self._topics):
             self._awaited = None
@@ -85,7 +87,7 @@ class LogProgress:
             self._caught_up_to = self._reached.popleft()[1]
         return self._caught_up_to
 
-    def _has_all_ends(self, topic: str, noted: _TopicEnds) -> bool:
+    def _has_all_ends(self, topic: str, noted: _EndOffsetSnapshot) -> bool:
         """Returns whether ``noted`` has an end offset for every partition of the topic. A broker omits denied topics, and
         partitions without a leader. A deleted topic counts as complete, since it can deliver nothing more."""
         state = self._broker.topic(topic)
@@ -101,7 +103,7 @@ class LogProgress:
         return topic in self._trimmed
 
 
-class QueueProgress:
+class QueueConsumerProgress:
     """Tracks a consumer's progress on queues, which have no end offsets. The consumer has caught up with a manifest once it has
     kept up for ``patience_s`` seconds in which no event of that manifest, or of an earlier one, has arrived. A queue looks
     empty while a dead worker holds its messages, so the wait lasts at least ``_LEASES`` leases.

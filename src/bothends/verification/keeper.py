@@ -15,11 +15,11 @@ import msgspec
 from bothends.codecs import manifests
 from bothends.relay.records import BODY, ID, SOURCE, TOPIC, TYPE, Row
 from bothends.stores import kept_events
-from bothends.stores.contract import AdminSteps, HeldSteps
-from bothends.stores.kept_events import Keep, NewPage
+from bothends.stores.contract import AdminSteps, HeldEventSteps
+from bothends.stores.kept_events import NewRetainedEventPage, PublishedEventRetention
 from bothends.stores.steps import Steps
 
-__all__ = ["Keeper"]
+__all__ = ["PublishedEventArchiver"]
 
 _PAGE_BYTES = 4 * 1024 * 1024
 """The maximum size in bytes of a page with several events, and roughly that of one statement."""
@@ -30,7 +30,7 @@ _pack = msgspec.msgpack.Encoder().encode
 _json = msgspec.json.Encoder().encode
 
 
-class _Silence(NamedTuple):
+class _RetentionDeclarationAge(NamedTuple):
     """For how many ``seconds`` a relay has seen the same ``outbox_keep`` declaration without a renewal, as of its check at
     ``seen_at``."""
 
@@ -39,22 +39,24 @@ class _Silence(NamedTuple):
     seconds: float
 
 
-class Keeper:
+class PublishedEventArchiver:
     """Collects the outbox rows that the broker has confirmed to the relay registration ``me``, and stores them in pages for
-    resending. ``begin`` starts fenced steps without waiting. It returns a function that waits for them, and raises FencedOff if
-    they had no effect."""
+    resending. ``begin`` starts fenced steps without waiting. It returns a function that waits for them, and raises
+    RelayFencedOff if they had no effect."""
 
-    def __init__(self, me: int, admin: AdminSteps, held: HeldSteps, begin: Callable[[Steps[bool]], Callable[[], None]]) -> None:
+    def __init__(
+        self, me: int, admin: AdminSteps, held: HeldEventSteps, begin: Callable[[Steps[bool]], Callable[[], None]]
+    ) -> None:
         self._me = me
         self._admin = admin
         self._held = held
         self._begin = begin
         self._pending_insert: Callable[[], None] | None = None
         self._failure: Exception | None = None
-        self.keeps: Mapping[str, Keep] = {}
+        self.keeps: Mapping[str, PublishedEventRetention] = {}
         self.kept_sources: frozenset[str] = frozenset()
         """The sources whose events are kept now."""
-        self._silences: dict[str, _Silence] = {}
+        self._silences: dict[str, _RetentionDeclarationAge] = {}
         self._rows: dict[tuple[str, str], list[Row]] = {}
         self._count = self._size = 0
 
@@ -74,7 +76,7 @@ class Keeper:
         self.keeps = keeps
         self.kept_sources = frozenset(source for source, keep in keeps.items() if keep.on)
 
-    def _measure_silence(self, source: str, stored: Keep | None, now_s: float) -> float:
+    def _measure_silence(self, source: str, stored: PublishedEventRetention | None, now_s: float) -> float:
         """Returns the seconds for which this relay has seen no renewal of a source's ``outbox_keep`` declaration.
 
         No relay can renew it while the database is unavailable. So the declaration's age proves nothing, and a long gap between
@@ -86,7 +88,7 @@ class Keeper:
         seconds = 0.0
         if last is not None and last.declared_at == stored.declared_at:
             seconds = last.seconds + min(abs(now_s - last.seen_at), OFF_S / 4)
-        self._silences[source] = _Silence(stored.declared_at, now_s, seconds)
+        self._silences[source] = _RetentionDeclarationAge(stored.declared_at, now_s, seconds)
         return seconds
 
     def add(self, confirmed: Sequence[Row]) -> None:
@@ -108,7 +110,7 @@ class Keeper:
             self.send()
 
     def flush(self) -> None:
-        """Stores all collected rows, and waits until that is done. Raises FencedOff."""
+        """Stores all collected rows, and waits until that is done. Raises RelayFencedOff."""
         self.send()
         self._wait_for_insert()
 
@@ -119,7 +121,7 @@ class Keeper:
             return
         gathered, self._rows = self._rows, {}
         self._count = self._size = 0
-        pages: list[NewPage] = []
+        pages: list[NewRetainedEventPage] = []
         for (source, topic), rows in gathered.items():
             for page in _pack_pages(source, topic, rows):
                 if len(pages) == _PAGES_MAX or sum([len(pending.events) for pending in pages]) >= _PAGE_BYTES:
@@ -128,11 +130,11 @@ class Keeper:
                 pages.append(page)
         self._send_pages(pages)
 
-    def store(self, pages: Sequence[NewPage]) -> None:
+    def store(self, pages: Sequence[NewRetainedEventPage]) -> None:
         self._send_pages(pages)
         self._wait_for_insert()
 
-    def _send_pages(self, pages: Sequence[NewPage]) -> None:
+    def _send_pages(self, pages: Sequence[NewRetainedEventPage]) -> None:
         self._wait_for_insert()
         self._pending_insert = self._begin(kept_events.keep(self._admin, self._held, self._me, pages))
 
@@ -150,30 +152,32 @@ class Keeper:
                 raise
 
 
-def _revise_keep(stored: Keep | None, seconds: float | None, now_s: float, silent_s: float, *, starts: bool) -> Keep | None:
+def _revise_keep(
+    stored: PublishedEventRetention | None, seconds: float | None, now_s: float, silent_s: float, *, starts: bool
+) -> PublishedEventRetention | None:
     """Returns the updated ``outbox_keep`` declaration to store for a source, or None if ``stored`` needs no change."""
     if stored is None:
-        return None if seconds is None else Keep(seconds, True, 0.0, now_s)
+        return None if seconds is None else PublishedEventRetention(seconds, True, 0.0, now_s)
     # The row is damaged. Leave it unchanged, so that it is reported until an operator fixes it.
     if stored.seconds == math.inf:
         return None
     if seconds is None:
         return stored._replace(on=False, declared_at=now_s) if stored.on and silent_s > OFF_S else None
     if not stored.on:
-        return Keep(seconds, True, now_s, now_s)
+        return PublishedEventRetention(seconds, True, now_s, now_s)
     if starts or abs(now_s - stored.declared_at) > OFF_S / 4:
         return stored._replace(seconds=seconds if starts else stored.seconds, declared_at=now_s)
     return None
 
 
-def _pack_pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewPage]:
+def _pack_pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewRetainedEventPage]:
     """Packs rows into pages that each fit into a manifest."""
     for begin in range(0, len(rows), manifests.IDS_MAX):
         batch = rows[begin : begin + manifests.IDS_MAX]
         by_type: dict[str, list[str]] = {type_: [] for type_ in dict.fromkeys([row[TYPE] for row in batch])}
         for row in batch:
             by_type[row[TYPE]].append(row[ID].decode(errors="replace"))
-        page = NewPage(source, topic, len(batch), _json(by_type), _pack(batch))
+        page = NewRetainedEventPage(source, topic, len(batch), _json(by_type), _pack(batch))
         if len(batch) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
             yield from _pack_pages(source, topic, batch[: len(batch) // 2])
             yield from _pack_pages(source, topic, batch[len(batch) // 2 :])

@@ -13,10 +13,10 @@ from bothends.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.message import Headers
 from bothends.relay.records import HEADERS, ID, KEY, SEQ, SOURCE, STATE, TOPIC, TYPE, Row, is_resent
 from bothends.stores import kept_events
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["LaterEvents"]
+__all__ = ["ResendHeaderCompleter"]
 
 EVENTS_MAX = 250_000
 """The maximum number of later events that are remembered for one resend. Beyond that, all its keys count as overtaken."""
@@ -25,7 +25,7 @@ _PER_KEY = 25
 """The maximum number of later ids per key. More never fit into the part of the header that a relay may add."""
 
 
-class _LaterIds:
+class _LaterEventIdsByKey:
     """The ids of the events that one source has published to one topic after a given kept page, by key."""
 
     def __init__(self, after: int) -> None:
@@ -34,13 +34,13 @@ class _LaterIds:
         self.ids: dict[bytes, list[bytes]] = {}
 
 
-class LaterEvents:
+class ResendHeaderCompleter:
     """Adds to the header of each resent copy the ids of its *later events*: those with the same key that were published after
     the kept page ``after``. A consumer uses them to check whether the copy would run out of order."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
-        self._later_ids: dict[tuple[str, str, int], _LaterIds] = {}
+        self._later_ids: dict[tuple[str, str, int], _LaterEventIdsByKey] = {}
         self._used = False
 
     def forget(self) -> None:
@@ -61,7 +61,7 @@ class LaterEvents:
         for row in chain(in_flight, rows):
             if row[TYPE]:
                 unkept.setdefault((row[SOURCE], row[TOPIC], row[KEY]), []).append(row[ID])
-        read: dict[tuple[str, str, int], _LaterIds] = {}
+        read: dict[tuple[str, str, int], _LaterEventIdsByKey] = {}
         done = list(rows)
         self._used = True
         for index, row in enumerate(rows):
@@ -92,10 +92,10 @@ class LaterEvents:
             done[index] = _replace_header(row, header, headers)
         return done
 
-    def _read_later_ids(self, start: tuple[str, str, int]) -> Steps[_LaterIds]:
+    def _read_later_ids(self, start: tuple[str, str, int]) -> Steps[_LaterEventIdsByKey]:
         if start not in self._later_ids and len(self._later_ids) >= _RESENDS_MAX:
             del self._later_ids[next(iter(self._later_ids))]
-        published = self._later_ids.setdefault(start, _LaterIds(start[2]))
+        published = self._later_ids.setdefault(start, _LaterEventIdsByKey(start[2]))
         while published.count <= EVENTS_MAX:
             heads, after = yield from kept_events.heads(self._texts, start[0], start[1], published.after)
             if after == published.after:
@@ -109,5 +109,5 @@ class LaterEvents:
         return published
 
 
-def _replace_header(row: Row, header: resent.Resent, headers: Headers) -> Row:
+def _replace_header(row: Row, header: resent.ResentEventHeader, headers: Headers) -> Row:
     return (*row[:HEADERS], pack_headers([resent.encode(header), *headers[1:]]), *row[HEADERS + 1 :])

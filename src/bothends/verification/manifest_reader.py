@@ -8,7 +8,7 @@ from functools import partial
 
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
 from bothends.codecs import manifests
-from bothends.codecs.manifests import Manifest, Page
+from bothends.codecs.manifests import Page, PublishedEventsManifest
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import received_manifests, warnings
@@ -17,10 +17,10 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import is_refusal, sqlstate_of
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs, outages
-from bothends.verification.consumer_progress import ConsumerProgress, LogProgress, QueueProgress
-from bothends.verification.inbox_comparison import InboxComparison
+from bothends.verification.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
+from bothends.verification.inbox_comparison import ManifestInboxComparison
 from bothends.worker.worker import Worker
 
 __all__ = ["PENDING_MAX", "ManifestReader"]
@@ -68,7 +68,7 @@ class ManifestReader:
         """Records that were fetched, but are not yet stored or acknowledged."""
         self._subscription: Subscription | None = None
         self._assigned: set[Partition] = set()
-        self._comparison: InboxComparison  # set in ``begin``
+        self._comparison: ManifestInboxComparison  # set in ``begin``
         self._connection: Connection  # set in ``compare``
         self._young_since = self._round_at = 0.0
         self._idle_count = self._events_together_max = 0
@@ -104,13 +104,13 @@ class ManifestReader:
         listed = list(self.listed_by.values())
         progress: ConsumerProgress
         if (queues := queues_for(broker, listed[0])) is None:
-            progress = LogProgress(broker, self.group, listed, reported_s)
+            progress = LogConsumerProgress(broker, self.group, listed, reported_s)
         else:
-            progress = QueueProgress(queues, self.group, listed, self._keeps_up, quiet_s)
+            progress = QueueConsumerProgress(queues, self.group, listed, self._keeps_up, quiet_s)
         # On queues, only a comparison shows that events are still arriving. So no manifest with events may take the shortcut
         # that skips it.
         self._events_together_max = _EVENTS_TOGETHER_MAX if progress.has_positions else 0
-        self._comparison = InboxComparison(self._consumer, self.consumer_id, self.name, self._store, progress)
+        self._comparison = ManifestInboxComparison(self._consumer, self.consumer_id, self.name, self._store, progress)
         if topics:
             self._subscription = broker.subscribe(
                 manifests.group_for(self.group), topics, start=StartAt(), assigned=self._on_assigned, revoked=self._on_revoked
@@ -203,7 +203,7 @@ class ManifestReader:
         else:
             self.fetched += records
 
-    def small_manifests(self) -> list[tuple[Manifest, list[Page]]] | None:
+    def small_manifests(self) -> list[tuple[PublishedEventsManifest, list[Page]]] | None:
         """Returns the fetched manifests, decoded, if they are few, list few events, and none was resent. Otherwise returns
         None."""
         try:
@@ -215,7 +215,7 @@ class ManifestReader:
         )
         return decoded if is_small and not any(manifest.again for manifest, _ in decoded) else None
 
-    def complete_manifests(self, connection: Connection) -> list[Manifest] | None:
+    def complete_manifests(self, connection: Connection) -> list[PublishedEventsManifest] | None:
         """Returns the fetched manifests if they are small and all their events are in the inbox, and otherwise None. Such
         manifests leave nothing to compare, so they can be stored like manifests without events."""
         if (small := self.small_manifests()) is None:
@@ -257,7 +257,7 @@ class ManifestReader:
                 for record in records:
                     self._store_records(connection, [record])
 
-    def _decode_manifest(self, record: Record) -> tuple[Manifest, list[Page]]:
+    def _decode_manifest(self, record: Record) -> tuple[PublishedEventsManifest, list[Page]]:
         manifest, pages = manifests.decode(record.value)
         if manifest.topic != self.listed_by[record.origin.topic]:
             raise ValueError("it is about another topic")
@@ -281,7 +281,7 @@ class ManifestReader:
     def _skip_record(self, record: Record, why: str) -> Steps[None]:
         (topic, partition, offset), name = record.origin, self.name
         _log.warning("manifest_unreadable", consumer=name, topic=topic, offset=offset, error=why, effect="it is skipped")
-        warning = Trouble(
+        warning = HealthProblem(
             "manifest_unreadable",
             f"the record {topic}:{partition}:{offset} is no manifest, and was skipped: {why}",
             "see which program writes to that topic; events that only this record lists are not verified",

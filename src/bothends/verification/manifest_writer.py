@@ -11,13 +11,13 @@ from collections.abc import Sequence
 from hashlib import sha256
 
 from bothends.codecs import manifests
-from bothends.relay.pipeline import Pipeline
+from bothends.relay.pipeline import PublishPipeline
 from bothends.stores import Store, kept_events
-from bothends.stores.kept_events import Head, KeptTopic, NewPage
+from bothends.stores.kept_events import NewRetainedEventPage, RetainedPageMetadata, TopicManifestState
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Steps
-from bothends.verification.keeper import Keeper
-from bothends.verification.later_events import LaterEvents
+from bothends.verification.keeper import PublishedEventArchiver
+from bothends.verification.later_events import ResendHeaderCompleter
 
 __all__ = ["EVERY_S", "ManifestWriter", "epoch_of"]
 
@@ -38,7 +38,9 @@ class ManifestWriter:
     """Periodically adds manifests to the outbox. A *manifest* lists the ids of the events that one source has published to one
     topic. A *heartbeat* is a manifest without ids."""
 
-    def __init__(self, store: Store, pipeline: Pipeline, keeper: Keeper, later_events: LaterEvents) -> None:
+    def __init__(
+        self, store: Store, pipeline: PublishPipeline, keeper: PublishedEventArchiver, later_events: ResendHeaderCompleter
+    ) -> None:
         self._store = store
         self._admin = store.admin
         self._pipeline = pipeline
@@ -73,12 +75,14 @@ class ManifestWriter:
             self._next_at = now
         return bool(due)
 
-    def _add_heartbeats(self, known: dict[tuple[str, str], KeptTopic], unlisted: Sequence[Head], now_s: float) -> bool:
+    def _add_heartbeats(
+        self, known: dict[tuple[str, str], TopicManifestState], unlisted: Sequence[RetainedPageMetadata], now_s: float
+    ) -> bool:
         """Stores an empty page for each topic that is due for a heartbeat, and returns whether there was one. A topic whose
         last manifest is dated in the future is due too, since the clock was set back."""
         busy = {(head.source, head.topic) for head in unlisted}
         quiet = [
-            NewPage(*source_topic, 0, b"{}", b"")
+            NewRetainedEventPage(*source_topic, 0, b"{}", b"")
             for source_topic, topic in known.items()
             if source_topic not in busy and not topic.ended and not 0 <= now_s - topic.listed_at < manifests.HEARTBEAT_S
         ]
@@ -86,9 +90,13 @@ class ManifestWriter:
             self._keeper.store(quiet[: 4 * _MANIFESTS_MAX])
         return bool(quiet)
 
-    def _number_manifests(self, topic: KeptTopic | None, pages: Sequence[Sequence[Head]], now_s: float) -> KeptTopic:
+    def _number_manifests(
+        self, topic: TopicManifestState | None, pages: Sequence[Sequence[RetainedPageMetadata]], now_s: float
+    ) -> TopicManifestState:
         head = pages[0][0]
-        topic = topic or KeptTopic(head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False)
+        topic = topic or TopicManifestState(
+            head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False
+        )
         busy_at = now_s if any(page.count for manifest_pages in pages for page in manifest_pages) else topic.busy_at
         keep = self._keeper.keeps.get(topic.source)
         ended = keep is None or not keep.on or now_s - busy_at > keep.seconds
@@ -98,7 +106,7 @@ class ManifestWriter:
         )
         return topic
 
-    def _add_to_outbox(self, topic: KeptTopic) -> None:
+    def _add_to_outbox(self, topic: TopicManifestState) -> None:
         last = min(topic.listed, topic.added + _MANIFESTS_MAX)
         epoch = self._run(epoch_of(self._store))
         for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
@@ -107,10 +115,12 @@ class ManifestWriter:
         self._run(kept_events.note_added(self._admin, topic, last))
 
 
-def _group_into_manifests(unlisted: Sequence[Head]) -> tuple[dict[tuple[str, str], list[list[Head]]], bool]:
+def _group_into_manifests(
+    unlisted: Sequence[RetainedPageMetadata],
+) -> tuple[dict[tuple[str, str], list[list[RetainedPageMetadata]]], bool]:
     """Groups the ``unlisted`` pages into manifests, by source and topic. Also returns whether all pages fitted within
     ``_MANIFESTS_MAX`` manifests."""
-    by_topic: dict[tuple[str, str], list[list[Head]]] = {}
+    by_topic: dict[tuple[str, str], list[list[RetainedPageMetadata]]] = {}
     capacity: dict[tuple[str, str], tuple[int, int]] = {}
     begun = 0
     for head in unlisted:

@@ -8,26 +8,26 @@ from itertools import groupby
 from operator import itemgetter
 from typing import TypedDict
 
-from bothends.admin.console import Console
-from bothends.admin.hooks import Problem
+from bothends.admin.console import AdminSession
+from bothends.admin.hooks import ConsumerHealthProblem
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.codecs import manifests
 from bothends.core.display import amount
 from bothends.core.gaps import text_of
 from bothends.core.message_names import TASK_TYPE
-from bothends.core.times import believable, rfc3339
-from bothends.repairs.audit import Actor, audit, consumer_row
+from bothends.core.times import plausible_time, rfc3339
+from bothends.repairs.audit import AuditActor, audit, consumer_row
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import answered, received_manifests
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.kept_events import KeptTopic, attributes_of
+from bothends.stores.kept_events import TopicManifestState, attributes_of
 from bothends.stores.message_names import name_in
 from bothends.stores.operations import missing_events as stored
-from bothends.stores.received_manifests import Source
+from bothends.stores.received_manifests import ManifestSourceState
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 
 __all__ = [
     "SILENT_S",
@@ -45,7 +45,7 @@ SILENT_S = 600.0
 _IDS_SHOWN, _MANIFESTS_MAX, _RECENT_MAX = 10, 100_000, 1_000
 
 
-class Coverage(TypedDict):
+class DeliveryVerificationCoverage(TypedDict):
     """Which of a consumer's events are verified against manifests, and which are not."""
 
     verified: list[Comparison]
@@ -63,29 +63,31 @@ class MissingEvent(TypedDict):
     manifest: int
 
 
-class ConsumerComparison(Comparison):
+class ConsumerVerificationStatus(Comparison):
     """The verification status of one outbox and topic, with the name of the consumer."""
 
     consumer: str
 
 
-class Overview(TypedDict):
+class MissingEventsOverview(TypedDict):
     """The missing events and the verification status of several consumers, with the commands that resend the events."""
 
     events: list[MissingEvent]
     missing: int
     manifests_missing: int
     repairs: list[str]
-    verified: list[ConsumerComparison]
+    verified: list[ConsumerVerificationStatus]
 
 
-def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None) -> Steps[Coverage]:
+def verification(
+    admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None
+) -> Steps[DeliveryVerificationCoverage]:
     """Returns a consumer's verification status. ``verified`` has an entry for each outbox and topic whose manifests have
     arrived. ``not_verified`` has a sentence about each part of the consumer's events that these do not cover."""
     if declared is not None and (why := cannot_verify(declared)) is not None:
         return {"verified": [], "not_verified": [f"all events: {why}"] if topics else []}
     number, group = (yield from stored.id_and_group(admin, name)) or (0, name)
-    families: dict[tuple[str, str, str], list[Source]] = {}
+    families: dict[tuple[str, str, str], list[ManifestSourceState]] = {}
     for origin in (yield from received_manifests.sources(admin, number)):
         if origin.topic in topics:
             families.setdefault((origin.topic, origin.source, origin.outbox), []).append(origin)
@@ -106,11 +108,11 @@ def verification(admin: AdminSteps, name: str, topics: Sequence[str], declared: 
     return {"verified": verified, "not_verified": others}
 
 
-def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Source]) -> Steps[Comparison]:
+def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[ManifestSourceState]) -> Steps[Comparison]:
     latest = max(family, key=lambda source: source.until)
     origins = [source.id for source in family]
     now_s, open_since, missing_since, missing, forgotten = yield from stored.totals(admin, consumer, origins)
-    open_since, missing_since = (None if at is None else believable(at, now_s) for at in (open_since, missing_since))
+    open_since, missing_since = (None if at is None else plausible_time(at, now_s) for at in (open_since, missing_since))
     gaps = [gap for source in family for gap in source.gaps]
     until = min(time for time in (latest.until, open_since, *(gap.since for gap in gaps)) if time is not None)
     numbers = [gap[:2] for gap in gaps]
@@ -141,7 +143,7 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[So
     }
 
 
-def _command(source: Source, choice: Sequence[str], group: str) -> str:
+def _command(source: ManifestSourceState, choice: Sequence[str], group: str) -> str:
     """Returns the ``bothends outbox resend`` command that sends the events in ``choice`` to ``group``. A single command must
     select all missing events: with two commands, earlier events could arrive after later ones."""
     return shlex.join(
@@ -161,7 +163,7 @@ def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
     return [(at, type_, id) for at, by_type in pages for type_, ids in by_type.items() for id in ids]
 
 
-def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[KeptTopic]) -> Steps[list[Trouble]]:
+def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[TopicManifestState]) -> Steps[list[HealthProblem]]:
     """Returns a problem report for each topic whose manifests an outbox has ``sent`` for a long time, although the consumer has
     received none of them."""
     heard = {(comparison["topic"], comparison["source"]) for comparison in consumer["verified"]}
@@ -179,7 +181,7 @@ def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[KeptTopi
     if min(starts.values(), default=SILENT_S) < SILENT_S / 5:
         return []
     return [
-        Trouble(
+        HealthProblem(
             "not_verified",
             f"none of the manifests of {topic.source} for topic {topic.topic} has come",
             "`bothends topics check` shows what is missing; workers need the right to read them",
@@ -188,11 +190,11 @@ def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[KeptTopi
     ]
 
 
-def problems(status: ConsumerStatus) -> list[Problem]:
+def problems(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
     """Returns the problems that a consumer's verification status shows: missing events, missing manifests, and stalled
     verification."""
     name = status["consumer"]
-    results = list[Problem]()
+    results = list[ConsumerHealthProblem]()
     for row in status["verified"]:
         of = f"of {row['source']} in topic {row['topic']}"
         subject = f"{row['topic']}/{row['source']}"
@@ -207,7 +209,7 @@ def problems(status: ConsumerStatus) -> list[Problem]:
                     f"when all else is repaired, `bothends missing dismiss {name}` gives them up"
                 )
             results.append(
-                Problem(
+                ConsumerHealthProblem(
                     f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}, the first "
                     f"published at {row['missing_since']}{once}",
                     f"{repair}; `bothends missing list --consumer {name}` names them",
@@ -218,7 +220,7 @@ def problems(status: ConsumerStatus) -> list[Problem]:
             )
         if row["manifests_missing"]:
             results.append(
-                Problem(
+                ConsumerHealthProblem(
                     f"{amount(row['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
                     f"{location}: `{row['repair']}`",
                     "manifests_missing",
@@ -234,7 +236,7 @@ def problems(status: ConsumerStatus) -> list[Problem]:
         )
         if row["silent_s"] > SILENT_S:
             results.append(
-                Problem(
+                ConsumerHealthProblem(
                     f"no manifest {of} has come for {row['silent_s'] / 60:.0f} min, so its events may be lost too",
                     f"see `bothends health` {location}; {otherwise}",
                     "not_verified",
@@ -244,7 +246,7 @@ def problems(status: ConsumerStatus) -> list[Problem]:
             )
         elif row["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
             results.append(
-                Problem(
+                ConsumerHealthProblem(
                     f"no worker has compared the events {of} for {row['checked_age_s'] / 60:.0f} min",
                     f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}",
                     "not_verified",
@@ -294,11 +296,11 @@ def _name_tasks(admin: AdminSteps, missing: list[MissingEvent]) -> Steps[None]:
             by_id[id]["name"] = name_in(TASK_TYPE, attributes)
 
 
-def overview(console: Console, consumer: str | None, service: str | None, limit: int) -> Overview:
+def overview(console: AdminSession, consumer: str | None, service: str | None, limit: int) -> MissingEventsOverview:
     """Returns up to ``limit`` missing ``events`` of each consumer, the numbers of all that are ``missing`` and of
     ``manifests_missing``, the commands (``repairs``) that send them again, and what is ``verified``."""
     missing: list[MissingEvent] = []
-    verified: list[ConsumerComparison] = []
+    verified: list[ConsumerVerificationStatus] = []
     for database, name in console.places(consumer, service):
         admin = database.store.admin
         prefixes = console.prefixes(database, service)
@@ -316,7 +318,7 @@ def overview(console: Console, consumer: str | None, service: str | None, limit:
     }
 
 
-def dismiss(admin: AdminSteps, name: str, actor: Actor) -> Steps[dict[str, int]]:
+def dismiss(admin: AdminSteps, name: str, actor: AuditActor) -> Steps[dict[str, int]]:
     """Gives up a consumer's missing events and manifests, and stops expecting manifests from sources that have gone silent.
     Returns the counts of ``events``, ``manifests`` and ``silent_sources``."""
     row = yield from consumer_row(admin, name)

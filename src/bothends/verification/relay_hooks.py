@@ -6,21 +6,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.relay.hooks import RelayHooks
-from bothends.relay.pipeline import Pipeline
+from bothends.relay.pipeline import PublishPipeline
 from bothends.relay.records import TYPE, Row, is_resent
 from bothends.stores import Store
-from bothends.verification.keeper import Keeper
-from bothends.verification.later_events import LaterEvents
+from bothends.verification.keeper import PublishedEventArchiver
+from bothends.verification.later_events import ResendHeaderCompleter
 from bothends.verification.manifest_writer import EVERY_S, ManifestWriter
 
-__all__ = ["VerificationHooks"]
+__all__ = ["VerificationRelayHooks"]
 
 
-class VerificationHooks(RelayHooks):
-    def __init__(self, store: Store, pipeline: Pipeline) -> None:
+class VerificationRelayHooks(RelayHooks):
+    def __init__(self, store: Store, pipeline: PublishPipeline) -> None:
         self._pipeline = pipeline
-        self._keeper = Keeper(pipeline.me, store.admin, pipeline.steps.held, pipeline.begin_fenced)
-        self._later_events = LaterEvents(store.admin)
+        self._keeper = PublishedEventArchiver(pipeline.me, store.admin, pipeline.steps.held, pipeline.begin_fenced)
+        self._later_events = ResendHeaderCompleter(store.admin)
         self._manifest_writer = ManifestWriter(store, pipeline, self._keeper, self._later_events)
         pipeline.run(self._keeper.declare(pipeline.settings.keeps, starts=True))
         self._next_declaration_at = 0.0

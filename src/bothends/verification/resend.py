@@ -14,11 +14,11 @@ from itertools import chain
 from typing import Any
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.resent import Resent
+from bothends.codecs.resent import ResentEventHeader
 from bothends.core.lanes import LANES
 from bothends.errors import ConfigError
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.errors import Refused
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import Store, kept_events
 from bothends.stores.connection import Connection
 from bothends.stores.operations.resends import LEASE_S, release_lease, try_lease
@@ -64,7 +64,7 @@ def resend(
     connection: Connection,
     selection: ResendSelection,
     options: ResendOptions,
-    actor: Actor,
+    actor: AuditActor,
     sent: Callable[[int], object] = lambda _: None,
 ) -> None:
     """Adds copies of the selected events to the outbox, and calls ``sent`` with the number of events in each chunk. After an
@@ -73,7 +73,7 @@ def resend(
     admin = store.admin
     ask = partial(run, executor=connection)
     name = uuid.uuid4().hex[:16]
-    common = Resent(
+    common = ResentEventHeader(
         name, 0.0, ask(kept_events.now_s(admin)), None if options.to is None else list(options.to), after=selection.after
     )
     in_transaction(connection, partial(_take_lease, store, name))
@@ -103,7 +103,7 @@ def _take_lease(store: Store, name: str) -> Steps[None]:
     """Takes or renews the resend lease, or raises OperatorCommandRefused. If two resends ran at once, a later event of a key
     from one could overtake an earlier event from the other, after that event's probes had passed."""
     if not (yield from try_lease(store.admin, name)):
-        raise Refused("another resend of this outbox is running; wait until it has ended")
+        raise OperatorCommandRefused("another resend of this outbox is running; wait until it has ended")
 
 
 def _take_lanes(store: Store, connection: Connection) -> int:
@@ -126,7 +126,9 @@ def _take_lanes(store: Store, connection: Connection) -> int:
     ask(leases.expire())
     if ask(leases.others(me)) or len(ask(leases.take(me, LANES))) < LANES:
         ask(leases.leave(me))
-        raise Refused("a relay is running, and would publish later events first; stop the relays, or leave out --first")
+        raise OperatorCommandRefused(
+            "a relay is running, and would publish later events first; stop the relays, or leave out --first"
+        )
     return me
 
 
@@ -137,7 +139,7 @@ def _add_copies(store: Store, name: str, me: int | None, rows: Sequence[OutboxRo
     elif (yield from store.relay.leases.renew(me, lease_s=LEASE_S, state="ok", detail="")):
         yield from kept_events.put_first(store.admin, rows)
     else:
-        raise Refused("the command stood still for too long, and a relay has begun; run it again")
+        raise OperatorCommandRefused("the command stood still for too long, and a relay has begun; run it again")
 
 
 def _split_into_chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[OutboxRow]]:

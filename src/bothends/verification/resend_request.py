@@ -7,14 +7,14 @@ from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
 
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.config.durations import seconds_of
 from bothends.config.resolving import need_source
 from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError
-from bothends.repairs.errors import NotThere
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
 from bothends.stores.steps import run
@@ -48,11 +48,11 @@ def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
 
 
 def find(
-    console: Console, request: ResendRequest, searched: Callable[[int], object] = lambda _: None
-) -> list[tuple[Database, ResendSelection]]:
+    console: AdminSession, request: ResendRequest, searched: Callable[[int], object] = lambda _: None
+) -> list[tuple[AdminDatabase, ResendSelection]]:
     """Returns each database's selection of the kept events that match a resend request. The caller must close each selection.
     Raises ConfigError for an invalid value, and OperatorTargetNotFound if nothing matches."""
-    selections: list[tuple[Database, ResendSelection]] = []
+    selections: list[tuple[AdminDatabase, ResendSelection]] = []
     try:
         for database, criteria in list(_parse_criteria(console, request)):
             selections.append(
@@ -60,7 +60,7 @@ def find(
             )
         if not (matching := [pair for pair in selections if pair[1].plan.counts() or any(pair[1].manifests.values())]):
             oldest = min((selection.oldest for _, selection in selections if selection.oldest is not None), default=None)
-            raise NotThere(
+            raise OperatorTargetNotFound(
                 "no kept event matches; "
                 + (
                     "none is kept: outbox_keep= holds for events that are published after it was set"
@@ -79,7 +79,7 @@ def find(
     return matching
 
 
-def _parse_criteria(console: Console, request: ResendRequest) -> Iterator[tuple[Database, ResendCriteria]]:
+def _parse_criteria(console: AdminSession, request: ResendRequest) -> Iterator[tuple[AdminDatabase, ResendCriteria]]:
     services = [service for service in console.app.chosen(request.service) if request.source in (None, service.source)]
     if not services:
         raise ConfigError(
@@ -149,7 +149,7 @@ def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:
         ) from None
 
 
-def report(console: Console, selections: Sequence[ResendSelection], options: ResendOptions) -> dict[str, Any]:
+def report(console: AdminSession, selections: Sequence[ResendSelection], options: ResendOptions) -> dict[str, Any]:
     """Summarises a planned resend: the numbers of events and manifests by topic, what was requested but is not kept, and
     ``notes`` on the risks."""
     topics = [

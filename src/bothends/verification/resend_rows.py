@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from bothends.codecs import resent
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.resent import Resent
+from bothends.codecs.resent import ResentEventHeader
 from bothends.core.times import rfc3339
 from bothends.ids import uuid7
-from bothends.relay.records import ID, SOURCE, added_at, outgoing
-from bothends.repairs.errors import Refused
+from bothends.relay.records import ID, SOURCE, added_at, rows_to_records
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import Store, kept_events
-from bothends.stores.resend_plan import Planned, ResendPlan
-from bothends.stores.steps import Run
+from bothends.stores.resend_plan import PlannedResendEvent, ResendPlan
+from bothends.stores.steps import StepFunctionRunner
 from bothends.verification.manifest_writer import epoch_of
 from bothends.verification.resend_selection import ResendSelection
 
@@ -29,7 +29,9 @@ OTHERS_MAX = 100_000
 _MANIFESTS = 25
 
 
-def make_copies(store: Store, run: Run, selection: ResendSelection, common: Resent) -> Iterator[OutboxRow]:
+def make_copies(
+    store: Store, run: StepFunctionRunner, selection: ResendSelection, common: ResentEventHeader
+) -> Iterator[OutboxRow]:
     """Yields the outbox rows that resend the selected events, in the order of their first publication. If a key has too many
     later events for one header, probe messages that list them come first. ``common`` has the values that all headers share."""
     plan = selection.plan
@@ -37,7 +39,7 @@ def make_copies(store: Store, run: Run, selection: ResendSelection, common: Rese
     """The number of probes of each key that needed some; None if it has too many later events."""
     for page, events in groupby(plan.chosen(), key=lambda pair: pair[1].page):
         if (page_rows := run(kept_events.events_of(store.admin, [page])).get(page)) is None:
-            raise Refused("the oldest of the chosen events were purged meanwhile; run the command again")
+            raise OperatorCommandRefused("the oldest of the chosen events were purged meanwhile; run the command again")
         for place, event in events:
             if (row := _find_in_page(page_rows, event)) is None:
                 continue
@@ -57,7 +59,7 @@ def make_copies(store: Store, run: Run, selection: ResendSelection, common: Rese
             )
 
 
-def _find_in_page(rows: list[list[Any]], event: Planned) -> tuple[Any, ...] | None:
+def _find_in_page(rows: list[list[Any]], event: PlannedResendEvent) -> tuple[Any, ...] | None:
     """Returns the row of a selected event in its kept page, or None if it was erased after the selection. Searches backwards
     from its position, since erasing moves the later events of a page up."""
     for position in range(min(event.position, len(rows) - 1), -1, -1):
@@ -68,10 +70,10 @@ def _find_in_page(rows: list[list[Any]], event: Planned) -> tuple[Any, ...] | No
 
 def _make_probes(
     plan: ResendPlan,
-    event: Planned,
+    event: PlannedResendEvent,
     place: int,
     row: tuple[Any, ...],
-    header: Resent,
+    header: ResentEventHeader,
 ) -> Generator[OutboxRow, None, int | None]:
     if plan.others(event, OTHERS_MAX) >= OTHERS_MAX:
         return None
@@ -98,10 +100,10 @@ def _split_for_headers(later: Iterable[tuple[int, str]]) -> Iterator[list[tuple[
         yield batch
 
 
-def _make_copy(row: tuple[Any, ...], header: Resent) -> OutboxRow:
+def _make_copy(row: tuple[Any, ...], header: ResentEventHeader) -> OutboxRow:
     """Returns the outbox row that resends a kept event. The resend header comes first, since a schema's two headers must stay
     last."""
-    [record] = outgoing([row])
+    [record] = rows_to_records([row])
     return OutboxRow(
         id=resent.ID_PREFIX + uuid7(),
         source=row[SOURCE],
@@ -123,10 +125,10 @@ def _make_copy(row: tuple[Any, ...], header: Resent) -> OutboxRow:
 
 def is_event(row: OutboxRow) -> bool:
     """Returns whether a row of a resend is the copy of an event, as opposed to a probe or a manifest."""
-    return not row.type and not (resent.find(row.headers[:1]) or Resent("", 0, 0)).probe
+    return not row.type and not (resent.find(row.headers[:1]) or ResentEventHeader("", 0, 0)).probe
 
 
-def make_manifest_copies(store: Store, run: Run, selection: ResendSelection) -> Iterator[OutboxRow]:
+def make_manifest_copies(store: Store, run: StepFunctionRunner, selection: ResendSelection) -> Iterator[OutboxRow]:
     epoch = run(epoch_of(store))
     for topic in run(kept_events.topics(store.admin)):
         for first, last in selection.manifests.get(topic.topic, ()) if topic.source == selection.criteria.source else ():

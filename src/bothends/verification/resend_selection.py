@@ -7,12 +7,12 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.display import shown
-from bothends.core.relay_rules import EVERY_LANE, Stream, merge
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, merge
 from bothends.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
 from bothends.stores import Store, kept_events
-from bothends.stores.kept_events import Head
-from bothends.stores.resend_plan import Planned, ResendPlan
-from bothends.stores.steps import Run
+from bothends.stores.kept_events import RetainedPageMetadata
+from bothends.stores.resend_plan import PlannedResendEvent, ResendPlan
+from bothends.stores.steps import StepFunctionRunner
 
 __all__ = ["ResendCriteria", "ResendSelection", "add_unsettled", "select_events"]
 
@@ -36,7 +36,7 @@ class ResendCriteria:
     """Whether the source writes its events only to the write-ahead log. Copies must then be written there too, to stay behind
     them."""
 
-    def has_page(self, head: Head) -> bool:
+    def has_page(self, head: RetainedPageMetadata) -> bool:
         return (
             (self.since is None or head.at >= self.since)
             and (self.until is None or head.at <= self.until)
@@ -70,7 +70,7 @@ class ResendSelection:
 
 
 def select_events(
-    store: Store, run: Run, criteria: ResendCriteria, searched: Callable[[int], object] = lambda _: None
+    store: Store, run: StepFunctionRunner, criteria: ResendCriteria, searched: Callable[[int], object] = lambda _: None
 ) -> ResendSelection:
     """Selects the kept events that match ``criteria``, reading from the first matching page to the newest. Calls ``searched``
     with the number of events in each page that it reads."""
@@ -95,7 +95,12 @@ def select_events(
 
 
 def _add_pages(
-    store: Store, run: Run, selection: ResendSelection, after: int, newest: int, searched: Callable[[int], object]
+    store: Store,
+    run: StepFunctionRunner,
+    selection: ResendSelection,
+    after: int,
+    newest: int,
+    searched: Callable[[int], object],
 ) -> None:
     """Adds the events of the kept pages after ``after``, up to ``newest``, to the resend plan. Events after page
     ``selection.after`` are not resent, and only count as later events of their keys."""
@@ -111,13 +116,13 @@ def _add_pages(
             if wanted and criteria.keys:
                 selection.keys_found.update(key for key, id in names if criteria.has_event(key, id))
             selection.plan.add(
-                Planned(head.topic, key, id, head.id, position, wanted and criteria.has_event(key, id), head.at)
+                PlannedResendEvent(head.topic, key, id, head.id, position, wanted and criteria.has_event(key, id), head.at)
                 for position, (key, id) in enumerate(names)
             )
             searched(head.count)
 
 
-def _add_manifests(store: Store, run: Run, selection: ResendSelection) -> None:
+def _add_manifests(store: Store, run: StepFunctionRunner, selection: ResendSelection) -> None:
     criteria = selection.criteria
     topics = [
         topic
@@ -142,14 +147,14 @@ def _add_manifests(store: Store, run: Run, selection: ResendSelection) -> None:
             selection.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
 
 
-def add_unsettled(store: Store, run: Run, selection: ResendSelection) -> None:
+def add_unsettled(store: Store, run: StepFunctionRunner, selection: ResendSelection) -> None:
     """Adds to the resend plan, as later events, those that were kept after the search, and those that a stopped relay may have
     published without keeping them: the first events of the outbox and of the write-ahead log, and the held and due ones. Needed
     only if the copies are sent ahead of these events."""
 
     def add(rows: Sequence[tuple[str, str, str, bytes | None, str | bytes]]) -> None:
         selection.plan.add(
-            Planned(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
+            PlannedResendEvent(topic, key, id if isinstance(id, str) else id.decode(errors="replace"), 0, 0, False, 0.0)
             for source, type_, topic, key, id in rows
             if type_ and source == selection.criteria.source
         )
@@ -159,7 +164,7 @@ def add_unsettled(store: Store, run: Run, selection: ResendSelection) -> None:
     if selection.criteria.by_message:
         add(run(store.relay.log(messages=True).slots.waiting(_UNSETTLED_MAX)))
     cursors = run(store.relay.leases.cursors(EVERY_LANE))
-    for stream in merge(Stream(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):
+    for stream in merge(LaneGroupCursor(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):
         for _ in range(_UNSETTLED_MAX // 2_000):
             page = run(store.relay.rows.fetch([stream], limit=2_000))
             add([(row[SOURCE], row[TYPE], row[TOPIC], row[KEY], row[ID]) for row in page.rows])

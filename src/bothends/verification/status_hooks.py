@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.admin import troubles
-from bothends.admin.console import Console, Database
-from bothends.admin.hooks import Problem, StatusHooks
+from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus, LostTopic
 from bothends.errors import BothendsError
 from bothends.service import Consumer
@@ -14,12 +14,12 @@ from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
 from bothends.verification import missing_events
 
-__all__ = ["VerificationStatus"]
+__all__ = ["VerificationStatusHooks"]
 
 
-class VerificationStatus(StatusHooks):
+class VerificationStatusHooks(StatusHooks):
     def add_numbers(
-        self, consumer: ConsumerStatus, database: Database, declared: Consumer | None, *, has_positions: bool
+        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         """Fills in ``verified`` and ``not_verified`` of a consumer's status. Stops reporting a recreated topic once none of its
         events is missing."""
@@ -35,7 +35,10 @@ class VerificationStatus(StatusHooks):
         consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not _is_repaired(consumer, lost)]
 
     def add_troubles(
-        self, console: Console, consumers: Sequence[tuple[ConsumerStatus, Database]], outboxes: Sequence[Database]
+        self,
+        console: AdminSession,
+        consumers: Sequence[tuple[ConsumerStatus, AdminDatabase]],
+        outboxes: Sequence[AdminDatabase],
     ) -> dict[str, str]:
         """Reports consumers that receive none of the manifests that an outbox sends. This is only possible if producer and
         consumer are in the same application, since otherwise it is unknown that manifests are due."""
@@ -52,7 +55,7 @@ class VerificationStatus(StatusHooks):
             return {"manifests": str(error)}
         return {}
 
-    def problems(self, consumer: ConsumerStatus) -> list[Problem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         return missing_events.problems(consumer)
 
     def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:

@@ -25,7 +25,7 @@ from bothends.verification.inbox_comparison import REPORTED_S
 from bothends.verification.manifest_reader import ManifestReader
 from bothends.worker.worker import Worker
 
-__all__ = ["Verifier"]
+__all__ = ["DeliveryVerifier"]
 
 ROUND_S, QUIET_S = 2.0, 75.0
 """Seconds between two comparisons, and the minimum time to wait on queues before an absent event counts as missing."""
@@ -42,7 +42,7 @@ _YOUNG_LOG_S, _YOUNG_QUEUE_S = 3_600.0, 60.0
 _log = logs.get("worker")
 
 
-class Verifier:
+class DeliveryVerifier:
     """Runs the thread that detects lost events by comparing manifests with inboxes, for ``worker`` and the workers added later.
     All must have the same host and broker. ``open_broker`` returns a separate broker client, which the verifier closes; without
     it the workers' client is used. With ``create``, the verifier creates its own queues."""

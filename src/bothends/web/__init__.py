@@ -16,8 +16,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from bothends.app import observed
 from bothends.config.resolving import resolve
 from bothends.service import Service
-from bothends.web.access import Access, Login, User, tokens_of
-from bothends.web.backend import Backend
+from bothends.web.access import DashboardAuthenticator, Login, User, tokens_of
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 
 __all__ = ["User", "app", "mount"]
@@ -36,7 +36,7 @@ def app(service: Service, *others: Service, login: Login | None = None, login_ur
             "the dashboard has no login; give it login=, a function from a request to a bothends.web.User, or "
             "set BOTHENDS_WEB_TOKENS=NAME:operator:SECRET"
         )
-    return Dashboard(Backend(partial(observed, service, *others)), Access(tokens, login, login_url))
+    return Dashboard(DashboardBackend(partial(observed, service, *others)), DashboardAuthenticator(tokens, login, login_url))
 
 
 def mount(application: ASGIApp, path: str, dashboard: ASGIApp) -> ASGIApp:

@@ -17,7 +17,7 @@ from starlette.requests import Request
 
 from bothends.errors import ConfigError
 
-__all__ = ["SESSION_S", "Access", "Login", "User", "cookie_name", "is_own", "tokens_of"]
+__all__ = ["SESSION_S", "DashboardAuthenticator", "Login", "User", "cookie_name", "is_same_origin", "tokens_of"]
 
 SESSION_S = 12 * 3600
 _SECRET_MIN = 16
@@ -55,7 +55,7 @@ def tokens_of(setting: str | None) -> dict[str, User]:
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class DashboardAuthenticator:
     """Identifies dashboard users by bearer token, session cookie or the host application's login function.
 
     A session cookie is its expiry time, signed with the user's token. So every replica accepts it without a session table, and
@@ -104,7 +104,7 @@ def cookie_name(request: Request) -> str:
     return f"bothends{port if port.isascii() and port.isdecimal() else ''}"
 
 
-def is_own(request: Request, *, api: bool) -> bool:
+def is_same_origin(request: Request, *, api: bool) -> bool:
     """Returns whether a request comes from the dashboard's own origin, as a protection against CSRF.
 
     Browsers set ``Sec-Fetch-Site`` or ``Origin``, and no page can forge them. Programs send neither, and may use the API: it

@@ -12,7 +12,7 @@ from bothends.core.display import amount, parse
 from bothends.errors import ConfigError
 from bothends.repairs import dead_letters, redrive_jobs
 from bothends.repairs.audit import consumer_row
-from bothends.repairs.errors import NotThere, Refused
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.repairs.redrive import decision
 from bothends.repairs.redrive import redrive as redrive_letter
 from bothends.stores.contract import AdminSteps
@@ -20,13 +20,13 @@ from bothends.stores.steps import Steps
 from bothends.verification import missing_events
 from bothends.web import inputs, views
 from bothends.web import resend as resending
-from bothends.web.backend import Visit
-from bothends.web.bodies import Edited, edited
+from bothends.web.backend import DashboardRequestContext
+from bothends.web.bodies import EditedMessageBody, edited
 
 _CHANGED = "has changed since you saw it, perhaps by your first press. Nothing more was done."
 
 
-class Done(NamedTuple):
+class OperatorActionResult(NamedTuple):
     """The result of an operator's action in the dashboard. ``said`` is the message that the operator sees."""
 
     said: str
@@ -38,10 +38,10 @@ class Done(NamedTuple):
     problem: str | None = None
 
 
-def start_job(visit: Visit, asked: inputs.NewJob) -> Done:
+def start_job(visit: DashboardRequestContext, asked: inputs.NewJob) -> OperatorActionResult:
     """Starts a redrive job for the dead letters of one cause. Workers carry it out. The same request gets the same job."""
     database, name = visit.consumer(asked.consumer)
-    wanted = dead_letters.Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
+    wanted = dead_letters.DeadLetterFilter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=asked.seen)
     job = database.transact(
         lambda: redrive_jobs.start(
             database.store.admin,
@@ -52,33 +52,33 @@ def start_job(visit: Visit, asked: inputs.NewJob) -> Done:
             stop_after_failures=asked.stop_after_failures,
         )
     )
-    return Done(f"Redrive job {job} has started.", f"/jobs/{database.name}/{job}", job=job)
+    return OperatorActionResult(f"Redrive job {job} has started.", f"/jobs/{database.name}/{job}", job=job)
 
 
-def cancel_job(visit: Visit, asked: inputs.NumberedAct) -> Done:
+def cancel_job(visit: DashboardRequestContext, asked: inputs.NumberedAct) -> OperatorActionResult:
     """Cancels a redrive job. Dead letters that it has not reached stay open."""
-    views.job(visit, asked)  # raises NotThere if the job belongs to another application
+    views.job(visit, asked)  # raises OperatorTargetNotFound if the job belongs to another application
     database = visit.database(asked.service)
     changed = database.transact(lambda: redrive_jobs.cancel(database.store.admin, asked.id, visit.actor(asked.reason)))
     message = f"Redrive job {asked.id} {'is cancelled' if changed else 'had ended already'}."
-    return Done(message, f"/jobs/{asked.service}/{asked.id}", changed)
+    return OperatorActionResult(message, f"/jobs/{asked.service}/{asked.id}", changed)
 
 
-def hold(visit: Visit, asked: inputs.Hold) -> Done:
+def hold(visit: DashboardRequestContext, asked: inputs.Hold) -> OperatorActionResult:
     """Puts a cause on hold: it raises no alert before `until`, and is still counted."""
     (database, name), until = visit.consumer(asked.consumer), causes.until_of(asked.until)
     database.transact(lambda: causes.hold(database.store.admin, name, asked.fingerprint, until, visit.actor(asked.reason)))
-    return Done(f"The cause is on hold until {until:%Y-%m-%d}.", "/causes")
+    return OperatorActionResult(f"The cause is on hold until {until:%Y-%m-%d}.", "/causes")
 
 
-def release(visit: Visit, asked: inputs.CauseAct) -> Done:
+def release(visit: DashboardRequestContext, asked: inputs.CauseAct) -> OperatorActionResult:
     """Ends the hold of a cause."""
     (database, name), who = visit.consumer(asked.consumer), visit.actor(asked.reason)
     changed = database.transact(lambda: causes.release(database.store.admin, name, asked.fingerprint, who))
-    return Done("The cause is no longer on hold.", "/causes", changed)
+    return OperatorActionResult("The cause is no longer on hold.", "/causes", changed)
 
 
-def redrive(visit: Visit, asked: inputs.Redrive) -> Done:
+def redrive(visit: DashboardRequestContext, asked: inputs.Redrive) -> OperatorActionResult:
     """Runs the message of one dead letter again."""
     if empty := [effect for effect in asked.effects if effect.endswith("=done:")]:
         raise ConfigError(f"{empty[0].removesuffix('=done:')}: say what the call returned, as JSON (null for nothing)")
@@ -91,7 +91,7 @@ def redrive(visit: Visit, asked: inputs.Redrive) -> Done:
     return _on_letter(visit, asked, steps)
 
 
-def edit(visit: Visit, asked: inputs.Edit) -> Done:
+def edit(visit: DashboardRequestContext, asked: inputs.Edit) -> OperatorActionResult:
     """Gives a dead letter another body, and may redrive it. Its id stays, and the audit row has both hashes."""
     database = visit.letters(asked.service, [asked.id])
     who = visit.actor(asked.reason)
@@ -107,18 +107,18 @@ def edit(visit: Visit, asked: inputs.Edit) -> Done:
     return _with_diff(new, asked.then, lambda: _on_letter(visit, asked, steps))
 
 
-def _with_diff(new: Edited, then: str, change: Callable[[], Done]) -> Done:
+def _with_diff(new: EditedMessageBody, then: str, change: Callable[[], OperatorActionResult]) -> OperatorActionResult:
     if then != "preview" and new.problem is not None:
-        raise Refused(f"with this body the message cannot be read: {new.problem}; correct it")
-    done = Done("Nothing is changed yet.", None, False) if then == "preview" else change()
+        raise OperatorCommandRefused(f"with this body the message cannot be read: {new.problem}; correct it")
+    done = OperatorActionResult("Nothing is changed yet.", None, False) if then == "preview" else change()
     return done._replace(diff=new.diff, problem=new.problem)
 
 
 def _on_letter(
-    visit: Visit,
+    visit: DashboardRequestContext,
     asked: inputs.Redrive | inputs.Edit,
     steps: Callable[[AdminSteps], Steps[tuple[str, bool]]],
-) -> Done:
+) -> OperatorActionResult:
     database = visit.letters(asked.service, [asked.id])
     admin = database.store.admin
 
@@ -129,10 +129,10 @@ def _on_letter(
         return (yield from steps(admin))
 
     outcome_text, changed = database.transact(if_as_seen)
-    return Done(f"Dead letter {asked.id} {outcome_text}", f"/dead-letters/{asked.service}/{asked.id}", changed)
+    return OperatorActionResult(f"Dead letter {asked.id} {outcome_text}", f"/dead-letters/{asked.service}/{asked.id}", changed)
 
 
-def discard(visit: Visit, asked: inputs.Discard) -> Done:
+def discard(visit: DashboardRequestContext, asked: inputs.Discard) -> OperatorActionResult:
     """Closes dead letters, all or none: their messages are not handled, and keys that they held go on."""
     if not (ids := sorted(set(asked.ids))):
         raise ConfigError("no dead letter is selected; select at least one")
@@ -146,82 +146,82 @@ def discard(visit: Visit, asked: inputs.Discard) -> Done:
 
     changed = database.transact(steps) > 0
     page = f"/dead-letters/{asked.service}/{ids[0]}" if len(ids) == 1 else "/causes"
-    return Done(f"{amount(len(ids), 'dead letter is', 'dead letters are')} discarded.", page, changed)
+    return OperatorActionResult(f"{amount(len(ids), 'dead letter is', 'dead letters are')} discarded.", page, changed)
 
 
-def retry_key(visit: Visit, asked: inputs.KeyAct) -> Done:
+def retry_key(visit: DashboardRequestContext, asked: inputs.KeyAct) -> OperatorActionResult:
     """Tries the key's first message now. If a dead letter holds the key, that is redriven."""
     return _on_key(visit, asked, keys.retry)
 
 
-def skip_key(visit: Visit, asked: inputs.KeyAct) -> Done:
+def skip_key(visit: DashboardRequestContext, asked: inputs.KeyAct) -> OperatorActionResult:
     """Leaves the key's failed first message as a dead letter, and goes on with the next."""
     receiver = keys.receiver_of(visit.console, visit.consumer(asked.consumer)[1])
     return _on_key(visit, asked, partial(keys.skip, receiver=receiver))
 
 
-def replace_key(visit: Visit, asked: inputs.Replace) -> Done:
+def replace_key(visit: DashboardRequestContext, asked: inputs.Replace) -> OperatorActionResult:
     """Gives the key's first message another body, and tries it now."""
     database, name = visit.consumer(asked.consumer)
     record = database.ask(keys.record_of_head(database.store.admin, name, parse(asked.key), topic=asked.topic))
     if record is None:
-        raise Refused("no message waits behind this key; retry the key to let it go on")
+        raise OperatorCommandRefused("no message waits behind this key; retry the key to let it go on")
     new = edited(visit.console, name, record, asked.body)
     return _with_diff(new, asked.then, lambda: _on_key(visit, asked, partial(keys.replace, body=new.body)))
 
 
-def _on_key(visit: Visit, asked: inputs.KeyAct, steps: Callable[..., Steps[str]]) -> Done:
+def _on_key(visit: DashboardRequestContext, asked: inputs.KeyAct, steps: Callable[..., Steps[str]]) -> OperatorActionResult:
     (database, name), key = visit.consumer(asked.consumer), parse(asked.key)
     admin = database.store.admin
 
-    def if_as_seen() -> Steps[Done]:
+    def if_as_seen() -> Steps[OperatorActionResult]:
         try:
             now = yield from keys.show(admin, name, key, topic=asked.topic, limit=1, lock=True)
-        except NotThere:
-            return Done("This key does not wait any more.", "/keys", False)
+        except OperatorTargetNotFound:
+            return OperatorActionResult("This key does not wait any more.", "/keys", False)
         if asked.version and asked.version != views.key_version(now):
-            return Done(f"This key {_CHANGED}", "/keys", False)
+            return OperatorActionResult(f"This key {_CHANGED}", "/keys", False)
         outcome_text = yield from steps(admin, name, key, actor=visit.actor(asked.reason), topic=asked.topic)
-        return Done(f"Key {asked.key[:80]}: {outcome_text}.", "/keys")
+        return OperatorActionResult(f"Key {asked.key[:80]}: {outcome_text}.", "/keys")
 
     return database.transact(if_as_seen)
 
 
-def pause(visit: Visit, asked: inputs.ConsumerAct) -> Done:
+def pause(visit: DashboardRequestContext, asked: inputs.ConsumerAct) -> OperatorActionResult:
     """Stops a consumer from taking new messages, on every worker. They wait in the broker."""
     return _set_paused(visit, asked, paused=True)
 
 
-def resume(visit: Visit, asked: inputs.ConsumerAct) -> Done:
+def resume(visit: DashboardRequestContext, asked: inputs.ConsumerAct) -> OperatorActionResult:
     """Lets a paused consumer go on."""
     return _set_paused(visit, asked, paused=False)
 
 
-def _set_paused(visit: Visit, asked: inputs.ConsumerAct, *, paused: bool) -> Done:
+def _set_paused(visit: DashboardRequestContext, asked: inputs.ConsumerAct, *, paused: bool) -> OperatorActionResult:
     service, name = consumers.of_worker(visit.console, asked.consumer)
     database = visit.console.database(service)
     changed = database.transact(lambda: consumers.set_paused(database.store.admin, name, paused, visit.actor(asked.reason)))
-    return Done(f"{name} is {'paused' if paused else 'resumed'}.", "/consumers", changed)
+    return OperatorActionResult(f"{name} is {'paused' if paused else 'resumed'}.", "/consumers", changed)
 
 
-def repair_outbox(visit: Visit, asked: inputs.OutboxAct) -> Done:
+def repair_outbox(visit: DashboardRequestContext, asked: inputs.OutboxAct) -> OperatorActionResult:
     """Asks the relay to retry, skip or discard an event that the broker has refused. `id` is its `seq`."""
     database = visit.database(asked.service)
     who = visit.actor(asked.reason)
     try:
         changed = database.transact(lambda: outbox.request(database.store.admin, asked.id, asked.what, who))
-    except NotThere:
-        return Done(f"Event {asked.id} does not wait any more.", "/outbox", False)
-    return Done(f"A relay will {asked.what} event {asked.id}.", "/outbox", changed)
+    except OperatorTargetNotFound:
+        return OperatorActionResult(f"Event {asked.id} does not wait any more.", "/outbox", False)
+    return OperatorActionResult(f"A relay will {asked.what} event {asked.id}.", "/outbox", changed)
 
 
-def resend(visit: Visit, asked: inputs.ResendAct) -> Done:
+def resend(visit: DashboardRequestContext, asked: inputs.ResendAct) -> OperatorActionResult:
     """Publishes kept events again, as `GET /api/resend` has shown. `problem` names the ids and manifests that are not kept.
 
     Above a limit the answer is 409, with the `command` that does the same.
     """
     if (report := resending.send(visit, asked)) is None:
-        return Done(
+        return OperatorActionResult(
             "This service has had a resend since your dry run, perhaps by your first press. Nothing more was done.",
             "/audit",
             False,
@@ -229,21 +229,21 @@ def resend(visit: Visit, asked: inputs.ResendAct) -> Done:
     manifests = sum(topic["manifests"] for topic in report["topics"])
     not_kept = ", ".join(report["not_kept"])
     message = f"Added to the outbox, for its relays: {amount(report['events'], 'event')} and {amount(manifests, 'manifest')}."
-    return Done(message, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
+    return OperatorActionResult(message, "/missing", problem=f"not kept: {not_kept}" if not_kept else None)
 
 
-def dismiss(visit: Visit, asked: inputs.Dismiss) -> Done:
+def dismiss(visit: DashboardRequestContext, asked: inputs.Dismiss) -> OperatorActionResult:
     """Gives up a consumer's missing events and manifests, and expects no more manifests of sources that are silent."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
 
-    def if_as_seen() -> Steps[Done]:
+    def if_as_seen() -> Steps[OperatorActionResult]:
         row = yield from consumer_row(admin, name)
         now = yield from missing_events.verification(admin, name, row.topics, visit.console.declared(name))
         if asked.version and asked.version != views.missing_version(now["verified"]):
-            return Done(f"What {name} misses {_CHANGED}", "/missing", False)
+            return OperatorActionResult(f"What {name} misses {_CHANGED}", "/missing", False)
         counts = yield from missing_events.dismiss(admin, name, visit.actor(asked.reason))
-        return Done(
+        return OperatorActionResult(
             f"Dismissed: {amount(counts['events'], 'event')}, {amount(counts['manifests'], 'manifest')}, "
             f"{amount(counts['silent_sources'], 'silent source')}.",
             "/missing",

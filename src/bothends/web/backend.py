@@ -18,20 +18,20 @@ from typing import Literal, TypeVar
 from starlette.exceptions import HTTPException
 
 from bothends.admin import outlook, status
-from bothends.admin.console import Console, Database
+from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.dead_letters import owners
 from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.admin.requests import command_findings
 from bothends.admin.status_types import ConsumerStatus
-from bothends.app import App
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import NotThere
+from bothends.app import LoadedApplication
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.web.access import User
 from bothends.web.answers import StatusWithTrends
 from bothends.wiring import status_hooks
 
-__all__ = ["Backend", "Visit", "missing_of"]
+__all__ = ["DashboardBackend", "DashboardRequestContext", "count_missing"]
 
 T = TypeVar("T")
 QUERY_S = 5.0
@@ -40,24 +40,24 @@ THREADS, _WAITING_MAX = 4, 64
 BUSY = "too many requests wait for the database; try again in a moment"
 
 
-class Backend:
+class DashboardBackend:
     """Runs the dashboard's database work in a thread pool. It keeps at most four connections to each database, and caches the
     status for all users."""
 
-    def __init__(self, load: Callable[[], App], clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(self, load: Callable[[], LoadedApplication], clock: Callable[[], float] = time.monotonic) -> None:
         self._app = app = cache(load)
         self._clock = clock
         self.metrics = cache(lambda: DatabaseMetrics(app(), status_hooks()))
         self._threads = ThreadPoolExecutor(THREADS, "bothends-web")
         self._capacity = threading.Semaphore(_WAITING_MAX)
-        self._idle: deque[Console] = deque()
+        self._idle: deque[AdminSession] = deque()
         self._reading = threading.Lock()
-        self._history = outlook.History()
+        self._history = outlook.StatusHistory()
         self._changes = 0
         self._read: tuple[float, int, StatusWithTrends] | None = None
         self._close = weakref.finalize(self, _close, self._idle)  # a mounted application is not told when its host ends
 
-    async def run(self, work: Callable[[Console], T]) -> T:
+    async def run(self, work: Callable[[AdminSession], T]) -> T:
         def lent() -> T:
             with self._console() as console:
                 return work(console)
@@ -70,18 +70,18 @@ class Backend:
             self._capacity.release()
 
     @contextmanager
-    def _console(self) -> Iterator[Console]:
+    def _console(self) -> Iterator[AdminSession]:
         try:
             console = self._idle.pop()
         except IndexError:
-            console = Console(self._app(), limit_s=QUERY_S)
+            console = AdminSession(self._app(), limit_s=QUERY_S)
         try:
             console.renew()
             yield console
         finally:
             self._idle.append(console)
 
-    def status(self, console: Console) -> StatusWithTrends:
+    def status(self, console: AdminSession) -> StatusWithTrends:
         """Returns the status with findings and trends. The cached status is read again after two seconds, or after an
         operator's action."""
         with self._reading:
@@ -90,7 +90,7 @@ class Backend:
                 self._read = self._clock(), changes, numbers
             return self._read[2]
 
-    def _status(self, console: Console) -> StatusWithTrends:
+    def _status(self, console: AdminSession) -> StatusWithTrends:
         numbers = status.read(console, None, status_hooks())
         away = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
         self._history.add(self._clock(), numbers)
@@ -105,7 +105,7 @@ class Backend:
                 finding.as_json() for finding in findings(numbers, status_hooks()) + command_findings(console, None, away)
             ],
             "forecasts": [forecast.as_json() for forecast in outlook.forecasts(console, numbers, self._history)],
-            "totals": totals | {"missing": None if away else missing_of(numbers["consumers"])},
+            "totals": totals | {"missing": None if away else count_missing(numbers["consumers"])},
             "curves": {name: self._history.curve(name) for name in totals},
         }
 
@@ -117,37 +117,39 @@ class Backend:
         self._close()
 
 
-def missing_of(consumers: Iterable[ConsumerStatus], field: Literal["missing", "manifests_missing"] = "missing") -> int | None:
+def count_missing(
+    consumers: Iterable[ConsumerStatus], field: Literal["missing", "manifests_missing"] = "missing"
+) -> int | None:
     """Returns the number of events that these consumers have not received, or with ``field="manifests_missing"`` the number of
     manifests. Returns None if they verify no source."""
     counts = [verified[field] for consumer in consumers for verified in consumer["verified"]]
     return sum(counts) if counts else None
 
 
-def _close(consoles: deque[Console]) -> None:
+def _close(consoles: deque[AdminSession]) -> None:
     while consoles:
         consoles.pop().close()
 
 
 @dataclass(frozen=True, slots=True)
-class Visit:
+class DashboardRequestContext:
     """The context of one dashboard request: its user, and its access to databases. Applications may share a database, so it
     finds only the consumers of this application."""
 
-    backend: Backend
-    console: Console
+    backend: DashboardBackend
+    console: AdminSession
     user: User
 
     def status(self) -> StatusWithTrends:
         return self.backend.status(self.console)
 
-    def actor(self, reason: str) -> Actor:
-        return Actor(self.user.name, reason)
+    def actor(self, reason: str) -> AuditActor:
+        return AuditActor(self.user.name, reason)
 
-    def database(self, service: str) -> Database:
+    def database(self, service: str) -> AdminDatabase:
         return self.console.databases(service)[0]
 
-    def databases(self) -> list[Database]:
+    def databases(self) -> list[AdminDatabase]:
         """Returns the application's reachable databases. ``away`` names the unreachable ones."""
         away = self.away()
         return list(
@@ -157,17 +159,17 @@ class Visit:
     def away(self) -> list[str]:
         return [outbox["name"] for outbox in self.status()["outboxes"] if "error" in outbox]
 
-    def consumer(self, name: str) -> tuple[Database, str]:
+    def consumer(self, name: str) -> tuple[AdminDatabase, str]:
         service, full = self.console.consumer(name)
         return self.console.database(service), full
 
-    def owns(self, database: Database, consumer: str) -> bool:
+    def owns(self, database: AdminDatabase, consumer: str) -> bool:
         return consumer.startswith(self.console.prefixes(database)) or self.console.declares(database, consumer)
 
-    def letters(self, service: str, ids: list[int]) -> Database:
-        """Returns the database of these dead letters. Raises NotThere if any of them is missing or belongs to another
-        application."""
+    def letters(self, service: str, ids: list[int]) -> AdminDatabase:
+        """Returns the database of these dead letters. Raises OperatorTargetNotFound if any of them is missing or belongs to
+        another application."""
         database = self.database(service)
         if not all(self.owns(database, name) for name in set(database.ask(owners(database.store.admin, ids)).values())):
-            raise NotThere("this dead letter belongs to another application; open the dashboard of that one")
+            raise OperatorTargetNotFound("this dead letter belongs to another application; open the dashboard of that one")
         return database

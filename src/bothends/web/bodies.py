@@ -7,16 +7,16 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.diffs import diff
 from bothends.core.display import as_text, indented
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.handling.transactions.delivery import problem_with
 from bothends.message import Record
-from bothends.repairs.errors import Refused
+from bothends.repairs.errors import OperatorCommandRefused
 
-__all__ = ["Edited", "body_of", "editable", "edited"]
+__all__ = ["EditedMessageBody", "body_of", "editable", "edited"]
 
 SHOWN_MAX = 100_000
 _HEX_MAX = 2_048
@@ -58,7 +58,7 @@ def editable(redactor: Redactor, body: bytes | None) -> str | None:
     return None if shown["cut"] else str(shown["text"])
 
 
-class Edited(NamedTuple):
+class EditedMessageBody(NamedTuple):
     """A message body as an operator has edited it, with the diff against the stored body."""
 
     body: bytes | None
@@ -68,7 +68,7 @@ class Edited(NamedTuple):
     """Why the consumer could not read the new body."""
 
 
-def edited(console: Console, consumer: str, record: Record, typed: str) -> Edited:
+def edited(console: AdminSession, consumer: str, record: Record, typed: str) -> EditedMessageBody:
     """Converts the text that an operator typed into the message body to store. Redacted values are restored, and a change of
     JSON layout alone leaves the body unchanged."""
     redactor = console.app.redactor
@@ -77,14 +77,16 @@ def edited(console: Console, consumer: str, record: Record, typed: str) -> Edite
     before = editable(redactor, record.value)
     after = indented(typed.encode())
     if before is None:
-        raise Refused("this body is too large, hidden or not text; replace it with `bothends dead edit ID --body FILE`")
+        raise OperatorCommandRefused(
+            "this body is too large, hidden or not text; replace it with `bothends dead edit ID --body FILE`"
+        )
     if not typed.strip() and before.strip():
-        return Edited(None, [], "the new body is empty")
+        return EditedMessageBody(None, [], "the new body is empty")
     changes = diff(before.encode(), (after or typed).encode())
     try:
         new = redactor.restored(old, typed.encode()) if changes else old
     except ConfigError as error:  # shown beside the form, which keeps what was typed
-        return Edited(None, changes, str(error))
+        return EditedMessageBody(None, changes, str(error))
     if changes and after is not None:
         new = msgspec.json.format(new, indent=-1)
-    return Edited(new, changes, problem_with(console.declared(consumer), record, new))
+    return EditedMessageBody(new, changes, problem_with(console.declared(consumer), record, new))

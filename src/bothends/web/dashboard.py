@@ -16,19 +16,19 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import RedirectResponse, Response
 from starlette.types import Receive, Scope, Send
 
-from bothends.admin.console import Console
+from bothends.admin.console import AdminSession
 from bothends.admin.metrics import CONTENT_TYPE
 from bothends.core.command_texts import what_and_fix
 from bothends.errors import Blame, BothendsError, MissingExtra, hint
-from bothends.repairs.errors import NotThere, Refused, TooSlow
+from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound, TooSlow
 from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
 from bothends.telemetry import logs
 from bothends.web import formats, inputs
-from bothends.web.access import SESSION_S, Access, User, cookie_name, is_own
-from bothends.web.acts import Done
-from bothends.web.backend import Backend, Visit
-from bothends.web.resend import TooLarge
-from bothends.web.routes import ROUTES, Route, document
+from bothends.web.access import SESSION_S, DashboardAuthenticator, User, cookie_name, is_same_origin
+from bothends.web.acts import OperatorActionResult
+from bothends.web.backend import DashboardBackend, DashboardRequestContext
+from bothends.web.resend import ResendTooLarge
+from bothends.web.routes import ROUTES, DashboardRoute, document
 
 __all__ = ["Dashboard"]
 
@@ -46,7 +46,13 @@ _MESSAGE_COOKIE = "bothends-said"
 link."""
 _CSRF = "csrfmiddlewaretoken"
 """The form field in which Django looks for its CSRF token, when Django hosts the dashboard."""
-_CODES: dict[type, int] = {NotThere: 404, Refused: 409, TooLarge: 409, TooSlow: 503, MissingExtra: 501}
+_CODES: dict[type, int] = {
+    OperatorTargetNotFound: 404,
+    OperatorCommandRefused: 409,
+    ResendTooLarge: 409,
+    TooSlow: 503,
+    MissingExtra: 501,
+}
 _PAGES = {route.path: route for route in ROUTES if route.template}
 Endpoint = Callable[[Request], Awaitable[Response]]
 
@@ -54,7 +60,7 @@ Endpoint = Callable[[Request], Awaitable[Response]]
 class Dashboard:
     """The ASGI application that serves the dashboard's pages and its JSON API."""
 
-    def __init__(self, backend: Backend, access: Access) -> None:
+    def __init__(self, backend: DashboardBackend, access: DashboardAuthenticator) -> None:
         self.backend = backend
         self.access = access
         table: list[tuple[str, list[str], Endpoint]] = [
@@ -94,7 +100,7 @@ class Dashboard:
         request.scope["bothends.user"] = user
         return user
 
-    async def _answer(self, route: Route, request: Request) -> Response:
+    async def _answer(self, route: DashboardRoute, request: Request) -> Response:
         user = await self._user(request)
         api = route.format != "html"
         if route.method == "POST":
@@ -109,10 +115,10 @@ class Dashboard:
             values = {name: value for name, value in values.items() if name in route.takes.__struct_fields__}
         asked = inputs.checked(values, route.takes)
 
-        def work(console: Console) -> Response:
-            visit = Visit(self.backend, console, user)
+        def work(console: AdminSession) -> Response:
+            visit = DashboardRequestContext(self.backend, console, user)
             data = route.work(visit, asked)
-            if not isinstance(data, Done):
+            if not isinstance(data, OperatorActionResult):
                 return _data(request, route, data) if api else self._page(request, visit, route, asked, data)
             self.backend.changed()
             if api:
@@ -126,7 +132,9 @@ class Dashboard:
 
         return await self.backend.run(work)
 
-    def _page(self, request: Request, visit: Visit, route: Route, asked: inputs.Input, data: dict[str, Any]) -> Response:
+    def _page(
+        self, request: Request, visit: DashboardRequestContext, route: DashboardRoute, asked: inputs.Input, data: dict[str, Any]
+    ) -> Response:
         message = "" if "hx-request" in request.headers else unquote(request.cookies.get(_MESSAGE_COOKIE, ""))
         response = self._html(request, route.template, 200, it=data, asked=asked, status=visit.status(), said=message)
         if message:
@@ -156,7 +164,7 @@ class Dashboard:
     def _error(self, request: Request, error: Exception) -> Response:
         code, text = _status_and_message(error)
         what, fix = what_and_fix(hint(text))
-        more = {"command": error.command} if isinstance(error, TooLarge) else {}
+        more = {"command": error.command} if isinstance(error, ResendTooLarge) else {}
         if _path(request).startswith(("/api/", "/metrics")):
             response = _json({"error": what, "fix": fix, **more}, code)
         elif code == 401:
@@ -213,7 +221,7 @@ async def _static(request: Request) -> Response:
 
 
 def _check_origin(request: Request, *, api: bool) -> None:
-    if not is_own(request, api=api):
+    if not is_same_origin(request, api=api):
         raise HTTPException(
             403,
             "this request did not come from the dashboard's own pages, so nothing was changed; if it "
@@ -239,7 +247,7 @@ def _status_and_message(error: Exception) -> tuple[int, str]:
     return 500, "the dashboard has failed; its log has the details"
 
 
-def _data(request: Request, route: Route, data: dict[str, Any]) -> Response:
+def _data(request: Request, route: DashboardRoute, data: dict[str, Any]) -> Response:
     if route.format == "csv":
         return Response(
             formats.as_csv(data["dead_letters"]),

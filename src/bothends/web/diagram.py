@@ -12,30 +12,30 @@ __all__ = ["diagram"]
 _LEFT, _RIGHT, _GAP, _LINE = 60, 280, 28, 17
 
 
-class Box(NamedTuple):
+class SagaDiagramBox(NamedTuple):
     top: int
     height: int
     lines: list[str]
 
 
-class Diagram(NamedTuple):
+class SagaDiagram(NamedTuple):
     height: int
-    boxes: list[Box]
+    boxes: list[SagaDiagramBox]
     arrows: list[str]
 
 
-def diagram(phases: Sequence[Mapping[str, Any]], edges: Sequence[Mapping[str, Any]]) -> Diagram:
+def diagram(phases: Sequence[Mapping[str, Any]], edges: Sequence[Mapping[str, Any]]) -> SagaDiagram:
     """Returns a box for each phase and an SVG path for each edge, 360 wide. The start is a dot above the first box."""
-    boxes = [Box(2, 12, [])]
+    boxes = [SagaDiagramBox(2, 12, [])]
     for phase in phases:
         lines = wrap(phase["phase"], 26, max_lines=4, placeholder="…")
-        boxes.append(Box(boxes[-1].top + boxes[-1].height + _GAP, 29 + _LINE * len(lines), lines))
+        boxes.append(SagaDiagramBox(boxes[-1].top + boxes[-1].height + _GAP, 29 + _LINE * len(lines), lines))
     places = {None: 0} | {phase["phase"]: place for place, phase in enumerate(phases, 1)}
     arrows = [_arrow(boxes, places[edge["source"]], places[edge["target"]]) for edge in edges]
-    return Diagram(boxes[-1].top + boxes[-1].height + 2, boxes[1:], arrows)
+    return SagaDiagram(boxes[-1].top + boxes[-1].height + 2, boxes[1:], arrows)
 
 
-def _arrow(boxes: Sequence[Box], start: int, end: int) -> str:
+def _arrow(boxes: Sequence[SagaDiagramBox], start: int, end: int) -> str:
     source, target, middle = boxes[start], boxes[end], (_LEFT + _RIGHT) // 2
     if end == start + 1:
         return f"M{middle},{source.top + source.height} V{target.top}"

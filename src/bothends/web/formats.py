@@ -23,7 +23,7 @@ import jinja2
 from bothends.config.settings import DECLARED
 from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import size
-from bothends.core.terminal import inert
+from bothends.core.terminal import escape_for_terminal
 from bothends.errors import hint
 from bothends.web.diagram import diagram
 
@@ -50,16 +50,16 @@ _CSV = (
 )
 
 
-class File(NamedTuple):
+class StaticFile(NamedTuple):
     content: bytes
     type: str
     version: int
 
 
 @cache
-def static_files() -> dict[str, File]:
+def static_files() -> dict[str, StaticFile]:
     return {
-        path.name: File(content := path.read_bytes(), media_type, zlib.crc32(content))
+        path.name: StaticFile(content := path.read_bytes(), media_type, zlib.crc32(content))
         for path in (files("bothends.web") / "static").iterdir()
         if (media_type := _TYPES.get(path.name.rpartition(".")[2]))
     }
@@ -88,7 +88,7 @@ def _source(name: str) -> str:
 def _visible(value: object) -> object:
     """Escapes the characters of a string that a browser would hide, or that reorder a line. A form's value must stay unchanged:
     the ``|e`` filter makes it Markup, which is returned as it is."""
-    return inert(value.replace("\r\n", "\n")) if type(value) is str else value
+    return escape_for_terminal(value.replace("\r\n", "\n")) if type(value) is str else value
 
 
 @cache
@@ -229,7 +229,7 @@ def as_csv(letters: Sequence[Mapping[str, Any]]) -> bytes:
     line break, since some spreadsheets begin a cell there.
     """
     out = io.StringIO()
-    cells = (["" if row[name] is None else inert(str(row[name])) for name in _CSV] for row in letters)
+    cells = (["" if row[name] is None else escape_for_terminal(str(row[name])) for name in _CSV] for row in letters)
     csv.writer(out, quoting=csv.QUOTE_ALL).writerows(
         [_CSV, *([re.sub(r"(^|[;\t\n])(?=[ \"]*[-=+@])", r"\1'", cell) for cell in row] for row in cells)]
     )

@@ -15,23 +15,23 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.types import Message
 
-from bothends.admin.console import Console
-from bothends.app import App
-from bothends.endpoints.calls import Answer
-from bothends.web.access import Access, User
-from bothends.web.backend import BUSY, QUERY_S, THREADS, Backend
+from bothends.admin.console import AdminSession
+from bothends.app import LoadedApplication
+from bothends.endpoints.calls import ReplayableResponse
+from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.backend import BUSY, QUERY_S, THREADS, DashboardBackend
 from bothends.web.dashboard import Dashboard
 
-__all__ = ["Hosted"]
+__all__ = ["SyncDashboardAdapter"]
 
 T = TypeVar("T")
 
 
-class Hosted:
+class SyncDashboardAdapter:
     """Serves dashboard requests for a synchronous web framework, without an event loop."""
 
-    def __init__(self, load: Callable[[], App]) -> None:
-        self._dashboard = Dashboard(_Inline(load), _Identified({}))
+    def __init__(self, load: Callable[[], LoadedApplication]) -> None:
+        self._dashboard = Dashboard(_SyncDashboardBackend(load), _PreauthenticatedAccess({}))
 
     def answer(
         self,
@@ -45,7 +45,7 @@ class Hosted:
         query: bytes,
         headers: Iterable[tuple[str, str]],
         body: bytes,
-    ) -> Answer:
+    ) -> ReplayableResponse:
         """Returns the dashboard's response for ``path`` below ``root``. Each form sends ``csrf_token`` back, for the web
         framework to check."""
         sent: list[Message] = []
@@ -71,11 +71,13 @@ class Hosted:
             try:
                 running.send(None)
             except StopIteration:
-                return Answer(sent[0]["status"], sent[0]["headers"], b"".join(message["body"] for message in sent[1:]))
+                return ReplayableResponse(
+                    sent[0]["status"], sent[0]["headers"], b"".join(message["body"] for message in sent[1:])
+                )
         raise RuntimeError("the dashboard has waited for an event loop, and has none here; please report this")
 
 
-class _Identified(Access):
+class _PreauthenticatedAccess(DashboardAuthenticator):
     """Accepts the user whom the surrounding web framework has authenticated."""
 
     async def user(self, request: Request) -> User | None:
@@ -83,18 +85,18 @@ class _Identified(Access):
         return user
 
 
-class _Inline(Backend):
+class _SyncDashboardBackend(DashboardBackend):
     """Runs the dashboard's database work on the caller's thread, with connections that are closed after each request."""
 
-    def __init__(self, load: Callable[[], App]) -> None:
+    def __init__(self, load: Callable[[], LoadedApplication]) -> None:
         super().__init__(load)
         self._turn = threading.Semaphore(THREADS)
 
-    async def run(self, work: Callable[[Console], T]) -> T:
+    async def run(self, work: Callable[[AdminSession], T]) -> T:
         if not self._capacity.acquire(blocking=False):
             raise HTTPException(503, BUSY)
         try:
-            with self._turn, closing(Console(self._app(), limit_s=QUERY_S)) as console:
+            with self._turn, closing(AdminSession(self._app(), limit_s=QUERY_S)) as console:
                 return work(console)
         finally:
             self._capacity.release()

@@ -8,10 +8,10 @@ from msgspec import Meta
 
 from bothends.admin import limits as operations
 from bothends.admin.status_types import LimitStatus
-from bothends.core.limits import RUNNING_MAX, Bounds
+from bothends.core.limits import RUNNING_MAX, RateAndConcurrencyBounds
 from bothends.web import inputs
-from bothends.web.acts import Done
-from bothends.web.backend import Visit
+from bothends.web.acts import OperatorActionResult
+from bothends.web.backend import DashboardRequestContext
 
 __all__ = ["Limits", "limits", "reset_limit", "set_limit"]
 
@@ -32,24 +32,24 @@ class NewLimit(LimitAct):
     running: Annotated[int, Meta(ge=1, le=RUNNING_MAX, description="Most runs at once.")] | None = None
 
 
-def limits(visit: Visit, _: inputs.Input) -> Limits:
+def limits(visit: DashboardRequestContext, _: inputs.Input) -> Limits:
     """The limits with the numbers that are in force, and who waits for them."""
     rows = [row for database in visit.databases() for row in operations.list_limits(visit.console, database)]
     return {"limits": rows, "away": visit.away()}
 
 
-def set_limit(visit: Visit, asked: NewLimit) -> Done:
+def set_limit(visit: DashboardRequestContext, asked: NewLimit) -> OperatorActionResult:
     """Replaces a limit's `rate`, its `running` or both, on every worker. They stay through releases, until they are reset."""
-    return _change(visit, asked, Bounds(asked.rate, asked.running))
+    return _change(visit, asked, RateAndConcurrencyBounds(asked.rate, asked.running))
 
 
-def reset_limit(visit: Visit, asked: LimitAct) -> Done:
+def reset_limit(visit: DashboardRequestContext, asked: LimitAct) -> OperatorActionResult:
     """Returns to the numbers that the code declares."""
     return _change(visit, asked, None)
 
 
-def _change(visit: Visit, asked: LimitAct, bounds: Bounds | None) -> Done:
+def _change(visit: DashboardRequestContext, asked: LimitAct, bounds: RateAndConcurrencyBounds | None) -> OperatorActionResult:
     databases = operations.find_databases(visit.console, asked.service, asked.name, bounds)
     changed = operations.change_everywhere(databases, asked.name, bounds, visit.actor(asked.reason))
     wanted = "its declared numbers" if bounds is None else bounds.describe()
-    return Done(f"The limit {asked.name} is set to {wanted}.", "/limits", changed)
+    return OperatorActionResult(f"The limit {asked.name} is set to {wanted}.", "/limits", changed)

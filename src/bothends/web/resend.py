@@ -13,13 +13,13 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.time_limit import limited
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.config.durations import seconds_of
 from bothends.core.display import parse, shown
 from bothends.errors import ConfigError, hint
-from bothends.repairs.errors import Refused, TooSlow
+from bothends.repairs.errors import OperatorCommandRefused, TooSlow
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.resends import has_resend_after, latest_audit
 from bothends.stores.steps import Steps, run
@@ -27,9 +27,9 @@ from bothends.verification import resend_request
 from bothends.verification.resend import RATE, ResendOptions, resend
 from bothends.verification.resend_selection import ResendSelection
 from bothends.web import inputs
-from bothends.web.backend import Visit
+from bothends.web.backend import DashboardRequestContext
 
-__all__ = ["TooLarge", "plan", "repair", "send"]
+__all__ = ["ResendTooLarge", "plan", "repair", "send"]
 
 T = TypeVar("T")
 SEARCHED_MAX, SENT_MAX = 50_000, 10_000
@@ -41,7 +41,7 @@ _COMMAND = "bothends outbox resend"
 _FIELDS = {"--topic": "topic", "--manifests": "manifests", "--id": "event_ids", "--for": "consumers"}
 
 
-class TooLarge(Refused):
+class ResendTooLarge(OperatorCommandRefused):
     """Raised if a resend is too large for one HTTP request. ``command`` is the equivalent command line. It contains user input,
     so it is not part of the error message."""
 
@@ -51,14 +51,14 @@ class TooLarge(Refused):
         self.command = command
 
 
-class _Seen(NamedTuple):
+class _DryRunMoment(NamedTuple):
     """The moment of a resend's dry run: the id of the latest audit row, and the database's Unix time in milliseconds."""
 
     audit: int
     at_ms: int
 
 
-def repair(app: App, source: str, command: str) -> dict[str, Any]:
+def repair(app: LoadedApplication, source: str, command: str) -> dict[str, Any]:
     """Returns a resend command that ``health`` suggests, and under ``resend`` the same selection as fields of the dashboard's
     form. ``resend`` is None unless exactly one outbox of this application has the source."""
     arguments = command.removeprefix(_COMMAND)
@@ -75,7 +75,7 @@ def repair(app: App, source: str, command: str) -> dict[str, Any]:
     return {"command": hint(_COMMAND) + arguments, "resend": fields if len(outboxes) == 1 else None}
 
 
-def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
+def plan(visit: DashboardRequestContext, asked: inputs.Resend) -> dict[str, Any]:
     """Returns the report of a resend's dry run. If the resend is too large for a request, ``refused`` has the reason, and the
     counts may be missing."""
     options = _parse_options(asked)
@@ -95,19 +95,19 @@ def plan(visit: Visit, asked: inputs.Resend) -> dict[str, Any]:
         with _select_events(visit, asked, options, seen) as selection:
             report |= resend_request.report(visit.console, [selection], options)
             _check_size(report, options, report["command"])
-    except TooLarge as error:
+    except ResendTooLarge as error:
         report["refused"] = error.why
     return report
 
 
-def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
+def send(visit: DashboardRequestContext, asked: inputs.ResendAct) -> dict[str, Any] | None:
     """Resends the events that the dry run ``asked.seen`` has shown, and returns the report. Returns None, and sends nothing, if
     the service has had a resend since. Raises ResendTooLarge if the resend is too large for a request."""
     if not re.fullmatch(r"[0-9]{1,18}\.[0-9]{1,13}", asked.seen):
         raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
     options = _parse_options(asked)
     database = _database(visit, asked)
-    seen = _Seen(*map(int, asked.seen.split(".")))
+    seen = _DryRunMoment(*map(int, asked.seen.split(".")))
     command = _command(asked, options)
     count = 0
     with _select_events(visit, asked, options, seen) as selection:
@@ -129,7 +129,7 @@ def send(visit: Visit, asked: inputs.ResendAct) -> dict[str, Any] | None:
             )
         except TooSlow as error:
             visit.backend.changed()
-            raise TooLarge(
+            raise ResendTooLarge(
                 f"it was stopped after {CUT_OFF_S:g} s, with {count:,} of {report['events']:,} events sent", command
             ) from error
     return report
@@ -141,7 +141,7 @@ def _parse_options(asked: inputs.Resend) -> ResendOptions:
     return ResendOptions(resend_request.addressees(asked.consumers, everyone=asked.all_consumers), asked.rate)
 
 
-def _database(visit: Visit, asked: inputs.Resend) -> Database:
+def _database(visit: DashboardRequestContext, asked: inputs.Resend) -> AdminDatabase:
     if asked.service is None and len(visit.console.app.services) > 1:
         raise ConfigError("the application has several services; name the one that has published the events")
     return visit.console.databases(asked.service)[0]
@@ -168,7 +168,9 @@ def _command(asked: inputs.Resend, options: ResendOptions) -> str:
 
 
 @contextmanager
-def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, seen: _Seen) -> Iterator[ResendSelection]:
+def _select_events(
+    visit: DashboardRequestContext, asked: inputs.Resend, options: ResendOptions, seen: _DryRunMoment
+) -> Iterator[ResendSelection]:
     """Yields the selection of kept events to resend. Durations count back from the dry run, and later events are left out, so
     that the dry run and the resend select the same events."""
     database = _database(visit, asked)
@@ -183,7 +185,7 @@ def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, s
     def searched(more: int) -> None:
         nonlocal count
         if (count := count + more) > SEARCHED_MAX:
-            raise TooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
+            raise ResendTooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
 
     request = resend_request.ResendRequest(
         asked.service,
@@ -197,7 +199,7 @@ def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, s
     try:
         [(_, selection)] = _within(database.limit_s, database, searched, partial(resend_request.find, visit.console, request))
     except TooSlow as error:
-        raise TooLarge(f"the search has taken more than {database.limit_s:g} s", command) from error
+        raise ResendTooLarge(f"the search has taken more than {database.limit_s:g} s", command) from error
     with closing(selection):
         yield selection
 
@@ -205,15 +207,17 @@ def _select_events(visit: Visit, asked: inputs.Resend, options: ResendOptions, s
 def _check_size(report: dict[str, Any], options: ResendOptions, command: str) -> None:
     count = report["events"] + sum(topic["manifests"] for topic in report["topics"])
     if count > SENT_MAX:
-        raise TooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
+        raise ResendTooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)
     if count / options.rate > SENDING_S:
-        raise TooLarge(
+        raise ResendTooLarge(
             f"at this rate it takes {math.ceil(count / options.rate)} s, and the dashboard sends for at most {SENDING_S:g} s",
             command,
         )
 
 
-def _within(limit_s: float, database: Database, step: Callable[[int], None], work: Callable[[Callable[[int], None]], T]) -> T:
+def _within(
+    limit_s: float, database: AdminDatabase, step: Callable[[int], None], work: Callable[[Callable[[int], None]], T]
+) -> T:
     """Calls ``work`` with a time limit, and passes its progress reports on to ``step``. After ``limit_s`` it raises TooSlow,
     either at the next report or by cancelling the running SQL statement."""
     end = time.monotonic() + limit_s
@@ -230,6 +234,6 @@ def _within(limit_s: float, database: Database, step: Callable[[int], None], wor
     return run(limited(steps(), database.connection, limit_s), database.connection)
 
 
-def _now(admin: AdminSteps) -> Steps[_Seen]:
+def _now(admin: AdminSteps) -> Steps[_DryRunMoment]:
     audit, now_s = yield from latest_audit(admin)
-    return _Seen(audit, math.ceil(now_s * 1000))
+    return _DryRunMoment(audit, math.ceil(now_s * 1000))

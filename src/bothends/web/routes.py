@@ -12,18 +12,18 @@ import msgspec
 
 from bothends import __version__
 from bothends.web import acts, answers, inputs, limits, sagas, scheduled, views
-from bothends.web.backend import Visit
+from bothends.web.backend import DashboardRequestContext
 
-__all__ = ["ROUTES", "Route", "openapi"]
+__all__ = ["ROUTES", "DashboardRoute", "openapi"]
 
 
-class Route(NamedTuple):
+class DashboardRoute(NamedTuple):
     """One endpoint of the dashboard: its path, view function and response format. Viewers and operators may use GET routes, and
     only operators POST routes."""
 
     method: Literal["GET", "POST"]
     path: str
-    work: Callable[[Visit, Any], Any]
+    work: Callable[[DashboardRequestContext, Any], Any]
     format: Literal["html", "json", "csv", "prometheus"]
     template: str = ""
     answer: Any = dict[str, Any]
@@ -39,32 +39,38 @@ def _takes(work: Callable[..., Any]) -> type[inputs.Input]:
     return input_class
 
 
-def _view(path: str, work: Callable[[Visit, Any], Any], template: str, answer: Any) -> list[Route]:
-    return [Route("GET", path, work, "html", template), Route("GET", f"/api{path}", work, "json", answer=answer)]
+def _view(path: str, work: Callable[[DashboardRequestContext, Any], Any], template: str, answer: Any) -> list[DashboardRoute]:
+    return [
+        DashboardRoute("GET", path, work, "html", template),
+        DashboardRoute("GET", f"/api{path}", work, "json", answer=answer),
+    ]
 
 
-def _act(path: str, work: Callable[[Visit, Any], acts.Done]) -> list[Route]:
-    return [Route("POST", path, work, "html"), Route("POST", f"/api{path}", work, "json", answer=answers.Done)]
+def _act(path: str, work: Callable[[DashboardRequestContext, Any], acts.OperatorActionResult]) -> list[DashboardRoute]:
+    return [
+        DashboardRoute("POST", path, work, "html"),
+        DashboardRoute("POST", f"/api{path}", work, "json", answer=answers.Done),
+    ]
 
 
-def document(visit: Visit, _: inputs.Input) -> dict[str, Any]:
+def document(visit: DashboardRequestContext, _: inputs.Input) -> dict[str, Any]:
     """This API as an OpenAPI document."""
     return openapi()
 
 
 _LETTER = "/dead-letters/{service}/{id}"
 ROUTES = [
-    Route("GET", "/", views.status, "html", "now"),
-    Route("GET", "/api/status", views.status, "json", answer=answers.Status),
-    Route("GET", "/api/health", views.health, "json", answer=answers.Health),
+    DashboardRoute("GET", "/", views.status, "html", "now"),
+    DashboardRoute("GET", "/api/status", views.status, "json", answer=answers.Status),
+    DashboardRoute("GET", "/api/health", views.health, "json", answer=answers.Health),
     *_view("/causes", views.causes, "causes", answers.Causes),
     *_act("/causes/hold", acts.hold),
     *_act("/causes/release", acts.release),
     *_view("/dead-letters", views.letters, "cause", answers.DeadLetters),
-    Route("GET", "/api/dead-letters.csv", views.export, "csv"),
+    DashboardRoute("GET", "/api/dead-letters.csv", views.export, "csv"),
     *_view(_LETTER, views.letter, "letter", answers.DeadLetterDetails),
     *_act(f"{_LETTER}/redrive", acts.redrive),
-    Route("GET", f"{_LETTER}/edit", views.letter, "html", "edit"),
+    DashboardRoute("GET", f"{_LETTER}/edit", views.letter, "html", "edit"),
     *_act(f"{_LETTER}/edit", acts.edit),
     *_act("/dead-letters/discard", acts.discard),
     *_view("/redrive", views.redrive_plan, "redrive", answers.RedrivePlan),
@@ -73,8 +79,8 @@ ROUTES = [
     *_act("/jobs/{service}/{id}/cancel", acts.cancel_job),
     *_view("/message", views.message, "message", answers.Message),
     *_view("/running", views.running, "running", answers.Running),
-    Route("GET", "/scheduled", scheduled.scheduled_form, "html", "scheduled"),
-    Route("GET", "/api/scheduled", scheduled.scheduled, "json", answer=answers.ScheduledPage),
+    DashboardRoute("GET", "/scheduled", scheduled.scheduled_form, "html", "scheduled"),
+    DashboardRoute("GET", "/api/scheduled", scheduled.scheduled, "json", answer=answers.ScheduledPage),
     *_view("/scheduled/event", scheduled.scheduled_event, "scheduled_event", answers.ScheduledDetails),
     *_act("/scheduled/cancel", scheduled.cancel_scheduled),
     *_act("/scheduled/run", scheduled.run_scheduled),
@@ -97,14 +103,14 @@ ROUTES = [
     *_act("/outbox/{service}/{id}", acts.repair_outbox),
     *_view("/missing", views.missing, "missing", answers.Missing),
     *_act("/missing/dismiss", acts.dismiss),
-    Route("GET", "/resend", views.resend_form, "html", "resend"),
-    Route("GET", "/api/resend", views.resend_plan, "json", answer=answers.ResendPlan),
+    DashboardRoute("GET", "/resend", views.resend_form, "html", "resend"),
+    DashboardRoute("GET", "/api/resend", views.resend_plan, "json", answer=answers.ResendPlan),
     *_act("/resend", acts.resend),
     *_view("/audit", views.audit, "audit", answers.Audit),
     *_view("/settings", views.settings, "settings", answers.Settings),
-    Route("GET", "/metrics", views.metrics, "prometheus"),
-    Route("GET", "/api", document, "html", "api"),
-    Route("GET", "/api/openapi.json", document, "json"),
+    DashboardRoute("GET", "/metrics", views.metrics, "prometheus"),
+    DashboardRoute("GET", "/api", document, "html", "api"),
+    DashboardRoute("GET", "/api/openapi.json", document, "json"),
 ]
 _ERRORS = {
     "400": "A value is wrong.",
@@ -138,7 +144,7 @@ def openapi() -> dict[str, Any]:
     }
 
 
-def _operation(route: Route, answer: dict[str, Any]) -> dict[str, Any]:
+def _operation(route: DashboardRoute, answer: dict[str, Any]) -> dict[str, Any]:
     takes = msgspec.json.schema(route.takes)["$defs"][route.takes.__name__]
     summary, _, description = (inspect.getdoc(route.work) or "").partition("\n\n")
     in_path = [name for name in takes["properties"] if f"{{{name}}}" in route.path]

@@ -9,16 +9,16 @@ from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
 
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import parse, shown
 from bothends.core.times import rfc3339
-from bothends.repairs.errors import NotThere
-from bothends.sagas.instances import Instances
+from bothends.repairs.errors import OperatorTargetNotFound
+from bothends.sagas.instances import SagaInstanceAdmin
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.stores.operations import saga_phases, saga_rows
 from bothends.web import answers, inputs
-from bothends.web.backend import Visit
+from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import body_of
 
 __all__ = ["SagaInstance", "Sagas", "saga_instance", "sagas"]
@@ -104,19 +104,19 @@ class SagaInstance(TypedDict):
     timeline_full: bool
 
 
-class SagasPage(inputs.Input):
+class SagaListQuery(inputs.Input):
     saga: inputs.Name | None = None
     show: saga_rows.Selection = "open"
     after: Annotated[str, Meta(max_length=10_000, description="`next` of the page before. Give its `saga` too.")] = ""
     limit: inputs.Limit = 25
 
 
-class OneInstance(inputs.Input):
+class SagaInstanceQuery(inputs.Input):
     saga: inputs.Name
     key: inputs.Key
 
 
-def sagas(visit: Visit, asked: SagasPage) -> Sagas:
+def sagas(visit: DashboardRequestContext, asked: SagaListQuery) -> Sagas:
     """Each saga's phases, with the number of instances in each, and a page of its instances in the order of their keys.
 
     Edges come from the timelines of at most 100 open and 100 closed instances. `show=stuck` finds the latest 10,000.
@@ -124,22 +124,22 @@ def sagas(visit: Visit, asked: SagasPage) -> Sagas:
     return {"sagas": [_overview(*saga, asked) for saga in _find(visit, asked.saga)], "away": visit.away()}
 
 
-def saga_instance(visit: Visit, asked: OneInstance) -> dict[str, Any]:
+def saga_instance(visit: DashboardRequestContext, asked: SagaInstanceQuery) -> dict[str, Any]:
     """One instance of a saga, with its redacted state, its steps and its timeline."""
     key = parse(asked.key)
-    details = Instances(visit.console, asked.saga).details(key.decode(errors="surrogateescape"))
+    details = SagaInstanceAdmin(visit.console, asked.saga).details(key.decode(errors="surrogateescape"))
     state = None if details["state"] is None else body_of(details["state"].encode())
     return details | {"key": shown(key), "state": state, "timeline_full": len(details["timeline"]) >= TIMELINE_MAX}
 
 
-def _find(visit: Visit, name: str | None) -> Iterator[tuple[Database, str, int]]:
+def _find(visit: DashboardRequestContext, name: str | None) -> Iterator[tuple[AdminDatabase, str, int]]:
     """Yields the database, name and consumer id of the named saga, or of all. The id is 0 before the saga's first run. Includes
     sagas that the code no longer declares, if they have open instances."""
     console = visit.console
     if name is not None:
         service, full = console.consumer(name)
         if (declared := console.declared(full)) is not None and declared.saga is None:
-            raise NotThere(f"{full} is no saga; leave out `saga` to see all")
+            raise OperatorTargetNotFound(f"{full} is no saga; leave out `saga` to see all")
         row = console.recorded(service, full)
         yield console.database(service), full, row.id if row else 0
         return
@@ -152,7 +152,7 @@ def _find(visit: Visit, name: str | None) -> Iterator[tuple[Database, str, int]]
                 yield database, gone.name, gone.id
 
 
-def _overview(database: Database, name: str, number: int, asked: SagasPage) -> SagaOverview:
+def _overview(database: AdminDatabase, name: str, number: int, asked: SagaListQuery) -> SagaOverview:
     admin = database.store.admin
     opened, more_open = database.ask(saga_phases.count_phases(admin, number, closed=False))
     closed, more_closed = database.ask(saga_phases.count_phases(admin, number, closed=True))

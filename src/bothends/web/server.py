@@ -10,12 +10,12 @@ import socket
 from collections.abc import Callable
 from contextlib import closing
 
-from bothends.app import App
+from bothends.app import LoadedApplication
 from bothends.errors import ConfigError, MissingExtra
 from bothends.repairs.audit import os_user
 from bothends.telemetry import logs
-from bothends.web.access import Access, User, tokens_of
-from bothends.web.backend import Backend
+from bothends.web.access import DashboardAuthenticator, User, tokens_of
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 
 try:
@@ -29,12 +29,14 @@ _log = logs.get("web")
 _WATCH_S = 10.0
 
 
-def serve(app: App, host: str, port: int, ready: Callable[[str, str], None]) -> None:
+def serve(app: LoadedApplication, host: str, port: int, ready: Callable[[str, str], None]) -> None:
     """Serves the dashboard until SIGINT or SIGTERM. Calls ``ready`` with the dashboard's URL and the link that signs in."""
     tokens = tokens_of(app.settings[app.services[0].name].web_tokens)
     token = secrets.token_urlsafe(24)
-    access = Access(tokens) if tokens else Access({token: User(os_user(), "operator")}, by_link=True)
-    with _listen(host, port, anywhere=bool(tokens)) as listener, closing(Backend(lambda: app)) as backend:
+    access = (
+        DashboardAuthenticator(tokens) if tokens else DashboardAuthenticator({token: User(os_user(), "operator")}, by_link=True)
+    )
+    with _listen(host, port, anywhere=bool(tokens)) as listener, closing(DashboardBackend(lambda: app)) as backend:
         server = uvicorn.Server(
             uvicorn.Config(
                 Dashboard(backend, access),
@@ -70,7 +72,7 @@ def _listen(host: str, port: int, *, anywhere: bool) -> socket.socket:
     return listener
 
 
-async def _serve(server: uvicorn.Server, listener: socket.socket, backend: Backend) -> None:
+async def _serve(server: uvicorn.Server, listener: socket.socket, backend: DashboardBackend) -> None:
     watching = asyncio.create_task(_watch(backend))
     try:
         await server.serve([listener])
@@ -78,7 +80,7 @@ async def _serve(server: uvicorn.Server, listener: socket.socket, backend: Backe
         watching.cancel()
 
 
-async def _watch(backend: Backend) -> None:
+async def _watch(backend: DashboardBackend) -> None:
     """Reads the status periodically, even while no page is open, so that the first page can already show trends."""
     while True:
         try:

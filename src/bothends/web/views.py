@@ -13,7 +13,7 @@ from bothends.admin import causes as admin_causes
 from bothends.admin import dead_letters, trace
 from bothends.admin import keys as admin_keys
 from bothends.admin import outbox as admin_outbox
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
 from bothends.admin.running import longest_first, runs, traced
@@ -22,13 +22,13 @@ from bothends.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
 from bothends.errors import ConfigError, hint
 from bothends.repairs import redrive_jobs
-from bothends.repairs.dead_letters import Filter
-from bothends.repairs.errors import NotThere, TooSlow
+from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.repairs.errors import OperatorTargetNotFound, TooSlow
 from bothends.repairs.redrive import sorting
 from bothends.stores.operations.audit_log import audit_rows
 from bothends.verification import missing_events
 from bothends.web import answers, inputs, resend
-from bothends.web.backend import Visit, missing_of
+from bothends.web.backend import DashboardRequestContext, count_missing
 from bothends.web.bodies import body_of, editable
 
 Data = dict[str, Any]
@@ -38,18 +38,18 @@ _HEADERS_MAX, _HEADER_MAX = 200, 2_000
 _EVENTS_MAX = 100
 
 
-def status(visit: Visit, _: inputs.Input) -> Data:
+def status(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     """The numbers of `bothends status`, the findings of `bothends health`, the causes of dead letters, and trends."""
     return {**visit.status(), **causes(visit, inputs.Listing())}
 
 
-def health(visit: Visit, _: inputs.Input) -> answers.Health:
+def health(visit: DashboardRequestContext, _: inputs.Input) -> answers.Health:
     """What needs attention now, each with its fix."""
     findings = visit.status()["findings"]
     return {"ok": not findings, "findings": findings}
 
 
-def causes(visit: Visit, asked: inputs.Listing) -> Data:
+def causes(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
     """Open dead letters by cause, the largest first, and the latest redrive jobs."""
     rows = list[Data]()
     jobs = list[Data]()
@@ -58,7 +58,7 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
     ):
         admin = database.store.admin
         prefixes = visit.console.prefixes(database)
-        rows += _causes(visit, database, Filter(consumer=name, prefixes=() if name else prefixes), asked.limit)
+        rows += _causes(visit, database, DeadLetterFilter(consumer=name, prefixes=() if name else prefixes), asked.limit)
         jobs += [{"service": database.name, **row} for row in database.ask(redrive_jobs.jobs(admin, 10, prefixes))]
     return {
         "causes": sorted(rows, key=lambda row: -row["count"]),
@@ -67,28 +67,28 @@ def causes(visit: Visit, asked: inputs.Listing) -> Data:
     }
 
 
-def _causes(visit: Visit, database: Database, wanted: Filter, limit: int) -> list[Data]:
+def _causes(visit: DashboardRequestContext, database: AdminDatabase, wanted: DeadLetterFilter, limit: int) -> list[Data]:
     return [
         {"service": database.name, "runbook": _runbook(visit, row["consumer"]), **row}
         for row in database.ask_list(admin_causes.causes(database.store.admin, wanted, limit))
     ]
 
 
-def _runbook(visit: Visit, consumer: str) -> str | None:
+def _runbook(visit: DashboardRequestContext, consumer: str) -> str | None:
     declared = visit.console.declared(consumer)
     return None if declared is None else declared.runbook
 
 
-def _cause(visit: Visit, asked: inputs.Cause) -> tuple[Database, str, Data | None]:
+def _cause(visit: DashboardRequestContext, asked: inputs.Cause) -> tuple[AdminDatabase, str, Data | None]:
     database, name = visit.consumer(asked.consumer)
-    rows = _causes(visit, database, Filter(consumer=name, fingerprint=asked.fingerprint), 100)
+    rows = _causes(visit, database, DeadLetterFilter(consumer=name, fingerprint=asked.fingerprint), 100)
     return database, name, next((row for row in rows if row["fingerprint"] == asked.fingerprint), None)
 
 
-def letters(visit: Visit, asked: inputs.CausePage) -> Data:
+def letters(visit: DashboardRequestContext, asked: inputs.CausePage) -> Data:
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
-    wanted = Filter(consumer=name, fingerprint=asked.fingerprint)
+    wanted = DeadLetterFilter(consumer=name, fingerprint=asked.fingerprint)
     rows = (
         database.ask(dead_letters.letters(database.store.admin, wanted, limit=asked.limit + 1, after=asked.after))
         if cause
@@ -101,12 +101,12 @@ def letters(visit: Visit, asked: inputs.CausePage) -> Data:
     }
 
 
-def export(visit: Visit, asked: inputs.Cause) -> Data:
+def export(visit: DashboardRequestContext, asked: inputs.Cause) -> Data:
     """The 10,000 oldest open dead letters of one cause as CSV, without bodies."""
     return letters(visit, inputs.CausePage(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
 
 
-def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
+def redrive_plan(visit: DashboardRequestContext, asked: inputs.Selection) -> Data:
     """What a redrive of one cause would do. Give `seen` and `count` to `POST /api/jobs`.
 
     Of the oldest 500, `overtaken` would run after later events of their key (`unsure` of them: perhaps), and `ready` would not.
@@ -116,7 +116,7 @@ def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
     admin = database.store.admin
     seen = database.ask(dead_letters.seen_now(admin))
     _, name, cause = _cause(visit, asked)
-    wanted = Filter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
+    wanted = DeadLetterFilter(ids=asked.ids, consumer=name, fingerprint=asked.fingerprint, seen=seen)
     first = database.ask(dead_letters.letters(admin, wanted, limit=inputs.IDS_MAX)) if cause else []
     parts = database.ask(preview(visit.console, admin, first, {}, _READ_MAX))
     count = len(first) if cause is None or asked.ids or len(first) < inputs.IDS_MAX else cause["count"]
@@ -133,25 +133,25 @@ def redrive_plan(visit: Visit, asked: inputs.Selection) -> Data:
     }
 
 
-def job(visit: Visit, asked: inputs.Numbered) -> Data:
+def job(visit: DashboardRequestContext, asked: inputs.Numbered) -> Data:
     """The progress of one redrive job."""
     database = visit.database(asked.service)
     details = database.ask(redrive_jobs.job(database.store.admin, asked.id))
     if not all(visit.owns(database, name) for name in details["consumers"]):
-        raise NotThere("this redrive job belongs to another application; open the dashboard of that one")
+        raise OperatorTargetNotFound("this redrive job belongs to another application; open the dashboard of that one")
     return {"service": asked.service, **details}
 
 
-def letter(visit: Visit, asked: inputs.Numbered) -> Data:
+def letter(visit: DashboardRequestContext, asked: inputs.Numbered) -> Data:
     """Everything about one dead letter: body, headers, failed attempts, outside calls, and the life of its message."""
     database = visit.letters(asked.service, [asked.id])
     redactor = visit.console.app.redactor
     admin = database.store.admin
     details = database.ask(dead_letters.show(admin, asked.id))
     body = database.ask(dead_letters.record_of(admin, asked.id))[1].value
-    waiting = database.ask(dead_letters.letters(admin, Filter(ids=[asked.id], states=("open", "discarded"))))
+    waiting = database.ask(dead_letters.letters(admin, DeadLetterFilter(ids=[asked.id], states=("open", "discarded"))))
     parts = database.ask(sorting(admin, visit.console.broker_of, waiting, _READ_MAX))
-    cause = Filter(consumer=details["consumer"], fingerprint=details["fingerprint"])
+    cause = DeadLetterFilter(consumer=details["consumer"], fingerprint=details["fingerprint"])
     others = [other.id for other in database.ask(dead_letters.letters(admin, cause, limit=2)) if other.id != asked.id]
     notes: list[str] = []
     return details | {
@@ -180,7 +180,7 @@ def cut_headers(headers: list[list[str]]) -> list[list[str]]:
     ]
 
 
-def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
+def _life(visit: DashboardRequestContext, event_id: str, notes: list[str]) -> list[Data]:
     history: list[Data] = []
     for database in visit.databases():
         try:
@@ -194,7 +194,7 @@ def _life(visit: Visit, event_id: str, notes: list[str]) -> list[Data]:
     return trace.in_order(history + trace.caused_earlier(visit.databases(), event_id, history))
 
 
-def message(visit: Visit, asked: inputs.Search) -> Data:
+def message(visit: DashboardRequestContext, asked: inputs.Search) -> Data:
     """The life of the event with this id, from the outbox to the events that it caused; or else the events of this key."""
     text = asked.q.strip()
     notes = list[str]()
@@ -227,19 +227,19 @@ def message(visit: Visit, asked: inputs.Search) -> Data:
     }
 
 
-def _stored(visit: Visit, row: Data, event_id: str) -> Data | None:
+def _stored(visit: DashboardRequestContext, row: Data, event_id: str) -> Data | None:
     database = visit.database(row["service"])
     return database.ask(trace.content(database.store.admin, event_id, row))
 
 
-def running(visit: Visit, asked: inputs.Listing) -> answers.Running:
+def running(visit: DashboardRequestContext, asked: inputs.Listing) -> answers.Running:
     """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
     places = [visit.consumer(asked.consumer)] if asked.consumer else [(database, None) for database in visit.databases()]
     rows = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
     return {"runs": rows[: asked.limit], "count": len(rows), "away": visit.away()}
 
 
-def keys(visit: Visit, asked: inputs.Listing) -> Data:
+def keys(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
     """The keys that wait at consumers, the longest waiting first."""
     rows: list[Data] = []
     waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
@@ -251,16 +251,20 @@ def keys(visit: Visit, asked: inputs.Listing) -> Data:
     }
 
 
-def key(visit: Visit, asked: inputs.OneKey) -> Data:
+def key(visit: DashboardRequestContext, asked: inputs.OneKey) -> Data:
     """One key: the dead letter that holds it, and the first 100 messages that wait."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
     details = database.ask(admin_keys.show(admin, name, parse(asked.key), topic=asked.topic))
-    holding = database.ask(dead_letters.letters(admin, Filter(ids=details["dead_letters"]))) if details["dead_letters"] else []
+    holding = (
+        database.ask(dead_letters.letters(admin, DeadLetterFilter(ids=details["dead_letters"])))
+        if details["dead_letters"]
+        else []
+    )
     return details | {"service": database.name, "version": key_version(details), "held_by": [row.as_json() for row in holding]}
 
 
-def key_body(visit: Visit, asked: inputs.OneKey) -> Data:
+def key_body(visit: DashboardRequestContext, asked: inputs.OneKey) -> Data:
     """One key, with the body of its first message for `POST /api/key/replace`."""
     database, name = visit.consumer(asked.consumer)
     record = database.ask(admin_keys.record_of_head(database.store.admin, name, parse(asked.key), topic=asked.topic))
@@ -273,7 +277,7 @@ def key_version(key: Data) -> str:
     return next((f"d{id_}" for id_ in key["dead_letters"]), "") or next((f"p{row['position']}" for row in key["waiting"]), "-")
 
 
-def consumers(visit: Visit, _: inputs.Input) -> answers.Consumers:
+def consumers(visit: DashboardRequestContext, _: inputs.Input) -> answers.Consumers:
     """The consumers with their numbers. `loops` use the inbox without a worker."""
     numbers = visit.status()
     return {
@@ -284,12 +288,12 @@ def consumers(visit: Visit, _: inputs.Input) -> answers.Consumers:
     }
 
 
-def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
+def consumer(visit: DashboardRequestContext, asked: inputs.OneConsumer) -> Data:
     """One consumer with its workers, and its position in each partition (null if the broker does not answer, or has none)."""
     service, name = visit.console.consumer(asked.consumer)
     row = next((row for row in visit.status()["consumers"] if row["consumer"] == name), None)
     if row is None:
-        raise NotThere(f"no worker has run {name}; start one with `bothends work`")
+        raise OperatorTargetNotFound(f"no worker has run {name}; start one with `bothends work`")
     broker = None if row["lag"] is None else visit.console.broker_or_none(service)
     positions = not row["topics"] or visit.console.has_positions(service)
     lags = None if broker is None or not positions else [lag.as_json() for lag in broker.lag(row["group"], row["topics"])]
@@ -302,7 +306,7 @@ def consumer(visit: Visit, asked: inputs.OneConsumer) -> Data:
     }
 
 
-def outbox(visit: Visit, _: inputs.Input) -> Data:
+def outbox(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     """The outboxes with their topics and relays, and the first events that the broker has refused."""
     refused: list[Data] = []
     for database in visit.databases():
@@ -312,7 +316,7 @@ def outbox(visit: Visit, _: inputs.Input) -> Data:
     return {"outboxes": visit.status()["outboxes"], "refused": refused}
 
 
-def missing(visit: Visit, asked: inputs.Listing) -> Data:
+def missing(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
     """The events that never reached each consumer, the commands that send them again, and up to when all is verified.
 
     `limit` is for each consumer. `missing` is null if nothing is verified, or a database does not answer. `keeping` names the
@@ -325,14 +329,14 @@ def missing(visit: Visit, asked: inputs.Listing) -> Data:
         "consumers": [_missing_at(visit, row, asked.limit) for row in rows],
         "keeping": _keeping(visit),
         "away": away,
-        "missing": None if away else missing_of(rows),
-        "manifests_missing": None if away else missing_of(rows, "manifests_missing"),
+        "missing": None if away else count_missing(rows),
+        "manifests_missing": None if away else count_missing(rows, "manifests_missing"),
     }
 
 
-def _missing_at(visit: Visit, row: ConsumerStatus, limit: int) -> Data:
+def _missing_at(visit: DashboardRequestContext, row: ConsumerStatus, limit: int) -> Data:
     events: list[missing_events.MissingEvent] = []
-    if count := missing_of([row]):
+    if count := count_missing([row]):
         database, name = visit.consumer(row["consumer"])
         events = database.ask(missing_events.events(database.store.admin, name, limit))
     verified = [
@@ -361,11 +365,11 @@ def missing_version(verified: Sequence[Comparison]) -> str:
     return f"{zlib.crc32(repr([(row['missing'], row['manifests_missing'], row['repair']) for row in verified]).encode()):08x}"
 
 
-def _keeping(visit: Visit) -> list[str]:
+def _keeping(visit: DashboardRequestContext) -> list[str]:
     return [service.name for service in visit.console.app.services if service.outbox_keep is not None]
 
 
-def resend_plan(visit: Visit, asked: inputs.Resend) -> Data:
+def resend_plan(visit: DashboardRequestContext, asked: inputs.Resend) -> Data:
     """What a resend of kept events would do. Give the same values and `seen` to `POST /api/resend`.
 
     Name `consumers`, or set `all_consumers`. If it is too large for a request, `refused` says why: run `command` instead.
@@ -373,18 +377,18 @@ def resend_plan(visit: Visit, asked: inputs.Resend) -> Data:
     return resend.plan(visit, asked)
 
 
-def resend_form(visit: Visit, asked: inputs.ResendForm) -> Data:
+def resend_form(visit: DashboardRequestContext, asked: inputs.ResendForm) -> Data:
     """Returns the data of the resend page, with the dry run's report if one is requested. An invalid value is reported beside
     the form, which keeps what was typed."""
     data: Data = {"services": [service.name for service in visit.console.app.services], "keeping": _keeping(visit)}
     try:
         chosen = asked.dry_run or asked.consumers or asked.all_consumers
         return data | {"plan": resend.plan(visit, asked) if chosen else None, "problem": None}
-    except (ConfigError, NotThere) as error:
+    except (ConfigError, OperatorTargetNotFound) as error:
         return data | {"plan": None, "problem": hint(str(error))}
 
 
-def audit(visit: Visit, asked: inputs.AuditPage) -> Data:
+def audit(visit: DashboardRequestContext, asked: inputs.AuditPage) -> Data:
     """Who has changed what and why, the latest first. `next` has the value of `before` for each service with more."""
     entries = list[Data]()
     more = dict[str, int]()
@@ -399,7 +403,7 @@ def audit(visit: Visit, asked: inputs.AuditPage) -> Data:
     return {"audit": sorted(entries, key=lambda row: row["at"], reverse=True), "next": more, "away": visit.away()}
 
 
-def settings(visit: Visit, _: inputs.Input) -> Data:
+def settings(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     """The settings of this process, and where each came from. Secrets are masked."""
     app = visit.console.app
     return {
@@ -411,6 +415,6 @@ def settings(visit: Visit, _: inputs.Input) -> Data:
     }
 
 
-def metrics(visit: Visit, _: inputs.Input) -> Data:
+def metrics(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     """The numbers of databases and brokers for Prometheus, as `bothends metrics` serves them."""
     return {"text": visit.backend.metrics().text()}

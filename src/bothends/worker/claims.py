@@ -12,12 +12,12 @@ import time
 from collections.abc import Sequence
 
 from bothends.handling.transactions.crash_suspects import names_of
-from bothends.stores.inbox_types import OpenRun
+from bothends.stores.inbox_types import UnfinishedHandlerRun
 from bothends.stores.steps import Steps
-from bothends.worker.in_flight import InFlight
-from bothends.worker.shared_state import SharedState
+from bothends.worker.in_flight import InFlightTracker
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["Claims"]
+__all__ = ["OtherWorkersClaims"]
 
 _READ_EVERY_S = 0.25
 """Seconds between two reads of the markers while a record is held back."""
@@ -27,11 +27,11 @@ _WATCHED_LEASES = 2
 """The heartbeat thread needs up to this many lease periods to detect that a worker behind a pooler has died."""
 
 
-class Claims:
+class OtherWorkersClaims:
     """Tracks which messages other workers are running, and which are crash suspects, by reading their start markers. Only the
     maintenance thread uses it."""
 
-    def __init__(self, shared: SharedState) -> None:
+    def __init__(self, shared: WorkerSharedState) -> None:
         self._config = shared.config
         self._shared = shared
         self._claim_ends_at: dict[int, float] = {}
@@ -42,7 +42,7 @@ class Claims:
         self.has_markers = False
         """Whether the last read found any start markers of other workers. If not, no record is held back or a crash suspect."""
 
-    def is_due(self, in_flight: InFlight) -> bool:
+    def is_due(self, in_flight: InFlightTracker) -> bool:
         """Returns whether ``read_markers`` has work: after an assignment, and while a record waits for another worker."""
         return in_flight.unchecked_assignment() is not None or (
             self.has_markers and time.monotonic() >= self._next_read_at and in_flight.waits_for_other_workers()
@@ -77,7 +77,7 @@ class Claims:
         )
         return assignment is not None
 
-    def _select_claims(self, runs: Sequence[OpenRun]) -> list[OpenRun]:
+    def _select_claims(self, runs: Sequence[UnfinishedHandlerRun]) -> list[UnfinishedHandlerRun]:
         """Returns the start markers that still count as claims, because their run may yet commit.
 
         A claim expires by this process's monotonic clock, so a jump of the database's clock cannot prolong it. The marker's age

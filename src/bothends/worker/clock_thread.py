@@ -11,16 +11,16 @@ from collections.abc import Callable
 
 from bothends.core.thread_context import empty_context
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.in_flight_lock import HostLock
+from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["ClockThread"]
+__all__ = ["TimeoutClockThread"]
 
 
-class ClockThread:
+class TimeoutClockThread:
     """A thread that periodically calls the registered checks, such as those for handler timeouts. It runs as long as any check
     is registered. Its methods must be called under the host's lock."""
 
-    def __init__(self, lock: HostLock) -> None:
+    def __init__(self, lock: WorkerHostLock) -> None:
         self._lock = lock
         self._checks: list[Callable[[], None]] = []
         self._is_running = False

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 
 from bothends.core.backoff import Backoff
-from bothends.core.connection_loans import Loan, Need, State
+from bothends.core.connection_loans import ConnectionLoan, ConnectionLoanPurpose, ConnectionLoanState
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.runner_connections import LendableConnection
 from bothends.handling.running.sqlalchemy_orm import orm_kind
@@ -23,8 +23,8 @@ from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.steps import Steps
 from bothends.system import deadline
 from bothends.worker.connection_lender import PooledConnection
-from bothends.worker.shared_state import SharedState
-from bothends.worker.slot_permit import SlotPermit
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.slot_permit import SlotRunPermit
 
 __all__ = ["ConnectionBorrower", "call_on_loop", "connection_kind_of", "first_need_of"]
 
@@ -34,13 +34,13 @@ _STORE_BACKOFF, _STORE_TRIES = Backoff(0.05, 0.5), 25
 """Storing the outcome of a ``ctx.once`` call is retried for about ten seconds while the database refuses connections."""
 
 
-def first_need_of(consumer: Consumer) -> Need | None:
+def first_need_of(consumer: Consumer) -> ConnectionLoanPurpose | None:
     """Returns the purpose of the first connection that a work item of this consumer borrows, or None if that depends on the
     work item's messages."""
     effects = {handler.effects for handler in consumer.handlers.values()}
     if (consumer.concurrency or 1) == 1 or effects == {True}:
-        return Need.BEGIN
-    return None if True in effects else Need.OWN
+        return ConnectionLoanPurpose.BEGIN
+    return None if True in effects else ConnectionLoanPurpose.OWN
 
 
 def connection_kind_of(consumer: Consumer) -> Hashable:
@@ -52,9 +52,9 @@ class ConnectionBorrower:
     """Borrows pooled connections for the runner of one slot; implements ``ConnectionBorrowerProtocol``. Only the runner uses
     it, except for ``write_off`` and ``spare_loan``."""
 
-    def __init__(self, shared: SharedState, permit: SlotPermit) -> None:
+    def __init__(self, shared: WorkerSharedState, permit: SlotRunPermit) -> None:
         consumer = shared.config.consumer
-        self.spare_loan: Loan[PooledConnection] | None = None
+        self.spare_loan: ConnectionLoan[PooledConnection] | None = None
         """A loan that the slot has but its runner is not using: at the start of a work item, and at its end. Guarded by the
         host's lock."""
         self._shared = shared
@@ -66,7 +66,7 @@ class ConnectionBorrower:
         lock = asyncio.Lock() if consumer.is_async else threading.Lock()
         self.lock, self.unlock = lock.acquire, lock.release
         self._first_need = first_need_of(consumer)
-        self._loan: Loan[PooledConnection] | None = None
+        self._loan: ConnectionLoan[PooledConnection] | None = None
 
     def ask(self) -> bool:
         with self._host_lock:
@@ -74,14 +74,16 @@ class ConnectionBorrower:
             self.spare_loan = None
         return self._replace_broken_connection(loan) is loan and loan.connection is not None
 
-    def _classify_need(self) -> Need:
+    def _classify_need(self) -> ConnectionLoanPurpose:
         work = self._permit.work
         deliveries = () if work.transaction is None or self._first_need is not None else work.transaction.deliveries
-        if self._first_need is Need.OWN or any(delivery.handler and not delivery.effects for delivery in deliveries):
-            return Need.OWN
-        return Need.FINISH if work.begun else Need.BEGIN
+        if self._first_need is ConnectionLoanPurpose.OWN or any(
+            delivery.handler and not delivery.effects for delivery in deliveries
+        ):
+            return ConnectionLoanPurpose.OWN
+        return ConnectionLoanPurpose.FINISH if work.begun else ConnectionLoanPurpose.BEGIN
 
-    def _replace_broken_connection(self, loan: Loan[PooledConnection]) -> Loan[PooledConnection]:
+    def _replace_broken_connection(self, loan: ConnectionLoan[PooledConnection]) -> ConnectionLoan[PooledConnection]:
         """Returns the loan, or a new one if its connection was ended while it was idle."""
         while (pooled := loan.connection) is not None and loan.idle_s >= _FRESH_S and pooled.opened.guard.is_cut():
             with self._host_lock:
@@ -135,7 +137,7 @@ class ConnectionBorrower:
     def take(self) -> LendableConnection | None:
         loan = self._loan
         assert loan is not None
-        if loan.state is State.OVER:
+        if loan.state is ConnectionLoanState.OVER:
             raise StoreUnavailable("the connection was given up")
         if (pooled := loan.connection) is None:
             return None

@@ -1,5 +1,5 @@
-"""The connection pool of handlers. Wraps the pure ``Lending`` in the host's lock, wakes waiting borrowers, and closes idle
-connections."""
+"""The connection pool of handlers. Wraps the pure ``ConnectionAllocator`` in the host's lock, wakes waiting borrowers, and
+closes idle connections."""
 
 from __future__ import annotations
 
@@ -12,16 +12,24 @@ from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
 
-from bothends.core.connection_loans import WITH_DJANGO, Budget, Lending, Loan, Need, State, budget
+from bothends.core.connection_loans import (
+    WITH_DJANGO,
+    ConnectionAllocator,
+    ConnectionBudget,
+    ConnectionLoan,
+    ConnectionLoanPurpose,
+    ConnectionLoanState,
+    budget,
+)
 from bothends.handling.running.runner_connections import LendableConnection
 from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
-from bothends.worker.in_flight_lock import HostLock
+from bothends.worker.in_flight_lock import WorkerHostLock
 
 __all__ = ["ConnectionLender", "PooledConnection"]
 
-_FIRST_BUDGET = Budget(1, 1, 1)
+_FIRST_BUDGET = ConnectionBudget(1, 1, 1)
 """The connection budget until the first connection has read the role's limit. Waiting for a refusal instead would take the
 server's last connection first."""
 _CLOSE_S = 2.0
@@ -43,13 +51,13 @@ class ConnectionLender:
     """Lends connections to the handlers of all consumers of one host. Any thread may call any method, and only
     ``remove_worker`` blocks. ``request``, ``is_waiting`` and ``end`` must be called under the host's lock."""
 
-    def __init__(self, lock: HostLock) -> None:
+    def __init__(self, lock: WorkerHostLock) -> None:
         self.first_server: str | None = None
         """The identity of the database server that the pool's first connection reached."""
         self._lock = lock
         """Guards all fields below."""
-        self._lending = Lending[PooledConnection](_FIRST_BUDGET)
-        self._on_grant: dict[Loan[PooledConnection], Callable[[], object]] = {}
+        self._lending = ConnectionAllocator[PooledConnection](_FIRST_BUDGET)
+        self._on_grant: dict[ConnectionLoan[PooledConnection], Callable[[], object]] = {}
         self._configured_max: int | None = None
         self._server: str | None = None
         self._borrowers: list[Consumer] = []
@@ -106,7 +114,7 @@ class ConnectionLender:
 
     # Borrowers
 
-    def note_opened(self, loan: Loan[PooledConnection], pooled: PooledConnection, limit: float) -> None:
+    def note_opened(self, loan: ConnectionLoan[PooledConnection], pooled: PooledConnection, limit: float) -> None:
         """Adds a newly opened connection to the pool, and recomputes the budget from its role's connection ``limit``. If it
         reached another server than earlier connections, there was a failover, and those are not lent again."""
         with self._lock:
@@ -119,9 +127,9 @@ class ConnectionLender:
             self._lending.opened(loan, pooled, time.monotonic())
             self._follow_up()
 
-    def note_refused(self, loan: Loan[PooledConnection], error: Exception) -> bool:
+    def note_refused(self, loan: ConnectionLoan[PooledConnection], error: Exception) -> bool:
         """Records that the server has refused a new connection. Returns whether the loan now waits for an existing one (see
-        ``Lending``)."""
+        ``ConnectionAllocator``)."""
         with self._lock:
             was_limited = math.isfinite(self._lending.ceiling)
             waits = self._lending.refused(loan, time.monotonic())
@@ -137,7 +145,7 @@ class ConnectionLender:
             )
         return waits
 
-    def write_off(self, loan: Loan[PooledConnection]) -> None:
+    def write_off(self, loan: ConnectionLoan[PooledConnection]) -> None:
         """Ends a loan whose borrower closes the connection, at once or when its abandoned handler returns."""
         with self._lock:
             self._lending.write_off(loan, time.monotonic())
@@ -146,24 +154,26 @@ class ConnectionLender:
 
     # Under the lock
 
-    def request(self, consumer: Hashable, kind: Hashable, need: Need) -> Loan[PooledConnection]:
+    def request(self, consumer: Hashable, kind: Hashable, need: ConnectionLoanPurpose) -> ConnectionLoan[PooledConnection]:
         loan = self._lending.ask(consumer, kind, need, time.monotonic())
         self._follow_up()
         return loan
 
-    def is_waiting(self, loan: Loan[PooledConnection], on_grant: Callable[[], object]) -> bool:
+    def is_waiting(self, loan: ConnectionLoan[PooledConnection], on_grant: Callable[[], object]) -> bool:
         """Returns whether the loan has not been granted yet. If so, ``on_grant`` is called once, under the lock, when the wait
         ends."""
-        if loan.state is State.WAITING:
+        if loan.state is ConnectionLoanState.WAITING:
             self._on_grant[loan] = on_grant
-        return loan.state is State.WAITING
+        return loan.state is ConnectionLoanState.WAITING
 
-    def end(self, loan: Loan[PooledConnection], *, reuse: bool = True) -> None:
+    def end(self, loan: ConnectionLoan[PooledConnection], *, reuse: bool = True) -> None:
         """Ends a loan, whose connection must not be in use. Closes the connection unless ``reuse`` is set and it is fit for
         another loan."""
         self._on_grant.pop(loan, None)
         pooled = loan.connection
-        if pooled is None or (reuse and self._borrowers and loan.state is State.LENT and pooled.server == self._server):
+        if pooled is None or (
+            reuse and self._borrowers and loan.state is ConnectionLoanState.LENT and pooled.server == self._server
+        ):
             self._lending.give_back(loan, time.monotonic())
         else:
             self._lending.closing.append(pooled)

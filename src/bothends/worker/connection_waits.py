@@ -7,11 +7,11 @@ import time
 
 from bothends.stores import warnings
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs
-from bothends.worker.shared_state import SharedState
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["ConnectionWaits"]
+__all__ = ["ConnectionWaitMonitor"]
 
 LONG_S = 10.0
 """A warning is stored once handlers have been waiting for connections for this many seconds, even if they took turns."""
@@ -25,11 +25,11 @@ _FIX = (
 _log = logs.get("worker")
 
 
-class ConnectionWaits:
+class ConnectionWaitMonitor:
     """Stores a warning for ``health`` when a consumer's handlers keep waiting for database connections. Only the maintenance
     thread uses it."""
 
-    def __init__(self, shared: SharedState) -> None:
+    def __init__(self, shared: WorkerSharedState) -> None:
         self._shared = shared
         self._waiting_since_s = self._last_wait_seen_s = self._reported_at_s = -math.inf
 
@@ -47,7 +47,7 @@ class ConnectionWaits:
         yield from warnings.note(
             shared.config.store.admin,
             shared.group,
-            Trouble("handlers_wait_for_connections", description, _FIX),
+            HealthProblem("handlers_wait_for_connections", description, _FIX),
             2 * _REPORT_EVERY_S,
         )
         if self._reported_at_s < self._waiting_since_s:

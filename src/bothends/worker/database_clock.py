@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from bothends.handling.transactions.verdict import Silence
+from bothends.handling.transactions.verdict import UnresponsiveSide
 from bothends.system import deadline
 
 __all__ = ["DatabaseClock", "PauseDetector"]
@@ -71,15 +71,15 @@ class DatabaseClock:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""
         self._answers.beat(time.monotonic())
 
-    def watch_for_silence(self) -> Callable[[], Silence]:
+    def watch_for_silence(self) -> Callable[[], UnresponsiveSide]:
         """Returns a function that reports which side, this process or the database, has had a long pause since this call. It
         reports none unless ``start`` was called."""
         since_s = time.monotonic()
 
-        def silence() -> Silence:
+        def silence() -> UnresponsiveSide:
             now_s = time.monotonic()
             if self._process.has_paused_since(since_s, now_s):
-                return Silence.COMPUTING if deadline.computed_since(since_s) else Silence.PROCESS
-            return Silence.DATABASE if self._answers.has_paused_since(since_s, now_s) else Silence.NONE
+                return UnresponsiveSide.COMPUTING if deadline.computed_since(since_s) else UnresponsiveSide.PROCESS
+            return UnresponsiveSide.DATABASE if self._answers.has_paused_since(since_s, now_s) else UnresponsiveSide.NONE
 
         return silence

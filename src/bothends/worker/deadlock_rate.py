@@ -7,12 +7,12 @@ import time
 from collections import Counter, deque
 
 from bothends.stores import warnings
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs
 
-__all__ = ["MANY", "DeadlockRate"]
+__all__ = ["MANY", "DeadlockRateMonitor"]
 
 MANY = 10
 _WITHIN_S = 60.0
@@ -21,7 +21,7 @@ _FIX_FOR_TASKS = "give that task the option 'atomic': False, with which it keeps
 _log = logs.get("worker")
 
 
-class DeadlockRate:
+class DeadlockRateMonitor:
     """Counts a consumer's recent deadlocks, and stores a warning when they are frequent. Handler threads call
     ``note_deadlock``, and the maintenance thread calls the other methods. The deque needs no lock."""
 
@@ -37,7 +37,7 @@ class DeadlockRate:
         recent = self._recent_deadlocks
         return len(recent) == MANY and self._reported_at_s <= time.monotonic() - _WITHIN_S < recent[0][0]
 
-    def report(self, texts: SqlTexts, consumer: str) -> Steps[None]:
+    def report(self, texts: SqlBuilder, consumer: str) -> Steps[None]:
         [(task, _)] = Counter(task for _, task in self._recent_deadlocks.copy()).most_common(1)
         description = (
             f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
@@ -45,6 +45,6 @@ class DeadlockRate:
         description, fix = (
             (description, _FIX) if task is None else (f"{description}; most often the task {task}", _FIX_FOR_TASKS)
         )
-        yield from warnings.note(texts, consumer, Trouble("deadlocks", description, fix), 2 * _WITHIN_S)
+        yield from warnings.note(texts, consumer, HealthProblem("deadlocks", description, fix), 2 * _WITHIN_S)
         _log.warning("deadlocks", consumer=consumer, task=task, effect="messages are handled later", do=fix)
         self._reported_at_s = time.monotonic()

@@ -9,10 +9,10 @@ from itertools import chain, count, islice
 
 from bothends.brokers.contract import Partition
 from bothends.handling.transactions.crash_suspects import Name
-from bothends.stores.inbox_types import Lease
-from bothends.worker.work import DispatchKey, Item, Work
+from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord
 
-__all__ = ["RETRIES_S", "Dispatcher"]
+__all__ = ["RETRIES_S", "KeyOrderDispatcher"]
 
 _TURN_S = 0.1
 """Seconds for which one partition's records run while those of other partitions wait."""
@@ -23,7 +23,7 @@ RETRIES_S = 1.0
 would starve the records."""
 
 
-class Dispatcher:
+class KeyOrderDispatcher:
     """Chooses the next records for a consumer's handler threads, preserving the order within each key.
 
     All threads share one queue. A record stays at its position until it is done, and its key is *locked* while it runs: no
@@ -40,25 +40,25 @@ class Dispatcher:
     """
 
     def __init__(self) -> None:
-        self.leases: deque[Lease] = deque()
+        self.leases: deque[BlockedKeyLease] = deque()
         """The leased keys whose retry is due. They go before new records, unless those have waited for longer than
         ``RETRIES_S``."""
         self._retries_first_since_s: float | None = None
         """Since when retries have gone before records that could have run."""
-        self._queue: OrderedDict[Item, int] = OrderedDict()
+        self._queue: OrderedDict[InFlightRecord, int] = OrderedDict()
         """Each record with its rank. Ranks rise along the queue."""
         self._ranks = count()
-        self._candidates: list[Item] = []
+        self._candidates: list[InFlightRecord] = []
         """The records that are not set aside, by rank."""
-        self._set_aside: defaultdict[DispatchKey | Item, list[Item]] = defaultdict(list)
+        self._set_aside: defaultdict[DispatchKey | InFlightRecord, list[InFlightRecord]] = defaultdict(list)
         """The records that are set aside, by their key. A record without a key serves as its own key."""
-        self._running: set[Item] = set()
-        self._locked_keys: set[DispatchKey | Item] = set()
-        self._held_back: dict[Item, Name] = {}
+        self._running: set[InFlightRecord] = set()
+        self._locked_keys: set[DispatchKey | InFlightRecord] = set()
+        self._held_back: dict[InFlightRecord, Name] = {}
         self._favoured_partition: tuple[Partition, float] | None = None
         """The partition whose records run first, and since when."""
 
-    def __iter__(self) -> Iterator[Item]:
+    def __iter__(self) -> Iterator[InFlightRecord]:
         """Yields the records that run or wait."""
         return iter(self._queue)
 
@@ -72,17 +72,17 @@ class Dispatcher:
         """The number of records that have been handed to threads."""
         return len(self._running)
 
-    def is_free(self, lease: Lease) -> bool:
+    def is_free(self, lease: BlockedKeyLease) -> bool:
         """Returns whether no record of the leased key is running or held back."""
         return _key_of(lease) not in self._locked_keys
 
-    def add(self, items: Sequence[Item]) -> None:
+    def add(self, items: Sequence[InFlightRecord]) -> None:
         if not self.waiting:
             self._favoured_partition = None
         self._queue.update(zip(items, self._ranks, strict=False))
         self._candidates += items
 
-    def drop(self, gone: Callable[[Item], bool]) -> None:
+    def drop(self, gone: Callable[[InFlightRecord], bool]) -> None:
         """Removes the records for which ``gone`` returns True, except those that a thread is running."""
         self._set_aside.clear()
         for item in [item for item in self._queue if gone(item) and item not in self._running]:
@@ -91,7 +91,7 @@ class Dispatcher:
                 self._release_held_record(item)
         self._candidates = list(self._queue)
 
-    def next_lease(self, now_s: float) -> Lease | None:
+    def next_lease(self, now_s: float) -> BlockedKeyLease | None:
         """Removes and returns the first leased key that is not locked. Returns None if there is none, or if new records have
         waited too long behind retries. The caller must then call ``lock_keys``."""
         lease = next((lease for lease in self.leases if _key_of(lease) not in self._locked_keys), None)
@@ -106,7 +106,7 @@ class Dispatcher:
         self.leases.remove(lease)
         return lease
 
-    def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[Item]:
+    def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[InFlightRecord]:
         """Returns at most ``most`` records for one of ``free`` idle threads. The caller must then call ``lock_keys``.
 
         The thread gets its share of the keys and leaves the rest to the other threads, unless ``is_soon_done`` says that one
@@ -131,16 +131,16 @@ class Dispatcher:
         """Returns how many threads could begin with the records that wait, up to ``most``."""
         return min(most, len({item.key or item for item in self._find_ready_records(len(self._candidates))})) if most else 0
 
-    def peek_next_records(self, most: int) -> list[Item]:
+    def peek_next_records(self, most: int) -> list[InFlightRecord]:
         """Returns the first ``most`` waiting records, without handing them out."""
         return list(islice((item for item in self._queue if item not in self._running), most))
 
-    def lock_keys(self, work: Work) -> None:
+    def lock_keys(self, work: HandlerWorkItem) -> None:
         """Locks the keys of a work item, so that no other thread gets their records."""
         self._running.update(work.items)
         self._locked_keys.update(_keys_of(work))
 
-    def unlock_keys(self, work: Work, done: Sequence[Item] = ()) -> None:
+    def unlock_keys(self, work: HandlerWorkItem, done: Sequence[InFlightRecord] = ()) -> None:
         """Unlocks the keys of a work item, and removes the ``done`` records. Its other records wait at their old positions."""
         self._running.difference_update(work.items)
         self._free_keys(_keys_of(work), done)
@@ -152,14 +152,16 @@ class Dispatcher:
     def held_back_names(self) -> Iterable[Name]:
         return self._held_back.values()
 
-    def hold_back(self, items: Sequence[Item], names: Sequence[Name], is_claimed: Callable[[Name], bool]) -> list[int]:
+    def hold_back(
+        self, items: Sequence[InFlightRecord], names: Sequence[Name], is_claimed: Callable[[Name], bool]
+    ) -> list[int]:
         """Holds back those of the records whose message is claimed by an earlier run. No thread may have the records yet.
         Returns the indexes of the records that may run.
 
         A claimed record behind a runnable one of the same key waits as usual, until it is the first of its key.
         """
         runnable: list[int] = []
-        may_run: dict[DispatchKey | Item, bool] = {}
+        may_run: dict[DispatchKey | InFlightRecord, bool] = {}
         for index, (item, name) in enumerate(zip(items, names, strict=True)):
             key = item.key or item
             if is_claimed(name):
@@ -176,17 +178,17 @@ class Dispatcher:
         for item in [item for item, name in self._held_back.items() if not is_claimed(name)]:
             self._release_held_record(item)
 
-    def _release_held_record(self, item: Item) -> None:
+    def _release_held_record(self, item: InFlightRecord) -> None:
         del self._held_back[item]
         self._free_keys([item.key or item])
 
     # Order
 
-    def _find_ready_records(self, most: int) -> list[Item]:
+    def _find_ready_records(self, most: int) -> list[InFlightRecord]:
         """Returns the first records whose key is not locked."""
         candidates = self._candidates
         locked = self._locked_keys
-        ready: list[Item] = []
+        ready: list[InFlightRecord] = []
         seen = 0
         while chunk := candidates[seen : seen + most - len(ready)]:
             seen += len(chunk)
@@ -202,7 +204,7 @@ class Dispatcher:
         candidates[:seen] = ready
         return ready
 
-    def _free_keys(self, keys: Sequence[DispatchKey | Item], done: Sequence[Item] = ()) -> None:
+    def _free_keys(self, keys: Sequence[DispatchKey | InFlightRecord], done: Sequence[InFlightRecord] = ()) -> None:
         """Unlocks these keys. Their records become candidates again, at their old positions, except those that are ``done``."""
         self._locked_keys.difference_update(keys)
         returning = [item for key in keys for item in self._set_aside.pop(key, ())] if self._set_aside else []
@@ -225,7 +227,7 @@ class Dispatcher:
         if self._favoured_partition is None or self._favoured_partition[0] != head.partition:
             self._favoured_partition = head.partition, now_s
         elif now_s - self._favoured_partition[1] > _TURN_S:
-            by_partition: defaultdict[Partition, list[Item]] = defaultdict(list)
+            by_partition: defaultdict[Partition, list[InFlightRecord]] = defaultdict(list)
             for item in self._queue:
                 by_partition[item.partition].append(item)
             first = by_partition.pop(head.partition)
@@ -234,9 +236,9 @@ class Dispatcher:
             self._favoured_partition = self._find_ready_records(1)[0].partition, now_s
 
 
-def _key_of(lease: Lease) -> DispatchKey:
+def _key_of(lease: BlockedKeyLease) -> DispatchKey:
     return lease.key.topic, lease.key.key
 
 
-def _keys_of(work: Work) -> list[DispatchKey | Item]:
+def _keys_of(work: HandlerWorkItem) -> list[DispatchKey | InFlightRecord]:
     return [item.key or item for item in work.items] if work.lease is None else [_key_of(work.lease)]

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.core.consuming import Failure, describe_error, fingerprint
+from bothends.core.consuming import FailureDecision, describe_error, fingerprint
 from bothends.core.message_names import task_of
 from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 
-__all__ = ["Delivered", "Failed", "failed_of", "failed_together", "failure_of"]
+__all__ = ["BatchHandled", "MessageFailed", "failed_of", "failed_together", "failure_of"]
 
 
-class Delivered(NamedTuple):
+class BatchHandled(NamedTuple):
     """The outcomes of one batch: the number of messages by outcome, and the seconds that the batch took."""
 
     consumer: str
@@ -22,7 +22,7 @@ class Delivered(NamedTuple):
     deliveries: Sequence[Delivery] = ()
 
 
-class Failed(NamedTuple):
+class MessageFailed(NamedTuple):
     """Reports that a run has failed, or that a message cannot be handled at all. If a call with several messages failed, this
     describes the first one."""
 
@@ -38,20 +38,20 @@ class Failed(NamedTuple):
     task: str | None = None
 
 
-def failure_of(delivery: Delivery) -> Failure | None:
+def failure_of(delivery: Delivery) -> FailureDecision | None:
     """Returns why a message was parked or is dead, also if it could not be decoded."""
     if delivery.failure is None and delivery.problem is not None:
         return problem_failure(delivery, hold=False)
     return delivery.failure
 
 
-def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
+def failed_of(consumer: str, delivery: Delivery) -> MessageFailed | None:
     """Builds the notification for a message that was parked or is dead. Returns None if the message only waits behind another
     one."""
     failure = failure_of(delivery)
     if failure is None or delivery.outcome is None:
         return None
-    return Failed(
+    return MessageFailed(
         consumer,
         delivery.outcome.value,
         delivery.message.type if delivery.message is not None else "",
@@ -64,10 +64,10 @@ def failed_of(consumer: str, delivery: Delivery) -> Failed | None:
     )
 
 
-def failed_together(consumer: str, deliveries: Sequence[Delivery], error: BaseException) -> Failed:
+def failed_together(consumer: str, deliveries: Sequence[Delivery], error: BaseException) -> MessageFailed:
     """Describes a batch handler's call that failed with several messages."""
     message = deliveries[0].message
-    return Failed(
+    return MessageFailed(
         consumer,
         "apart",
         message.type if message is not None else "",

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from bothends.brokers.contract import Partition
 from bothends.message import Record
 
-__all__ = ["BYTES_MAX", "FetchedRecords", "size_of"]
+__all__ = ["BYTES_MAX", "FetchBufferLimits", "size_of"]
 
 BYTES_MAX = 32 * 1024 * 1024
 """The maximum total size of fetched records over all partitions. The last poll may exceed it."""
@@ -18,7 +18,7 @@ _WEIGHT = 0.2
 """Weight of the newest record in the average size."""
 
 
-class FetchedRecords:
+class FetchBufferLimits:
     """Counts the fetched, unfinished records and their bytes per partition, to decide how many more may be fetched.
     ``records_max`` applies to all partitions together, but each partition may always have ``partition_max``."""
 

@@ -8,9 +8,9 @@ import time
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.steps import Steps
 from bothends.telemetry import outages
-from bothends.worker.shared_state import SharedState
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["GapPatience"]
+__all__ = ["SequenceGapWaitExtender"]
 
 _AHEAD = 0.1
 """Share of the patience that is added in advance, so that few writes are needed, and no wait ends between two of them."""
@@ -18,7 +18,7 @@ _AWAY_S = 5.0
 """If this many seconds pass between two calls, the database is assumed to have been unavailable, or the process frozen."""
 
 
-class GapPatience:
+class SequenceGapWaitExtender:
     """Extends the wait of messages that are parked until a missing earlier version arrives, by the time in which this worker
     had a backlog or could not use a server.
 
@@ -26,7 +26,7 @@ class GapPatience:
     behind them. Only the maintenance thread may use this.
     """
 
-    def __init__(self, shared: SharedState) -> None:
+    def __init__(self, shared: WorkerSharedState) -> None:
         self._shared = shared
         self._checked_at = time.monotonic()
         self._owed_s = 0.0

@@ -1,5 +1,5 @@
 """Records the coverage *period* of each handler when a worker starts: the part of a topic whose events the consumer must have
-handled, because it had that handler at the time. A period is stored as a ``Stretch`` (``stores/answered.py``)."""
+handled, because it had that handler at the time. A period is stored as a ``HandlerCoveragePeriod`` (``stores/answered.py``)."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from bothends.repairs.topic_records import pages
 from bothends.service import Consumer, name_of
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import answered, received_manifests
-from bothends.stores.answered import NEVER, Answered, Reading, Stretch
-from bothends.stores.consumers import Recorded, functions_of, seen
+from bothends.stores.answered import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
+from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.steps import Run, Steps
+from bothends.stores.steps import StepFunctionRunner, Steps
 from bothends.telemetry import logs
-from bothends.worker.inherited_handlers import InheritedHandlers
+from bothends.worker.inherited_handlers import MovedHandlerFinder
 
-__all__ = ["HandlerPeriods", "former_types"]
+__all__ = ["HandlerCoverageRecorder", "former_types"]
 
 _TAIL, _PARTITIONS_MAX = 200, 256
 """The number of records before the consumer's position that are read from each partition, and the maximum number of partitions
@@ -29,7 +29,7 @@ for which that is done."""
 _log = logs.get("worker")
 
 
-class _Tail(NamedTuple):
+class _LastConsumedRecords(NamedTuple):
     """Describes the last records that a consumer read from a topic before it got a new handler. ``until`` is their latest
     timestamp."""
 
@@ -39,25 +39,25 @@ class _Tail(NamedTuple):
     identified by their time."""
 
 
-class HandlerPeriods:
+class HandlerCoverageRecorder:
     """Records, at a worker's start, from when on each handler of a consumer covers the events of each topic. ``own`` is the
     consumer's row before this start, and ``there`` are the rows of all consumers."""
 
     def __init__(
-        self, admin: AdminSteps, consumer: Consumer, prefix: str, own: Recorded | None, there: Sequence[Recorded]
+        self, admin: AdminSteps, consumer: Consumer, prefix: str, own: StoredConsumer | None, there: Sequence[StoredConsumer]
     ) -> None:
         self._admin = admin
         self._consumer = consumer
         self._own_row = own
         self._functions = {type_: name_of(handler.function) for type_, handler in consumer.handlers.items()}
         others = [row for row in there if row is not own and row.service == consumer.service.name]
-        self._inherited_handlers = InheritedHandlers(admin, consumer.service, prefix, others, self._functions)
+        self._inherited_handlers = MovedHandlerFinder(admin, consumer.service, prefix, others, self._functions)
         self._is_verifiable = cannot_verify(consumer) is None
         self._on_queues = False
-        self._tails: dict[str, _Tail] = {}
+        self._tails: dict[str, _LastConsumedRecords] = {}
         self._retention_starts: dict[str, float | None] = {}
 
-    def read_broker_positions(self, broker: Broker, group: str, run: Run) -> None:
+    def read_broker_positions(self, broker: Broker, group: str, run: StepFunctionRunner) -> None:
         """Reads the consumer's position from the broker, for each topic that is new or has a new handler. Must be called
         outside a transaction."""
         self._on_queues = not broker.features.positions
@@ -89,7 +89,7 @@ class HandlerPeriods:
         handled_types = yield from _read_handled_types(admin, number)
         for topic in sorted({*coverage.topics, *self._consumer.topics}):
             functions = self._functions if topic in self._consumer.topics else {}
-            reading = Reading({}, oldest=self._retention_starts.get(topic))
+            reading = TopicCoverage({}, oldest=self._retention_starts.get(topic))
             if topic in coverage.topics:
                 reading = coverage.without(topic, coverage.topics[topic].stretches.keys() - functions.keys())
             stretches = dict(reading.stretches)
@@ -114,13 +114,17 @@ class HandlerPeriods:
         has_all = consumer.declared_topics is not None or topic == consumer.own_topic
         return [type_ for type_, handler in consumer.handlers.items() if has_all or handler.event.topic == topic]
 
-    def _had_handler_until_now(self, coverage: Answered, topic: str, type_: str, handled_types: Container[str]) -> bool:
+    def _had_handler_until_now(
+        self, coverage: ConsumerEventCoverage, topic: str, type_: str, handled_types: Container[str]
+    ) -> bool:
         """Returns whether the consumer has had a handler for the type up to this start."""
         if topic not in coverage.topics:  # releases up to 0.2.0 stored no such record
             return self._has_read_topic(topic) and type_ in handled_types
         return (stretch := coverage.stretch(topic, type_)) is not None and stretch.ended is None
 
-    def _compute_period(self, coverage: Answered, topic: str, type_: str, handled_types: Container[str]) -> Steps[Stretch]:
+    def _compute_period(
+        self, coverage: ConsumerEventCoverage, topic: str, type_: str, handled_types: Container[str]
+    ) -> Steps[HandlerCoveragePeriod]:
         function = self._functions[type_]
         now_s = coverage.now_s
         ignored = coverage.ignored.get(type_, NEVER)
@@ -128,7 +132,7 @@ class HandlerPeriods:
         goes_on = self._had_handler_until_now(coverage, topic, type_, handled_types)
         if goes_on and stretch is None:
             after = max(ignored, coverage.start(topic).at if self._on_queues else NEVER)
-            return Stretch(
+            return HandlerCoveragePeriod(
                 function,
                 now_s,
                 after=after,
@@ -144,10 +148,12 @@ class HandlerPeriods:
         has_turned_inbox_on = self._is_verifiable and topic in coverage.topics and not coverage.topics[topic].provable
         return stretch._replace(after=now_s) if has_turned_inbox_on else stretch
 
-    def _begin_period(self, topic: str, now_s: float, ignored: float, former: Stretch | None) -> Stretch:
+    def _begin_period(
+        self, topic: str, now_s: float, ignored: float, former: HandlerCoveragePeriod | None
+    ) -> HandlerCoveragePeriod:
         """Returns a new coverage period, whose function name is still empty. It does not reach back before the beginning of a
         ``former`` period."""
-        stretch = (former or Stretch("", now_s))._replace(function="", noted=now_s, ended=None)
+        stretch = (former or HandlerCoveragePeriod("", now_s))._replace(function="", noted=now_s, ended=None)
         if self._on_queues:
             return stretch._replace(after=now_s)
         if topic in self._tails:
@@ -170,7 +176,7 @@ def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[di
     return removed_at
 
 
-def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _Tail | None:
+def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _LastConsumedRecords | None:
     """Reads the last records that the group has consumed from a topic, and notes those of the given types. Returns None if the
     broker no longer has any record that the group has read."""
     until = NEVER
@@ -181,7 +187,7 @@ def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -
             for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):
                 until = max([until, *(record.timestamp_ms / 1000 for record in page)])
                 names += filter(None, (_decode_source_and_id(record, types) for record in page))
-    return _Tail(until, names) if until > 0 else None
+    return _LastConsumedRecords(until, names) if until > 0 else None
 
 
 def _read_retention_start(broker: Broker, topic: str) -> float | None:

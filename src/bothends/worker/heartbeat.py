@@ -15,47 +15,49 @@ from collections.abc import Callable, Sequence
 from contextlib import closing
 from functools import partial
 
-from bothends.core.liveness import SessionWatch
+from bothends.core.liveness import FrozenSessionDetector
 from bothends.core.thread_context import empty_context
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.inbox_types import Lease
-from bothends.stores.rows import EffectKey
-from bothends.stores.steps import Result, Sql, Steps, drive, run
+from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.stores.rows import ExternalCallKey
+from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
 from bothends.telemetry import logs
-from bothends.worker.host_connections import ANSWER_S, Rank
-from bothends.worker.host_state import HostState
-from bothends.worker.long_calls import LongCalls
-from bothends.worker.shared_state import SharedState
+from bothends.worker.host_connections import ANSWER_S, ConnectionPriority
+from bothends.worker.host_state import WorkerHostState
+from bothends.worker.long_calls import LongCallRecorder
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["Heartbeat"]
+__all__ = ["HeartbeatThread"]
 
 _TICK_S, _OUTAGE_S = 1.0, 0.5
 _log = logs.get("worker")
 
 
-class Heartbeat:
+class HeartbeatThread:
     """The thread that renews the database sessions and leases of ``workers`` until ``ended`` is set. Only this thread uses the
     attributes, unless they say otherwise."""
 
-    def __init__(self, host: HostState, workers: Callable[[], Sequence[SharedState]], ended: threading.Event) -> None:
+    def __init__(
+        self, host: WorkerHostState, workers: Callable[[], Sequence[WorkerSharedState]], ended: threading.Event
+    ) -> None:
         self._host = host
         self._store = host.store
         self._workers = workers
         self._ended = ended
         self._every_s = host.shortest_lease_s / 4
-        self._session_watch = SessionWatch(host.shortest_lease_s)
-        self._long_calls = LongCalls(host.store)
+        self._session_watch = FrozenSessionDetector(host.shortest_lease_s)
+        self._long_calls = LongCallRecorder(host.store)
         self._beat_at_s = self._tick_at_s = -math.inf
         self.error: Exception | None = None
         """Why the last heartbeat has failed. The maintenance thread reads and reports it."""
         self._connection = host.connections.borrower(
-            Rank.HEARTBEAT, partial(self._may_wait_for_database, ANSWER_S), self._renew_while_blocked
+            ConnectionPriority.HEARTBEAT, partial(self._may_wait_for_database, ANSWER_S), self._renew_while_blocked
         )
         self._spare_connection = host.connections.borrower(
-            Rank.HEARTBEAT, partial(self._may_wait_for_database, 2 * self._every_s), self._tick_lender
+            ConnectionPriority.HEARTBEAT, partial(self._may_wait_for_database, 2 * self._every_s), self._tick_lender
         )
-        self.thread = threading.Thread(target=self._run, name="bothends-pulse", daemon=True, **empty_context())
+        self.thread = threading.Thread(target=self._run, name="bothends-heartbeat", daemon=True, **empty_context())
 
     def _run(self) -> None:
         with closing(self._connection), closing(self._spare_connection):
@@ -89,8 +91,8 @@ class Heartbeat:
         sessions = [*host.connections.sessions(), *host.lender.sessions()]
         # Group by ``lease_s``. Services may differ in it, and other workers do not trust a lease that is longer than the
         # service's.
-        keys: dict[float, dict[int, list[Lease]]] = defaultdict(lambda: defaultdict(list))
-        calls: dict[tuple[str, float], list[EffectKey]] = defaultdict(list)
+        keys: dict[float, dict[int, list[BlockedKeyLease]]] = defaultdict(lambda: defaultdict(list))
+        calls: dict[tuple[str, float], list[ExternalCallKey]] = defaultdict(list)
         for worker in self._workers():
             config = worker.config
             with worker.in_flight_lock as in_flight:
@@ -101,7 +103,7 @@ class Heartbeat:
         with host.lock:
             withheld = list(host.withheld_keys.values())
 
-        def execute(statement: Sql) -> Result:
+        def execute(statement: Sql) -> SqlResult:
             result = connection.execute(statement)
             host.clock.note_answer()
             return result

@@ -11,13 +11,13 @@ from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection
-from bothends.stores.consumers import Recorded
+from bothends.stores.consumers import StoredConsumer
 
-__all__ = ["Inherited", "MakeUpgrade", "Upgrade"]
+__all__ = ["InheritedConsumerSettings", "MakeUpgrade", "ConsumerUpgradeHook"]
 
 
 @dataclass(frozen=True)
-class Inherited:
+class InheritedConsumerSettings:
     """Describes how an earlier release read and named a consumer's messages, so that their stored ids stay the same."""
 
     consumer: Consumer
@@ -27,16 +27,16 @@ class Inherited:
     adapt_record: Callable[[Record], Record]
 
 
-class Upgrade(Protocol):
+class ConsumerUpgradeHook(Protocol):
     """Migrates what an earlier release has left behind for one consumer, before its worker reads anything."""
 
     def steps(self) -> Iterator[None]:
         """Does the remaining migration work, and yields at each point where the worker may stop."""
 
-    def inherited(self) -> Inherited | None:
+    def inherited(self) -> InheritedConsumerSettings | None:
         """Returns the settings that the consumer inherits from the earlier release, or None if there are none. Called after the
         last step."""
 
 
-MakeUpgrade = Callable[[Consumer, str, Recorded, Store, Connection, Broker], Upgrade]
+MakeUpgrade = Callable[[Consumer, str, StoredConsumer, Store, Connection, Broker], ConsumerUpgradeHook]
 """Creates the upgrade for a consumer that has run before, from the consumer, its full name and its row."""

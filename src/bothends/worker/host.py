@@ -7,38 +7,38 @@ import time
 
 from bothends.brokers.log.shared_poller import SharedPoller
 from bothends.stores import Store
-from bothends.worker.host_state import HostState
-from bothends.worker.maintenance import Maintenance
+from bothends.worker.host_state import WorkerHostState
+from bothends.worker.maintenance import ConsumerMaintenance
 from bothends.worker.maintenance_thread import MaintenanceThread
-from bothends.worker.reader import Reader
+from bothends.worker.reader import SharedPollThread
 
-__all__ = ["Host"]
+__all__ = ["WorkerHost"]
 
 _LEAVE_S, _LEAVE_EACH_S = 1.0, 0.05
 """Seconds that a stopping worker waits for its last report to be written, and the extra seconds for each other worker, because
 they take turns."""
 
 
-class Host(HostState):
+class WorkerHost(WorkerHostState):
     """The threads and connections that all workers of one process share if they use the same store. The threads run as long as
     any worker does. Any thread may use it."""
 
     def __init__(self, store: Store) -> None:
         super().__init__(store)
         self._maintenance_thread: MaintenanceThread | None = None
-        self._readers: dict[SharedPoller | None, Reader] = {}
+        self._readers: dict[SharedPoller | None, SharedPollThread] = {}
 
-    def get_reader(self, poller: SharedPoller | None) -> Reader:
-        return self._readers.setdefault(poller, Reader(self.lock, poller))
+    def get_reader(self, poller: SharedPoller | None) -> SharedPollThread:
+        return self._readers.setdefault(poller, SharedPollThread(self.lock, poller))
 
-    def add_worker(self, member: Maintenance) -> None:
+    def add_worker(self, member: ConsumerMaintenance) -> None:
         with self.lock:
             if self._maintenance_thread is None or not self._maintenance_thread.add_member(member):
                 self._maintenance_thread = MaintenanceThread(self, member)
                 self._maintenance_thread.start()
         self.woken.set()
 
-    def remove_worker(self, member: Maintenance, timeout_s: float | None = None) -> bool:
+    def remove_worker(self, member: ConsumerMaintenance, timeout_s: float | None = None) -> bool:
         """Removes a worker from the host: has its last report written, and ends the shared threads if it was the last worker.
         Returns whether that finished in time. Must be called after the worker's handler threads have ended, because their
         leases are renewed until then."""

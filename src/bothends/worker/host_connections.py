@@ -21,10 +21,10 @@ from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.guard import guard_of
-from bothends.stores.steps import Result, Sql, run
+from bothends.stores.steps import Sql, SqlResult, run
 from bothends.telemetry import logs
 
-__all__ = ["ANSWER_S", "CONNECTIONS_MAX", "HostConnections", "Rank"]
+__all__ = ["ANSWER_S", "CONNECTIONS_MAX", "BackgroundConnectionPool", "ConnectionPriority"]
 
 T = TypeVar("T")
 
@@ -44,7 +44,7 @@ _LOCK_S = 0.5
 _log = logs.get("worker")
 
 
-class Rank(enum.Enum):
+class ConnectionPriority(enum.Enum):
     """The priority with which a background job gets one of the shared connections."""
 
     HEARTBEAT = enum.auto()
@@ -64,14 +64,14 @@ class _SharedConnection:
     """The connection's database session. If the connection is given up while it waits for a lock, the session is ended like a
     frozen one."""
     has_session: bool = False
-    borrower: _Borrower | None = None
+    borrower: _PooledConnectionProxy | None = None
     since_s: float = 0.0
     must_close: bool = False
     """Set after an error that a new connection may not have, for example after a failover."""
     cancelled: bool = False
 
 
-class HostConnections:
+class BackgroundConnectionPool:
     """A pool of up to three connections for a process's background work, such as heartbeats and maintenance. Any thread may use
     it. The connections are closed with the last borrower."""
 
@@ -88,18 +88,18 @@ class HostConnections:
         """Guards all fields below."""
         self._connections: list[_SharedConnection] = []
         """The open connections. The one that has been idle longest comes first, so that a broken one is found soon."""
-        self._borrowers: set[_Borrower] = set()
-        self._waiting: dict[Rank, list[_Borrower]] = {rank: [] for rank in Rank}
+        self._borrowers: set[_PooledConnectionProxy] = set()
+        self._waiting: dict[ConnectionPriority, list[_PooledConnectionProxy]] = {rank: [] for rank in ConnectionPriority}
         """The waiting borrowers by priority. Only the first of each priority can get a connection, so a change wakes only that
         one."""
-        self._last_served_rank: Rank | None = None
+        self._last_served_rank: ConnectionPriority | None = None
         self._is_opening = self._has_logged_failure = False
         self._failure: Exception | None = None
         self._failed_at = self._surplus_needed_at = -math.inf
 
     def borrower(
         self,
-        rank: Rank,
+        rank: ConnectionPriority,
         may_wait: Callable[[float], bool] | None = None,
         while_waiting: Callable[[], None] = lambda: None,
         *,
@@ -112,9 +112,9 @@ class HostConnections:
         waiting. ``while_waiting`` is called while the server does not answer. With ``needs_name=False`` the proxy also works
         while the table ``sessions`` is unusable. Without a database server, each borrower has a connection of its own.
         """
-        lender = self if self.store.dialect.has_server else HostConnections(self.store)
-        most_s = _PATIENT_S if rank is Rank.PATIENT else ANSWER_S
-        borrower = _Borrower(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), while_waiting)
+        lender = self if self.store.dialect.has_server else BackgroundConnectionPool(self.store)
+        most_s = _PATIENT_S if rank is ConnectionPriority.PATIENT else ANSWER_S
+        borrower = _PooledConnectionProxy(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), while_waiting)
         borrower.needs_name = needs_name
         with lender._lock:
             lender._borrowers.add(borrower)
@@ -126,7 +126,7 @@ class HostConnections:
 
     # For borrowers
 
-    def take(self, borrower: _Borrower) -> _SharedConnection:
+    def take(self, borrower: _PooledConnectionProxy) -> _SharedConnection:
         with self._lock:
             self._waiting[borrower.rank].append(borrower)
         try:
@@ -155,9 +155,11 @@ class HostConnections:
                 self._connections.append(link)
             self._wake_first_waiters()
         if refusal is not None:
-            _log.warning("fewer_connections", error=refusal, effect="heartbeats and chores take turns on those that are open")
+            _log.warning(
+                "fewer_connections", error=refusal, effect="heartbeats and maintenance take turns on those that are open"
+            )
 
-    def leave(self, borrower: _Borrower) -> None:
+    def leave(self, borrower: _PooledConnectionProxy) -> None:
         with self._lock:
             self._borrowers.discard(borrower)
             while self._connections and not self._borrowers:
@@ -165,7 +167,7 @@ class HostConnections:
 
     # Under the lock
 
-    def _wait_for_connection(self, borrower: _Borrower) -> _SharedConnection | None:
+    def _wait_for_connection(self, borrower: _PooledConnectionProxy) -> _SharedConnection | None:
         """Waits for the borrower's turn, and lends it a connection. Returns None if the caller must open another connection
         first."""
         now_s = time.monotonic()
@@ -188,7 +190,7 @@ class HostConnections:
                         self._lend_connection(shared, borrower, now_s)
                         return shared
                 if not borrower.may_wait(waited_s):
-                    raise StoreUnavailable("the database keeps all connections of this process's chores waiting")
+                    raise StoreUnavailable("the database keeps all connections of this process's maintenance waiting")
                 pause_s = (self._slow_threshold_s() if self._waiting[borrower.rank][0] is borrower else _SLOW_S) / 4
                 borrower.woken.wait(pause_s)
 
@@ -196,8 +198,8 @@ class HostConnections:
         for waiting in filter(None, self._waiting.values()):
             waiting[0].woken.notify()
 
-    def _lend_connection(self, shared: _SharedConnection, borrower: _Borrower, now_s: float) -> None:
-        if borrower.rank is not Rank.HEARTBEAT:
+    def _lend_connection(self, shared: _SharedConnection, borrower: _PooledConnectionProxy, now_s: float) -> None:
+        if borrower.rank is not ConnectionPriority.HEARTBEAT:
             self._surplus_needed_at = now_s if self._list_lent_except_to_heartbeat() else self._surplus_needed_at
             self._last_served_rank = borrower.rank
         elif sum(other.borrower is not None for other in self._connections) > 1:
@@ -206,23 +208,23 @@ class HostConnections:
         shared.since_s = now_s
         shared.cancelled = False
 
-    def _choose_next_borrower(self, now_s: float) -> _Borrower | None:
+    def _choose_next_borrower(self, now_s: float) -> _PooledConnectionProxy | None:
         """Returns the borrower that gets the next connection, or None if all must wait. The heartbeat goes first, the two other
         priorities alternate, and borrowers of one priority are served in order."""
-        if heartbeats := self._waiting[Rank.HEARTBEAT]:
+        if heartbeats := self._waiting[ConnectionPriority.HEARTBEAT]:
             return heartbeats[0]
         lent = self._list_lent_except_to_heartbeat()
-        waiting = self._waiting[Rank.PROMPT][:1] + self._waiting[Rank.PATIENT][:1]
+        waiting = self._waiting[ConnectionPriority.PROMPT][:1] + self._waiting[ConnectionPriority.PATIENT][:1]
         if len(lent) > 1 or any(now_s - shared.since_s < self._slow_threshold_s() for shared in lent):
             return None
-        if any(shared.borrower is not None and shared.borrower.rank is Rank.PATIENT for shared in lent):
-            waiting = [borrower for borrower in waiting if borrower.rank is not Rank.PATIENT]
+        if any(shared.borrower is not None and shared.borrower.rank is ConnectionPriority.PATIENT for shared in lent):
+            waiting = [borrower for borrower in waiting if borrower.rank is not ConnectionPriority.PATIENT]
         return min(waiting, key=lambda borrower: borrower.rank is self._last_served_rank, default=None)
 
-    def _needs_new_connection(self, borrower: _Borrower, now_s: float) -> bool:
+    def _needs_new_connection(self, borrower: _PooledConnectionProxy, now_s: float) -> bool:
         """Returns whether this borrower should open another connection. Connecting may take seconds, so the heartbeat thread
         does it only if no connection is open, or all are stuck."""
-        if borrower.rank is not Rank.HEARTBEAT:
+        if borrower.rank is not ConnectionPriority.HEARTBEAT:
             return len(self._connections) < self._count_wanted_connections(len(self._list_lent_except_to_heartbeat()))
         stuck = all(
             shared.borrower is not None and now_s - shared.since_s >= self._slow_threshold_s() for shared in self._connections
@@ -230,11 +232,15 @@ class HostConnections:
         return not self._connections or (stuck and self._failure is None and len(self._connections) < self.max_connections)
 
     def _count_wanted_connections(self, lent: int) -> int:
-        return min(self.max_connections, lent + 1 + any(borrower.rank is Rank.HEARTBEAT for borrower in self._borrowers))
+        return min(
+            self.max_connections, lent + 1 + any(borrower.rank is ConnectionPriority.HEARTBEAT for borrower in self._borrowers)
+        )
 
     def _list_lent_except_to_heartbeat(self) -> list[_SharedConnection]:
         return [
-            shared for shared in self._connections if shared.borrower is not None and shared.borrower.rank is not Rank.HEARTBEAT
+            shared
+            for shared in self._connections
+            if shared.borrower is not None and shared.borrower.rank is not ConnectionPriority.HEARTBEAT
         ]
 
     def _slow_threshold_s(self) -> float:
@@ -270,11 +276,15 @@ class HostConnections:
         thread can get no other connection. Called on the borrower's thread."""
         assert shared.borrower is not None
         shared.borrower.while_waiting()
-        if shared.borrower.rank is not Rank.HEARTBEAT and not shared.cancelled and silent_s >= (self.lease_s or math.inf) / 4:
+        if (
+            shared.borrower.rank is not ConnectionPriority.HEARTBEAT
+            and not shared.cancelled
+            and silent_s >= (self.lease_s or math.inf) / 4
+        ):
             with self._lock:
                 is_full = self._failure is not None or len(self._connections) >= self.max_connections
                 all_lent = all(other.borrower is not None for other in self._connections)
-                shared.cancelled = is_full and all_lent and bool(self._waiting[Rank.HEARTBEAT])
+                shared.cancelled = is_full and all_lent and bool(self._waiting[ConnectionPriority.HEARTBEAT])
             if shared.cancelled:
                 try:
                     shared.connection.cancel()
@@ -285,7 +295,7 @@ class HostConnections:
         return shared.borrower.may_wait(silent_s)
 
 
-class _Borrower:
+class _PooledConnectionProxy:
     """Implements ``Connection`` by borrowing a real connection from the pool for each statement or transaction."""
 
     driver: Any = None
@@ -293,7 +303,11 @@ class _Borrower:
     needs_name = True
 
     def __init__(
-        self, lender: HostConnections, rank: Rank, may_wait: Callable[[float], bool], while_waiting: Callable[[], None]
+        self,
+        lender: BackgroundConnectionPool,
+        rank: ConnectionPriority,
+        may_wait: Callable[[float], bool],
+        while_waiting: Callable[[], None],
     ) -> None:
         self._lender = lender
         self.rank = rank
@@ -304,16 +318,16 @@ class _Borrower:
         self._is_transaction_lost = False
         """Whether the open transaction was lost together with its connection. Later statements must not run outside of it."""
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         return self._call_with_connection(lambda connection: connection.execute(statement))
 
     def begin(self) -> None:
         self._is_transaction_lost = False
         self._call_with_connection(lambda connection: connection.begin())
-        if self.rank is Rank.PROMPT:
+        if self.rank is ConnectionPriority.PROMPT:
             run(self._lender.store.admin.give_way(_LOCK_S, ANSWER_S), self)
 
-    def begin_with(self, first: Sql, /) -> Result:
+    def begin_with(self, first: Sql, /) -> SqlResult:
         self.begin()
         return self.execute(first)
 

@@ -9,17 +9,17 @@ from typing import NamedTuple
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.rows import OrderingKey
-from bothends.worker.clock_thread import ClockThread
+from bothends.worker.clock_thread import TimeoutClockThread
 from bothends.worker.connection_lender import ConnectionLender
 from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.host_connections import HostConnections, Rank
-from bothends.worker.in_flight_lock import HostLock
-from bothends.worker.thread_pool import ThreadPool
+from bothends.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
+from bothends.worker.in_flight_lock import WorkerHostLock
+from bothends.worker.thread_pool import HandlerThreadPool
 
-__all__ = ["HostState", "WithheldKey"]
+__all__ = ["WorkerHostState", "KeyHeldByStuckThread"]
 
 
-class WithheldKey(NamedTuple):
+class KeyHeldByStuckThread(NamedTuple):
     """A key whose retry must not run anywhere, because a thread of this process is stuck in its last attempt."""
 
     consumer: int
@@ -28,18 +28,18 @@ class WithheldKey(NamedTuple):
     lease_s: float
 
 
-class HostState:
+class WorkerHostState:
     """The lock, connection pools, thread pool and clocks that the workers of one process share. ``WorkerHost`` adds the
     background threads. Any thread may use it."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.lock = HostLock()
+        self.lock = WorkerHostLock()
         self.lender = ConnectionLender(self.lock)
-        self.threads = ThreadPool(self.lock)
-        self.clock_thread = ClockThread(self.lock)
-        self.connections = HostConnections(store)
-        self.withheld_keys: dict[object, WithheldKey] = {}
+        self.threads = HandlerThreadPool(self.lock)
+        self.clock_thread = TimeoutClockThread(self.lock)
+        self.connections = BackgroundConnectionPool(store)
+        self.withheld_keys: dict[object, KeyHeldByStuckThread] = {}
         """The keys that stuck threads hold, by thread. The heartbeat keeps them leased, even after their workers have ended.
         Guarded by the lock."""
         self.woken = threading.Event()
@@ -60,10 +60,14 @@ class HostState:
     def connect(self, *, name: str = "bothends") -> Connection:
         """A replacement for ``Store.connect``. With a database server the connection is shared, so no state may be kept in its
         session."""
-        return self.connections.borrower(Rank.PATIENT) if self.store.dialect.has_server else self.store.connect(name=name)
+        return (
+            self.connections.borrower(ConnectionPriority.PATIENT)
+            if self.store.dialect.has_server
+            else self.store.connect(name=name)
+        )
 
     def connect_briefly(self, *, name: str = "bothends") -> Connection:
         """Like ``connect``, but for a few quick statements, which then do not wait behind a slow user of ``connect``."""
         if not self.store.dialect.has_server:
             return self.store.connect(name=name)
-        return self.connections.borrower(Rank.PROMPT, needs_name=False)
+        return self.connections.borrower(ConnectionPriority.PROMPT, needs_name=False)

@@ -30,17 +30,17 @@ from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
-from bothends.worker.dispatcher import Dispatcher
-from bothends.worker.fetch_limits import FetchedRecords, size_of
+from bothends.worker.dispatcher import KeyOrderDispatcher
+from bothends.worker.fetch_limits import FetchBufferLimits, size_of
 from bothends.worker.outcome_counts import OutcomeCounts
-from bothends.worker.priority_bands import BandedDispatcher
+from bothends.worker.priority_bands import PriorityDispatcher
 from bothends.worker.queue_prefetch import QueuePrefetch
-from bothends.worker.work import DispatchKey, Item, Stall, TimedOut, Work
+from bothends.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 
-__all__ = ["InFlight", "Phase"]
+__all__ = ["InFlightTracker", "WorkerPhase"]
 
 _LEASES_MAX = 64
 """The maximum number of leased keys, unless there are more slots than that."""
@@ -62,7 +62,7 @@ Pause = Literal["operator", "full", "stopping"]
 worker is stopping."""
 
 
-class Phase(enum.IntEnum):
+class WorkerPhase(enum.IntEnum):
     """The lifecycle phases of a worker, in the order in which it goes through them."""
 
     RUNNING = 0
@@ -72,7 +72,7 @@ class Phase(enum.IntEnum):
     """The stop timeout has expired. No user code may begin, and nothing may be committed."""
 
 
-class InFlight:
+class InFlightTracker:
     """Tracks a consumer's records from the poll to their acknowledgement, and hands them to *slots*. A slot handles one work
     item at a time.
 
@@ -94,7 +94,7 @@ class InFlight:
         soon_s: float | None = None,
         bands: Sequence[str] = (),
     ) -> None:
-        self.phase = Phase.RUNNING
+        self.phase = WorkerPhase.RUNNING
         self.has_news = False
         """Whether work may be ready, the phase has changed, or ``needs_poll`` is set. ``HandlerSlotScheduler`` resets both
         flags."""
@@ -103,14 +103,14 @@ class InFlight:
         self.must_rejoin = False
         """Whether the worker must join its group anew, and read from the stored positions."""
         self.leaves_work_to_others = False
-        """Whether all slots are in long runs while another worker is free. ``LoadReporter`` sets it."""
+        """Whether all slots are in long runs while another worker is free. ``WorkerLoadReporter`` sets it."""
         self.slot_count = threads
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
         self._positions_in_database = positions_in_database
         self._server: str | None = None
-        self._bands = BandedDispatcher(bands, threads) if bands else None
-        self._dispatcher = Dispatcher() if self._bands is None else self._bands
+        self._bands = PriorityDispatcher(bands, threads) if bands else None
+        self._dispatcher = KeyOrderDispatcher() if self._bands is None else self._bands
         self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
         self.prefetch = None if soon_s is None else QueuePrefetch(soon_s)
         self._has_backlog = False
@@ -118,11 +118,11 @@ class InFlight:
         records_max = 4 * max(batch_max * min(threads, _AHEAD_SLOTS), threads)
         # With priorities, a thread that finds no urgent record takes a less urgent one. So each partition must be allowed
         # enough records to occupy all threads.
-        self._fetched = FetchedRecords(records_max, records_max if bands else 2 * batch_max)
+        self._fetched = FetchBufferLimits(records_max, records_max if bands else 2 * batch_max)
         self._vacant_slots = list(range(threads))
         """A heap of the slots without work."""
-        self._working_slots: dict[int, Work] = {}
-        self._quick_slots: dict[int, Work] = {}
+        self._working_slots: dict[int, HandlerWorkItem] = {}
+        self._quick_slots: dict[int, HandlerWorkItem] = {}
         """The working slots that are not *slow*. A slot is slow once its work item has made no progress, or has been overdue,
         for ``SOON_S``. Another thread may then start beside it."""
         self._coroutines = coroutines
@@ -134,11 +134,11 @@ class InFlight:
         self._paused: set[Partition] = set()
         self._pauses: set[Pause] = set()
         self._paused_topics: Collection[str] = ()
-        self._stuck_reason: Stall | None = None
+        self._stuck_reason: WorkStall | None = None
         self._abandoned_sessions: list[Session] = []
         self._markers_to_void: list[int] = []
-        self._settled: list[Item] = []
-        self._leases: dict[OrderingKey, Lease] = {}
+        self._settled: list[InFlightRecord] = []
+        self._leases: dict[OrderingKey, BlockedKeyLease] = {}
         self._claimed_elsewhere: Set[Name] = frozenset()
         self._claimed_here: set[Name] = set()
 
@@ -216,7 +216,7 @@ class InFlight:
             self._paused_topics = topics
             self.has_news = self.needs_poll = True
 
-    def set_stuck(self, why: Stall | None) -> None:
+    def set_stuck(self, why: WorkStall | None) -> None:
         """Stops handing out work because too many abandoned threads are stuck. ``None`` resumes it."""
         self._stuck_reason = why
         self.has_news = self.needs_poll = True
@@ -307,13 +307,13 @@ class InFlight:
     def take_in(self, records: Sequence[Record], keys: Iterable[DispatchKey | None]) -> None:
         """Queues fetched records. Records with the same entry in ``keys`` run in order. Drops records of partitions that belong
         to other group members."""
-        items: list[Item] = []
+        items: list[InFlightRecord] = []
         keys = iter(keys)
         for (topic, number), partition_records in groupby(records, _TOPIC_AND_PARTITION):
             partition = Partition(topic, number)
             assignment = self._owned.get(partition, -1)
             # Build the items even if the partition is not assigned, so that ``keys`` stays aligned with the records.
-            taken = [Item(record, partition, assignment, next(keys), size_of(record)) for record in partition_records]
+            taken = [InFlightRecord(record, partition, assignment, next(keys), size_of(record)) for record in partition_records]
             if assignment >= 0:
                 self._fetched.add(partition, *map(_SIZE, taken))
                 items += taken
@@ -334,7 +334,7 @@ class InFlight:
 
     # The clock thread
 
-    def time_out(self, now_s: float, left_s: Callable[[Work], float] = lambda _: 0.0) -> list[TimedOut]:
+    def time_out(self, now_s: float, left_s: Callable[[HandlerWorkItem], float] = lambda _: 0.0) -> list[TimedOutWorkItem]:
         """Takes the work item away from each thread whose user code has run past its deadline, and returns these items. The
         caller must start a new thread for each.
 
@@ -345,7 +345,7 @@ class InFlight:
         # Coroutines enforce their own timeout, so for them only the check for slow slots is needed.
         for index, old in list((self._quick_slots if self._coroutines else self._working_slots).items()):
             # Waiting for a connection does not count towards the timeout, unless the worker is being halted.
-            if old.waits_since_s is not None and self.phase is not Phase.HALTED:
+            if old.waits_since_s is not None and self.phase is not WorkerPhase.HALTED:
                 continue
             if index in self._quick_slots:
                 # Each handler call sets a new deadline, so a changed deadline shows that the batch is making progress.
@@ -370,7 +370,7 @@ class InFlight:
                 if index in self._quick_slots:
                     self._quick_slots[index] = new
                 old.taken = True
-                timed_out.append(TimedOut(new, old.culprits, old.session))
+                timed_out.append(TimedOutWorkItem(new, old.culprits, old.session))
                 self._abandoned_sessions += filter(None, [old.session])
         return timed_out
 
@@ -407,17 +407,17 @@ class InFlight:
 
     def stop(self) -> None:
         """Hands out no more work. Records that no thread has begun are left to the other members of the group."""
-        self.phase = max(self.phase, Phase.STOPPING)
+        self.phase = max(self.phase, WorkerPhase.STOPPING)
         self.has_news = True
         self.drop_waiting_records()
 
-    def halt(self) -> list[TimedOut]:
+    def halt(self) -> list[TimedOutWorkItem]:
         """Ends the grace period of a stop. Every running handler times out at once, and their work items are returned."""
-        self.phase = Phase.HALTED
+        self.phase = WorkerPhase.HALTED
         self.stop()
         return self.time_out(math.inf)
 
-    def unsettled_work(self) -> list[Work]:
+    def unsettled_work(self) -> list[HandlerWorkItem]:
         return list(self._working_slots.values())
 
     # Handler threads
@@ -426,21 +426,25 @@ class InFlight:
         """Returns the index of the slot that should get the next work item, or None if no work may start now."""
         # After a new assignment nothing starts until the other workers' start markers have been read. Otherwise a crash suspect
         # could run without isolation, or a message that still runs elsewhere could run twice.
-        if self.phase is not Phase.RUNNING or self._checked_assignment != self._assignment or self._stuck_reason is not None:
+        if (
+            self.phase is not WorkerPhase.RUNNING
+            or self._checked_assignment != self._assignment
+            or self._stuck_reason is not None
+        ):
             return None
         index = self._choose_free_slot() if self._has_waiting_work() else None
         return index if index is not None and self._dispatcher.has_ready() else None
 
-    def hand_out(self, index: int, most: int, now_s: float) -> Work | None:
+    def hand_out(self, index: int, most: int, now_s: float) -> HandlerWorkItem | None:
         """Returns the next work item for a slot: a leased key, or at most ``most`` records. Returns None if there is none for
         it now."""
         if self.next_slot() != index:
             return None
         free = 1 if self._concurrency.is_single_threaded else len(self._vacant_slots)
         if lease := self._dispatcher.next_lease(now_s):
-            work = Work(index, lease=lease)
+            work = HandlerWorkItem(index, lease=lease)
         elif items := self._dispatcher.next_records(most, now_s, free, self._concurrency.is_soon_done):
-            work = Work(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
+            work = HandlerWorkItem(index, items, assignments=frozenset(map(_ASSIGNMENT, items)))
         else:
             return None
         heapq.heappop(self._vacant_slots)
@@ -451,7 +455,7 @@ class InFlight:
         self._note_room_for_queue_messages(now_s)
         return work
 
-    def shorten_work(self, work: Work, count: int) -> list[Item]:
+    def shorten_work(self, work: HandlerWorkItem, count: int) -> list[InFlightRecord]:
         """Reduces a work item to its first ``count`` records, and requeues the others. Returns the records that the thread is
         likely to get next, which stay in the queue."""
         if count < len(work.items):
@@ -463,7 +467,7 @@ class InFlight:
                 self._drop_revoked_records()
         return self._dispatcher.peek_next_records(count) if len(self._working_slots) == 1 else []
 
-    def name_records(self, work: Work, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
+    def name_records(self, work: HandlerWorkItem, names: Sequence[Name], *, has_inbox: bool = True) -> Sequence[int]:
         """Stores the inbox names (source, id) of a work item's records, unless one has no id. Requeues the records that an
         earlier run has claimed, with the later records of their keys. Returns the indexes of the remaining records."""
         runnable: Sequence[int] = range(len(names))
@@ -478,48 +482,48 @@ class InFlight:
             work.names = names
         return runnable
 
-    def _assign_records(self, work: Work, items: Sequence[Item]) -> None:
+    def _assign_records(self, work: HandlerWorkItem, items: Sequence[InFlightRecord]) -> None:
         """Sets the records of a work item and locks their keys. Its previous keys must have been unlocked."""
         work.items = items
         work.assignments = frozenset(map(_ASSIGNMENT, items))
         self._dispatcher.lock_keys(work)
         self._note_waiting_work()
 
-    def may_begin(self, work: Work) -> bool:
+    def may_begin(self, work: HandlerWorkItem) -> bool:
         """Returns whether a handler may be called for this work item. This is the first fence."""
         return self._stuck_reason is None and self._owns_partitions(work) and self.may_commit(work)
 
-    def begin(self, work: Work) -> bool:
+    def begin(self, work: HandlerWorkItem) -> bool:
         """Marks the work item as begun before a handler is called. Returns False if no handler may be called."""
         if not self.may_begin(work):
             return False
         work.begun = True
         return True
 
-    def enter(self, work: Work, culprits: Sequence[Delivery], deadline_s: float) -> bool:
+    def enter(self, work: HandlerWorkItem, culprits: Sequence[Delivery], deadline_s: float) -> bool:
         """Records that user code is about to run for the messages ``culprits``, and sets its deadline. Returns False if it must
         not run: the worker is halted, so no timeout would follow, or too many threads are already stuck."""
-        if self.phase is Phase.HALTED or self._stuck_reason is not None:
+        if self.phase is WorkerPhase.HALTED or self._stuck_reason is not None:
             return False
         work.culprits = culprits
         work.deadline_s = deadline_s
         return True
 
-    def leave(self, work: Work) -> bool:
+    def leave(self, work: HandlerWorkItem) -> bool:
         """Records that the user code has returned. Returns False if the work item has timed out and was given to another
         thread."""
         work.culprits = ()
         return not work.taken
 
-    def may_commit(self, work: Work) -> bool:
+    def may_commit(self, work: HandlerWorkItem) -> bool:
         """Returns whether the work item's transaction may be committed. This is the second fence."""
         return self.reason_not_to_commit(work) is None
 
-    def reason_not_to_commit(self, work: Work) -> str | None:
+    def reason_not_to_commit(self, work: HandlerWorkItem) -> str | None:
         """Returns why the work must not be committed, or None if it may be."""
         if work.taken:
             return "a handler has run longer than timeout_s"
-        if self.phase is Phase.HALTED:
+        if self.phase is WorkerPhase.HALTED:
             return "the process stops, and stop_timeout_s is over"
         # A voided work item reports its reason. Any other may commit if it still has its partitions, or if it has begun and the
         # inbox knows all of its messages; ``void`` is None then.
@@ -529,12 +533,12 @@ class InFlight:
             return "its partition was taken away, and a message of its transaction has no inbox row"
         return "its partition was taken away"
 
-    def must_cancel(self, work: Work) -> bool:
+    def must_cancel(self, work: HandlerWorkItem) -> bool:
         """Returns whether the work item's coroutine should be cancelled now, because it can no longer commit. Cancelling a
         ``ctx.once`` call would leave its outcome unknown, so such a call may continue until the stop timeout expires."""
-        return not self.may_commit(work) and (not work.effects or self.phase is Phase.HALTED)
+        return not self.may_commit(work) and (not work.effects or self.phase is WorkerPhase.HALTED)
 
-    def settle(self, work: Work, done: Sequence[Item], now_s: float, cpu_s: float = 0.0) -> None:
+    def settle(self, work: HandlerWorkItem, done: Sequence[InFlightRecord], now_s: float, cpu_s: float = 0.0) -> None:
         """Finishes a work item and frees its slot. The ``done`` records are committed and may be acknowledged; the others run
         again. ``cpu_s`` is the CPU time that its thread used."""
         assert self._working_slots[work.thread] is work
@@ -566,7 +570,7 @@ class InFlight:
         if work.lease is not None:
             self._end_lease(work.lease)
 
-    def _note_settled(self, done: Sequence[Item]) -> None:
+    def _note_settled(self, done: Sequence[InFlightRecord]) -> None:
         for (partition, assignment), group in groupby(done, _ASSIGNMENT):
             # Acknowledge a record only under the assignment with which it came. After a revoke, the position belongs to the
             # partition's new owner.
@@ -581,7 +585,7 @@ class InFlight:
         if self.prefetch is not None and (not self._dispatcher.waiting or self.count_records_to_fetch(now_s) > 0):
             self.has_news = self.needs_poll = True
 
-    def end_connection_wait(self, work: Work, now_s: float) -> None:
+    def end_connection_wait(self, work: HandlerWorkItem, now_s: float) -> None:
         """Ends a work item's wait for a connection, whether or not it got one, and postpones its deadline by the time it
         waited."""
         since_s, work.waits_since_s = work.waits_since_s, None
@@ -590,14 +594,14 @@ class InFlight:
             work.began_s += now_s - since_s
             work.seen = work.deadline_s, now_s
 
-    def should_give_back(self, work: Work) -> bool:
+    def should_give_back(self, work: HandlerWorkItem) -> bool:
         """Returns whether a work item that has not run or written anything should be given back instead of waiting for a
         connection, because the worker is stopping or the item may no longer begin."""
         is_untouched = not work.begun and (work.transaction is None or work.transaction.marker.id is None)
         is_acknowledged = self._acknowledged_first and bool(work.items)  # no other group member would get these records
-        return is_untouched and not is_acknowledged and (self.phase is not Phase.RUNNING or not self.may_begin(work))
+        return is_untouched and not is_acknowledged and (self.phase is not WorkerPhase.RUNNING or not self.may_begin(work))
 
-    def note_server(self, work: Work, server: str, first: str | None = None) -> None:
+    def note_server(self, work: HandlerWorkItem, server: str, first: str | None = None) -> None:
         """Records which database server the work item's new connection has reached, and handles a failover.
 
         A different server may lack the latest commits, so messages that were read after those commits must not run ahead of
@@ -619,12 +623,12 @@ class InFlight:
     def _is_claimed(self, name: Name) -> bool:
         return name in self._claimed_elsewhere or name in self._claimed_here
 
-    def _end_lease(self, lease: Lease) -> None:
+    def _end_lease(self, lease: BlockedKeyLease) -> None:
         # Otherwise the key was leased again between the thread's COMMIT and now, and the new lease must be kept.
         if self._leases.get(lease.key) is lease:
             del self._leases[lease.key]
 
-    def _owns_partitions(self, work: Work) -> bool:
+    def _owns_partitions(self, work: HandlerWorkItem) -> bool:
         return self._acknowledged_first or self._owned.items() >= work.assignments
 
     def _release_revoked_partitions(self) -> None:
@@ -641,7 +645,7 @@ class InFlight:
         if not self._acknowledged_first:
             self._drop_records(lambda item: self._owned.get(item.partition) != item.assignment)
 
-    def _drop_records(self, is_gone: Callable[[Item], bool]) -> None:
+    def _drop_records(self, is_gone: Callable[[InFlightRecord], bool]) -> None:
         self._dispatcher.drop(is_gone)
         # A dropped record may have been held back. Its key is unlocked now, so that key's retry may begin.
         self._note_waiting_work()
@@ -705,10 +709,10 @@ class InFlight:
 
     def count_keys_to_lease(self) -> int:
         """Returns how many more keys may be leased now."""
-        closed = self.phase is not Phase.RUNNING or self._stuck_reason is not None or "operator" in self._pauses
+        closed = self.phase is not WorkerPhase.RUNNING or self._stuck_reason is not None or "operator" in self._pauses
         return 0 if closed or self.leaves_work_to_others else max(_LEASES_MAX, self.slot_count) - len(self._leases)
 
-    def take_in_key(self, lease: Lease) -> None:
+    def take_in_key(self, lease: BlockedKeyLease) -> None:
         """Queues a leased key whose retry is due."""
         # The worker got stuck after ``count_keys_to_lease``. Let the lease expire, like those that ``set_stuck`` drops.
         if self._stuck_reason is not None:
@@ -726,12 +730,12 @@ class InFlight:
         """Returns and forgets the start markers that finished work items could not delete. After ``halt`` it also returns those
         of unfinished work items. They must be voided, or their messages would become crash suspects."""
         taken, self._markers_to_void = self._markers_to_void, []
-        works = self.unsettled_work() if self.phase is Phase.HALTED else []
+        works = self.unsettled_work() if self.phase is WorkerPhase.HALTED else []
         markers = [work.transaction.marker.id for work in works if work.transaction is not None]
         return taken + [marker for marker in markers if marker is not None]
 
-    def leases(self) -> tuple[Lease, ...]:
+    def leases(self) -> tuple[BlockedKeyLease, ...]:
         return tuple(self._leases.values())
 
-    def stalls(self) -> list[Stall]:
+    def stalls(self) -> list[WorkStall]:
         return list(filter(None, (self._stuck_reason, *(work.stall for work in self.unsettled_work()))))

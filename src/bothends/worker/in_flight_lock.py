@@ -6,12 +6,12 @@ import threading
 from collections import deque
 from collections.abc import Callable
 
-from bothends.worker.in_flight import InFlight
+from bothends.worker.in_flight import InFlightTracker
 
-__all__ = ["HostLock", "InFlightLock"]
+__all__ = ["WorkerHostLock", "InFlightLock"]
 
 
-class HostLock:
+class WorkerHostLock:
     """The lock that all workers of a host share. It is not reentrant. Code under the lock must not wait, do I/O or run user
     code; it appends such calls to ``afterwards`` instead."""
 
@@ -38,9 +38,10 @@ class HostLock:
 
 
 class InFlightLock:
-    """``with in_flight_lock as in_flight:`` takes the host's lock for a block of calls on one consumer's ``InFlight``."""
+    """``with in_flight_lock as in_flight:`` takes the host's lock for a block of calls on one consumer's
+    ``InFlightTracker``."""
 
-    def __init__(self, in_flight: InFlight, lock: HostLock) -> None:
+    def __init__(self, in_flight: InFlightTracker, lock: WorkerHostLock) -> None:
         self.on_news: Callable[[], None] = lambda: None
         """Called under the lock at the end of each block that leaves ``has_news`` set."""
         self.in_flight = in_flight
@@ -48,7 +49,7 @@ class InFlightLock:
         self._lock = lock
         self._plain = lock.plain
 
-    def __enter__(self) -> InFlight:
+    def __enter__(self) -> InFlightTracker:
         self._plain.acquire()
         return self.in_flight
 

@@ -8,20 +8,20 @@ from collections.abc import Mapping, Sequence
 from bothends.service import Service, name_of
 from bothends.stores import answered
 from bothends.stores.answered import NEVER
-from bothends.stores.consumers import Recorded, functions_of, seen
+from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.worker.moved_handlers import declared_as
 
-__all__ = ["InheritedHandlers"]
+__all__ = ["MovedHandlerFinder"]
 
 
-class InheritedHandlers:
+class MovedHandlerFinder:
     """Determines until when a consumer's handlers may have run in another consumer of the same service. ``others`` are the rows
     of those consumers, and ``functions`` are the names of this consumer's handlers by event type."""
 
     def __init__(
-        self, admin: AdminSteps, service: Service, prefix: str, others: Sequence[Recorded], functions: Mapping[str, str]
+        self, admin: AdminSteps, service: Service, prefix: str, others: Sequence[StoredConsumer], functions: Mapping[str, str]
     ) -> None:
         self._admin = admin
         self._service = service

@@ -18,15 +18,15 @@ from dataclasses import dataclass
 from functools import partial
 
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
-from bothends.handling.transactions.verdict import Silence
-from bothends.stores.rows import EffectKey, OrderingKey
+from bothends.handling.transactions.verdict import UnresponsiveSide
+from bothends.stores.rows import ExternalCallKey, OrderingKey
 from bothends.system.interrupts import interrupt
 from bothends.telemetry import logs
-from bothends.worker.host_state import WithheldKey
-from bothends.worker.shared_state import SharedState
-from bothends.worker.work import Stall, TimedOut
+from bothends.worker.host_state import KeyHeldByStuckThread
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.work import TimedOutWorkItem, WorkStall
 
-__all__ = ["ABANDONED_MAX", "LateThread", "LateThreads"]
+__all__ = ["ABANDONED_MAX", "AbandonedThread", "AbandonedThreadWatcher"]
 
 ABANDONED_MAX = 4
 """A consumer stops taking messages once this many of its abandoned threads are stuck."""
@@ -43,14 +43,14 @@ _log = logs.get("worker")
 
 
 @dataclass(eq=False, slots=True)
-class LateThread:
+class AbandonedThread:
     """A thread that was abandoned because its handler ran past its timeout. The host's lock guards the fields, but the slot
     that has taken over its work item reads them without the lock."""
 
     thread_id: int
     key: OrderingKey | None
     """The key whose retry must not overlap the thread. None if the run has a transaction."""
-    effects: Set[EffectKey]
+    effects: Set[ExternalCallKey]
     """The ``ctx.once`` calls that the thread is making now."""
     cause: str
     checked_at_s: float
@@ -67,29 +67,29 @@ class LateThread:
         return HandlerTimeout(self.cause) if self.stuck_error is None or self.has_ended else self.stuck_error
 
 
-class LateThreads:
+class AbandonedThreadWatcher:
     """Interrupts a consumer's abandoned handler threads, and reacts when they do not end.
 
     Only a new process frees what a stuck thread holds. ``retire_process`` requests one and returns whether this process is
     going to end; it may be called repeatedly. It is None if the process belongs to the application.
     """
 
-    def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None) -> None:
+    def __init__(self, shared: WorkerSharedState, retire_process: Callable[[], bool] | None) -> None:
         self.problem: str | None = None
         """Why the worker takes no new work."""
-        self.by_slot: dict[object, LateThread] = {}
+        self.by_slot: dict[object, AbandonedThread] = {}
         """The threads that have not ended. The host's lock guards this."""
         self._shared = shared
         self._host = shared.host
         self._retire_process = retire_process
 
-    def add(self, slot: object, thread_id: int, effects: Set[EffectKey], timed_out: TimedOut) -> LateThread:
+    def add(self, slot: object, thread_id: int, effects: Set[ExternalCallKey], timed_out: TimedOutWorkItem) -> AbandonedThread:
         """Starts watching a thread whose handler has timed out, and interrupts it. Like ``note_ended``, this must be called
         under the host's lock. That guarantees that the thread is still alive, and that its id has not been reused."""
         culprit = timed_out.culprits[0]
         cause = f"the handler ran longer than timeout_s={self._shared.config.timeout_of(culprit.handler):g}"
         key = culprit.queue if culprit.effects else None
-        late = self.by_slot[slot] = LateThread(thread_id, key, effects, cause, time.monotonic())
+        late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic())
         late.is_interrupted = interrupt(thread_id)
         return late
 
@@ -122,18 +122,18 @@ class LateThreads:
         """Interrupts each abandoned thread once, and adds the elapsed time to its grace period. Time does not count if this
         process was frozen, or if the database, which the threads may be waiting for, did not answer."""
         now_s = time.monotonic()
-        is_silent = self._host.clock.watch_for_silence()() is not Silence.NONE
+        is_silent = self._host.clock.watch_for_silence()() is not UnresponsiveSide.NONE
         for late in self.by_slot.values():
             late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
             late.checked_at_s = now_s
 
-    def _stop_waiting(self, late: LateThread, *, retires: bool) -> None:
+    def _stop_waiting(self, late: AbandonedThread, *, retires: bool) -> None:
         assert late.key is not None
         config = self._shared.config
         cause = f"{late.cause}, and its thread has not ended"
         if retires:
-            self._host.withheld_keys[late] = WithheldKey(config.number, late.key, config.worker, config.lease_s)
+            self._host.withheld_keys[late] = KeyHeldByStuckThread(config.number, late.key, config.worker, config.lease_s)
             # The retry is delayed by one lease, which gives the heartbeat time to lease the key.
             late.stuck_error = HandlerStuck(f"{cause}; its process is replaced before any retry", config.lease_s)
         else:
@@ -142,7 +142,7 @@ class LateThreads:
     def _change_intake(self, abandoned: int, *, too_many: bool, retires: bool) -> None:
         self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
         with self._shared.in_flight_lock as in_flight:
-            in_flight.set_stuck(None if self.problem is None else Stall(time.monotonic(), self.problem))
+            in_flight.set_stuck(None if self.problem is None else WorkStall(time.monotonic(), self.problem))
         if too_many:
             waits = "this consumer takes no messages until they end, or the process restarts"
             effect = "this process is replaced" if retires else waits

@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 import time
 
-from bothends.core.capacity import Room
-from bothends.handling.transactions.line_waker import LineWaker
+from bothends.core.capacity import ParkingCapacity
+from bothends.handling.transactions.line_waker import WaitQueueWaker
 from bothends.stores.common.lines import band_of_turn
 from bothends.stores.steps import Steps
-from bothends.worker.shared_state import SharedState
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["LineDuties"]
+__all__ = ["WaitQueueMaintenance"]
 
 PAUSING_KEYS = 1_000
 """Once this many keys are in a wait queue that every message would join, further messages are left with the broker."""
@@ -21,21 +21,21 @@ maximum."""
 _COUNT_S = 0.25
 _PROLONG_S = 60.0
 """Seconds between two searches for keys that would soon be due without being woken."""
-_FASTEST = Room(20_000, 100 * 1024**2)
+_FASTEST = ParkingCapacity(20_000, 100 * 1024**2)
 """The assumed maximum that a consumer's workers can park per second. It gives a lower bound for how long the remaining capacity
 lasts."""
 _MEASURE_SHARE = 50
 """Measuring the waiting messages takes at most a fiftieth of the time."""
 
 
-class LineDuties:
+class WaitQueueMaintenance:
     """Wakes the keys in a consumer's wait queues, and limits fetching while too many messages wait. Sends no statement while
     the consumer has no wait queue. ``room`` is the limit for waiting messages. Only the maintenance thread may use this."""
 
-    def __init__(self, shared: SharedState, room: Room) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity) -> None:
         self._shared = shared
         self._room = room
-        self._waker = LineWaker(shared.config)
+        self._waker = WaitQueueWaker(shared.config)
         self.due_at = math.inf
         """When keys are to be woken next."""
         self.is_full = False

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import time
 
-from bothends.brokers.log.seat import Seat
-from bothends.stores.groups import Load
-from bothends.worker.in_flight import Phase
-from bothends.worker.shared_state import SharedState
+from bothends.brokers.log.seat import GroupMembership
+from bothends.stores.groups import GroupMemberLoad
+from bothends.worker.in_flight import WorkerPhase
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["LoadReporter"]
+__all__ = ["WorkerLoadReporter"]
 
 _LONG_RUN_S = 2.0
 """A run counts as long after this many seconds. A handover takes about a second, so waiting for a shorter run is just as
@@ -27,18 +27,18 @@ _RECORDS_ARRIVE_S = 1.0
 _CHECK_EVERY_S = 0.2
 
 
-class LoadReporter:
+class WorkerLoadReporter:
     """Reports to the consumer group whether this worker is free, or occupied by long runs. The check runs on the clock thread,
     so it adds nothing to the cost of a delivery. ``HandlerSlotScheduler`` keeps that thread ticking while work runs."""
 
-    def __init__(self, shared: SharedState) -> None:
+    def __init__(self, shared: WorkerSharedState) -> None:
         self._shared = shared
         self._host = shared.host
-        self._seat: Seat | None = None
-        self._load = Load.FREE
+        self._seat: GroupMembership | None = None
+        self._load = GroupMemberLoad.FREE
         self._busy_until_s = 0.0
 
-    def report_to(self, seat: Seat | None) -> None:
+    def report_to(self, seat: GroupMembership | None) -> None:
         """Starts reporting the worker's load to this group membership, or stops if it is None. Must be called whenever the
         worker has joined its group."""
         with self._host.lock:
@@ -53,7 +53,7 @@ class LoadReporter:
 
     def _check(self) -> None:
         if (membership := self._seat) is None or (
-            self._load is Load.FREE and self._shared.in_flight_lock.in_flight.has_free_slot()
+            self._load is GroupMemberLoad.FREE and self._shared.in_flight_lock.in_flight.has_free_slot()
         ):
             return
         try:
@@ -61,11 +61,11 @@ class LoadReporter:
         except Exception as error:
             self._shared.fail(error)
 
-    def _report(self, membership: Seat) -> None:
+    def _report(self, membership: GroupMembership) -> None:
         now_s = time.monotonic()
         with self._shared.in_flight_lock as in_flight:
             # A stopping worker hands over its partitions by itself, and must not be given new ones.
-            if in_flight.phase is not Phase.RUNNING:
+            if in_flight.phase is not WorkerPhase.RUNNING:
                 return
             has_long_runs = now_s - in_flight.latest_begin_s() >= _LONG_RUN_S and not in_flight.needs_partitions()
             in_flight.leaves_work_to_others = has_long_runs and membership.others_are_free
@@ -74,9 +74,13 @@ class LoadReporter:
             if has_long_runs or membership.answer.wanting:
                 self._busy_until_s = now_s + _RECORDS_ARRIVE_S
             if has_long_runs:
-                self._load = Load.BLOCKED if self._load is Load.BLOCKED or in_flight.has_ready_work() else Load.BUSY
-            elif self._load is not Load.FREE:
+                self._load = (
+                    GroupMemberLoad.BLOCKED
+                    if self._load is GroupMemberLoad.BLOCKED or in_flight.has_ready_work()
+                    else GroupMemberLoad.BUSY
+                )
+            elif self._load is not GroupMemberLoad.FREE:
                 is_free = now_s >= self._busy_until_s and in_flight.has_free_slot() and not in_flight.has_ready_work()
-                self._load = Load.FREE if is_free else Load.BUSY
+                self._load = GroupMemberLoad.FREE if is_free else GroupMemberLoad.BUSY
             self._host.clock_thread.check_by(now_s + _CHECK_EVERY_S)
         membership.report_load(self._load)

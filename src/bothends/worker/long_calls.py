@@ -5,36 +5,36 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.core.start_markers import LONG_S
-from bothends.handling.transactions.marker_calls import OpenCall, call_of
+from bothends.handling.transactions.marker_calls import RunningHandlerCall, call_of
 from bothends.stores import Store
-from bothends.stores.common.running import Note
+from bothends.stores.common.running import RunningCallNote
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import run
 from bothends.telemetry import logs
-from bothends.worker.shared_state import SharedState
+from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["LongCalls"]
+__all__ = ["LongCallRecorder"]
 
 _UNSURE_MAX = 10_000
 _log = logs.get("worker")
 
 _NoteKey = tuple[str, int, Session | None]
-"""The first fields of a ``Note``."""
+"""The first fields of a ``RunningCallNote``."""
 
 
-class LongCalls:
+class LongCallRecorder:
     """Stores which long-running handler call each batch is in, for ``bothends running``. Only the heartbeat thread uses it."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._stored: dict[_NoteKey, OpenCall | None] = {}
+        self._stored: dict[_NoteKey, RunningHandlerCall | None] = {}
         """The calls that are stored in the database. A value is None if a write has failed, so that the stored state is
         unknown."""
         self._has_warned = False
 
-    def store_changes(self, workers: Sequence[SharedState], connection: Connection) -> None:
+    def store_changes(self, workers: Sequence[WorkerSharedState], connection: Connection) -> None:
         """Stores the long-running calls that have begun or ended since the last call. A failed write is repeated next time, and
         does not delay the heartbeat."""
         current = _find_long_calls(workers)
@@ -60,11 +60,11 @@ class LongCalls:
             _log.warning("long_run_not_noted", error=error, effect="`bothends running` names only its batch")
 
 
-def _build_note(key: _NoteKey, call: OpenCall | None) -> Note:
-    return Note(*key, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
+def _build_note(key: _NoteKey, call: RunningHandlerCall | None) -> RunningCallNote:
+    return RunningCallNote(*key, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
 
 
-def _find_long_calls(workers: Sequence[SharedState]) -> dict[_NoteKey, OpenCall]:
+def _find_long_calls(workers: Sequence[WorkerSharedState]) -> dict[_NoteKey, RunningHandlerCall]:
     calls = {}
     for worker in workers:
         long_before_s = worker.config.batch_sizer.clock() - LONG_S

@@ -15,29 +15,29 @@ import time
 from collections.abc import Mapping
 from typing import Any, TypeVar
 
-from bothends.core.capacity import Room
+from bothends.core.capacity import ParkingCapacity
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.errors import ConfigError
 from bothends.handling.transactions.job_runs import plan
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
 from bothends.stores.answered import note_no_inbox
-from bothends.stores.common.hosts import HourlyCounts, News, Report
+from bothends.stores.common.hosts import ConsumerProgressReport, PendingHourlyCounts, PolledConsumerState
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import one_of_each_name
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
-from bothends.stores.steps import Result, Sql, Steps, drive, run
+from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
 from bothends.telemetry import logs, outages
 from bothends.worker.application_identity import application_of
-from bothends.worker.claims import Claims
-from bothends.worker.connection_waits import ConnectionWaits
-from bothends.worker.gap_patience import GapPatience
-from bothends.worker.line_duties import LineDuties
-from bothends.worker.shared_state import SharedState
+from bothends.worker.claims import OtherWorkersClaims
+from bothends.worker.connection_waits import ConnectionWaitMonitor
+from bothends.worker.gap_patience import SequenceGapWaitExtender
+from bothends.worker.line_duties import WaitQueueMaintenance
+from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.stall_detector import StallDetector
 
-__all__ = ["Maintenance", "poll_interval_s", "process_name"]
+__all__ = ["ConsumerMaintenance", "poll_interval_s", "process_name"]
 
 T = TypeVar("T")
 
@@ -74,12 +74,12 @@ def process_name() -> str:
     return f"{socket.gethostname()} ({_RANDOM_ID}), process {os.getpid()}"
 
 
-class Maintenance:
+class ConsumerMaintenance:
     """The periodic database work of one consumer: leasing due retries, reading start markers, and reporting progress and
     problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
     they say otherwise."""
 
-    def __init__(self, shared: SharedState, room: Room) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity) -> None:
         self.shared = shared
         self._config = shared.config
         self._in_flight_lock = shared.in_flight_lock
@@ -93,18 +93,18 @@ class Maintenance:
         self.has_left = threading.Event()
         self.due_at = 0.0
         self.stall_detector = StallDetector(shared)
-        self._gap_patience = GapPatience(shared)
-        self._connection_waits = ConnectionWaits(shared)
-        self._claims = Claims(shared)
-        self._lines = LineDuties(shared, room.for_waiting())
-        self._news = News(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
+        self._gap_patience = SequenceGapWaitExtender(shared)
+        self._connection_waits = ConnectionWaitMonitor(shared)
+        self._claims = OtherWorkersClaims(shared)
+        self._lines = WaitQueueMaintenance(shared, room.for_waiting())
+        self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
         """The result of the last poll."""
         self._started_s = int(shared.host.clock.now_s())
         self._backoff_until = self._plan_at = self._lease_at = self._report_stalls_at = 0.0
         self._measure_at = self._retry_too_new_at = self._counts_taken_at = 0.0
         self.counts_due_at = math.inf
         """When ``take_counts`` is to be called; never while nothing has been counted."""
-        self.owed_counts: HourlyCounts | None = None
+        self.owed_counts: PendingHourlyCounts | None = None
         """The counts that ``take_counts`` has taken and that are not stored yet. The next round stores them, unless the
         statement for all consumers does."""
         self.applications: list[str] = []
@@ -126,7 +126,7 @@ class Maintenance:
 
     # Results of the poll of all consumers
 
-    def apply_poll_result(self, news: News | None) -> bool:
+    def apply_poll_result(self, news: PolledConsumerState | None) -> bool:
         """Applies this consumer's state from the poll of all consumers. Returns whether messages were handled since the last
         poll. ``news`` is None if the consumer's row is gone, in which case its own report will fail."""
         now = time.monotonic()
@@ -156,18 +156,18 @@ class Maintenance:
         self.due_at = max(time.monotonic(), self._backoff_until)
         self._report_failure(error, misfit)
 
-    def pending_report(self) -> Report | None:
+    def pending_report(self) -> ConsumerProgressReport | None:
         """Returns the consumer's progress report if it is due or will be soon, and otherwise None. Reporting early lets the
         reports of idle consumers be written together."""
         joined = self._membership is not None
         is_soon = joined and self._news.unseen_s > self._config.store.hosts.seen_every_s / 2
-        return Report(self.number, self._processed, joined) if self.owes_report or is_soon else None
+        return ConsumerProgressReport(self.number, self._processed, joined) if self.owes_report or is_soon else None
 
     def mark_reported(self) -> None:
         self._processed = 0
         self.owes_report = False
 
-    def take_counts(self, now: float) -> HourlyCounts | None:
+    def take_counts(self, now: float) -> PendingHourlyCounts | None:
         """Takes the hourly counts if they are due or will be soon, so that the counts of all consumers can be written together.
         Returns None if there is nothing for that shared statement to write."""
         if now < self.counts_due_at - _HOURLY_COUNTS_S / 2 or self.owed_counts is not None:
@@ -306,7 +306,8 @@ class Maintenance:
         is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
         if not is_locked or lasts_s >= _LOCKED_S:
             self._report_failure(
-                error, None if self._is_cut_off else schema.misfit(store, error, self.shared.host.connect_briefly)
+                error,
+                None if self._is_cut_off else schema.schema_mismatch_error(store, error, self.shared.host.connect_briefly),
             )
         return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
 
@@ -326,7 +327,7 @@ class Maintenance:
         maintenance of all consumers waits meanwhile."""
         connection = self._connection
 
-        def execute(statement: Sql) -> Result:
+        def execute(statement: Sql) -> SqlResult:
             if self._config.store.dialect.many_writers and not connection.in_transaction():
                 connection.begin()
             return connection.execute(statement)

@@ -15,10 +15,10 @@ from functools import partial
 from bothends.core.thread_context import empty_context
 from bothends.stores import schema
 from bothends.stores.steps import run
-from bothends.worker.heartbeat import Heartbeat
-from bothends.worker.host_connections import ANSWER_S, Rank
-from bothends.worker.host_state import HostState
-from bothends.worker.maintenance import Maintenance, poll_interval_s, process_name
+from bothends.worker.heartbeat import HeartbeatThread
+from bothends.worker.host_connections import ANSWER_S, ConnectionPriority
+from bothends.worker.host_state import WorkerHostState
+from bothends.worker.maintenance import ConsumerMaintenance, poll_interval_s, process_name
 from bothends.worker.redrive_executor import execute_redrive_jobs
 
 __all__ = ["MaintenanceThread"]
@@ -39,21 +39,21 @@ class MaintenanceThread:
     otherwise.
     """
 
-    def __init__(self, host: HostState, first: Maintenance) -> None:
+    def __init__(self, host: WorkerHostState, first: ConsumerMaintenance) -> None:
         self._host = host
         self._store = host.store
-        self.members: tuple[Maintenance, ...] = (first,)
+        self.members: tuple[ConsumerMaintenance, ...] = (first,)
         """The workers that this thread serves. Replaced under the host's lock, and any thread may read it. Once empty, it stays
         empty."""
         self._next_poll_at = self._compare_applications_at = self._busy_until = 0.0
         self._ended = threading.Event()
         """Ends the heartbeat and redrive threads."""
-        self._connection = host.connections.borrower(Rank.PROMPT, self._may_wait_for_database)
-        self._heartbeat = Heartbeat(
+        self._connection = host.connections.borrower(ConnectionPriority.PROMPT, self._may_wait_for_database)
+        self._heartbeat = HeartbeatThread(
             host, lambda: [member.shared for member in self.members if not member.is_leaving], self._ended
         )
         self._redrive_thread: threading.Thread | None = None
-        self.thread = threading.Thread(target=self._run, name="bothends-chores", daemon=True, **empty_context())
+        self.thread = threading.Thread(target=self._run, name="bothends-maintenance", daemon=True, **empty_context())
 
     def start(self) -> None:
         # Pauses are detected only with a database server. With SQLite, a missing answer cannot be distinguished from a handler
@@ -64,7 +64,7 @@ class MaintenanceThread:
         self._heartbeat.thread.start()
         self.thread.start()
 
-    def add_member(self, member: Maintenance) -> bool:
+    def add_member(self, member: ConsumerMaintenance) -> bool:
         """Adds a worker to those that this thread serves. Returns False if the thread has already ended. Must be called under
         the host's lock."""
         if self.members:
@@ -93,7 +93,7 @@ class MaintenanceThread:
             for thread in filter(None, (self._heartbeat.thread, self._redrive_thread)):
                 thread.join(_LAST_ANSWER_S)
 
-    def _advance_all_members(self, members: Sequence[Maintenance]) -> None:
+    def _advance_all_members(self, members: Sequence[ConsumerMaintenance]) -> None:
         self._host.woken.clear()
         is_stopping = any(member.is_leaving for member in members)
         for member in members:
@@ -112,7 +112,7 @@ class MaintenanceThread:
         if members is self.members:
             self._host.woken.wait(max(0.0, min(self._next_poll_at, *[member.due_at for member in members]) - time.monotonic()))
 
-    def _poll_consumers(self, members: Sequence[Maintenance]) -> None:
+    def _poll_consumers(self, members: Sequence[ConsumerMaintenance]) -> None:
         began = time.monotonic()
         try:
             if (missed := self._heartbeat.error) is not None:
@@ -121,7 +121,7 @@ class MaintenanceThread:
             self._write_reports(members)
         except Exception as error:
             self._connection.rollback()
-            misfit = schema.misfit(self._store, error, self._host.connect_briefly)
+            misfit = schema.schema_mismatch_error(self._store, error, self._host.connect_briefly)
             for member in members:
                 member.note_poll_failed(error, misfit)
             self._next_poll_at = time.monotonic() + poll_interval_s(self._host.shortest_lease_s, failed=True)
@@ -129,7 +129,7 @@ class MaintenanceThread:
             pause_s = poll_interval_s(self._host.shortest_lease_s, failed=False)
             self._next_poll_at = max(began + pause_s, time.monotonic() + pause_s / 2)
 
-    def _read_news(self, members: Sequence[Maintenance]) -> None:
+    def _read_news(self, members: Sequence[ConsumerMaintenance]) -> None:
         state = run(self._store.hosts.look({member.number for member in members}), self._connection)
         self._host.clock.note_answer()
         if state.now_s is not None:
@@ -143,7 +143,7 @@ class MaintenanceThread:
             thread.start()
             self._redrive_thread = thread
 
-    def _write_reports(self, members: Sequence[Maintenance]) -> None:
+    def _write_reports(self, members: Sequence[ConsumerMaintenance]) -> None:
         """Writes the reports of all consumers together. Each consumer's own round writes what these statements leave out."""
         hosts = self._store.hosts
         now = time.monotonic()

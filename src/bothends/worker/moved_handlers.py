@@ -9,7 +9,7 @@ from bothends.errors import ConfigError
 from bothends.events import queue_of
 from bothends.service import Consumer, Handler, Service, name_of
 from bothends.stores.consumer_history import reading_history, reset_ages_s
-from bothends.stores.consumers import Recorded, applications, functions_of, seen
+from bothends.stores.consumers import StoredConsumer, applications, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
@@ -29,8 +29,8 @@ def check_moves(
     admin: AdminSteps,
     consumer: Consumer,
     prefix: str,
-    own: Recorded | None,
-    recorded: Sequence[Recorded],
+    own: StoredConsumer | None,
+    recorded: Sequence[StoredConsumer],
     services: Collection[str] | None,
     has_backlog: Callable[[str], bool] | None,
 ) -> Steps[None]:
@@ -67,7 +67,7 @@ def _seconds_since_handled_by_other(
     consumer: Consumer,
     prefix: str,
     handler: Handler,
-    other: Recorded,
+    other: StoredConsumer,
     topic: str,
 ) -> Steps[float | None]:
     """Returns the seconds since ``other`` had a message for this handler (inf: unknown), or None if it never had one.
@@ -86,14 +86,14 @@ def _seconds_since_handled_by_other(
     return age_s if is_same else None
 
 
-def _seconds_since_start_or_reset(admin: AdminSteps, own: Recorded, handler: Handler, topic: str) -> Steps[float]:
+def _seconds_since_start_or_reset(admin: AdminSteps, own: StoredConsumer, handler: Handler, topic: str) -> Steps[float]:
     """Returns the seconds since the consumer last started with a handler for this type, or since an operator set its position
     in the topic (inf: never). Messages that another consumer handled before then are no reason to refuse."""
     ages_s = yield from reset_ages_s(admin, own.name, topic)
     return min([math.inf, *ages_s, *(yield from functions_of(admin, own.id)).get(handler.event.type, {}).values()])
 
 
-def declared_as(service: Service, prefix: str, row: Recorded) -> list[Consumer]:
+def declared_as(service: Service, prefix: str, row: StoredConsumer) -> list[Consumer]:
     """Returns the consumers in the current code that continue this row of the table ``consumers``, by name or by alias. The
     list is empty if there is none."""
     return [
@@ -103,7 +103,7 @@ def declared_as(service: Service, prefix: str, row: Recorded) -> list[Consumer]:
     ]
 
 
-def _find_new_topics_with_history(admin: AdminSteps, consumer: Consumer, own: Recorded | None) -> Steps[set[str]]:
+def _find_new_topics_with_history(admin: AdminSteps, consumer: Consumer, own: StoredConsumer | None) -> Steps[set[str]]:
     """Returns the topics that are new to the consumer, and whose old messages it would read. Leaves out queues, which keep no
     history, and topics for which the consumer was given a starting point."""
     topics = {topic for topic in consumer.topics if queue_of(topic) is None}

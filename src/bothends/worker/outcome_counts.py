@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from bothends.brokers.contract import Partition
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.events import TYPE_MAX
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.stores.common.hosts import HourlyCounts
+from bothends.stores.common.hosts import PendingHourlyCounts
 from bothends.stores.consumers import SEEN_MAX
 from bothends.stores.meta import Seen
-from bothends.worker.work import Item
+from bothends.worker.work import InFlightRecord
 
 __all__ = ["OutcomeCounts"]
 
-_PROCESSED, _PARKED, _DEAD = Outcome.PROCESSED.value, Outcome.PARKED.value, Outcome.DEAD.value
+_PROCESSED, _PARKED, _DEAD = DeliveryOutcome.PROCESSED.value, DeliveryOutcome.PARKED.value, DeliveryOutcome.DEAD.value
 
 
 class OutcomeCounts:
@@ -42,7 +42,7 @@ class OutcomeCounts:
         self._processed = (self._processed or 0) + processed
         self._numbers["handled"] += processed + counts.get(_PARKED, 0) + counts.get(_DEAD, 0)
 
-    def add_duplicates(self, items: Sequence[Item], duplicates: Sequence[bool]) -> None:
+    def add_duplicates(self, items: Sequence[InFlightRecord], duplicates: Sequence[bool]) -> None:
         """Counts duplicates by their cause. Right after an assignment, a duplicate is a redelivery, because its position had
         not been stored. So is a duplicate that was held back while later messages ran. A duplicate that follows a new message
         is a second copy in the topic."""
@@ -74,8 +74,8 @@ class OutcomeCounts:
         processed, self._processed = self._processed, None
         return processed
 
-    def take(self, consumer: int) -> HourlyCounts | None:
+    def take(self, consumer: int) -> PendingHourlyCounts | None:
         """Returns what was counted since the last call, if anything."""
-        taken = HourlyCounts(consumer, self._numbers, self._types)
+        taken = PendingHourlyCounts(consumer, self._numbers, self._types)
         self._numbers, self._types = dict.fromkeys(self._numbers, 0), {}
         return taken if taken.types or any(taken.numbers.values()) else None

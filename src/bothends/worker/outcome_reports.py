@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from bothends.core.message_names import task_of
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.handling.running.context_variables import report_dead
 from bothends.handling.running.spans import trace_outcomes
 from bothends.handling.transactions.delivery import Delivery, log_fields
@@ -15,12 +15,12 @@ from bothends.handling.transactions.discarded_runs import DEADLOCK
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.service import name_of
 from bothends.telemetry import logs, sentry, traces
-from bothends.worker.events import Delivered, failed_of, failed_together, failure_of
-from bothends.worker.shared_state import SharedState
+from bothends.worker.events import BatchHandled, failed_of, failed_together, failure_of
+from bothends.worker.shared_state import WorkerSharedState
 
 __all__ = ["log_discarded_runs", "report_outcomes"]
 
-_FAILED = Outcome.PARKED, Outcome.DEAD
+_FAILED = DeliveryOutcome.PARKED, DeliveryOutcome.DEAD
 _HOLDS_S = 0.5
 """Seconds for which a handler may lock a SQLite file before a warning is logged: a tenth of the time that other writers
 wait by default."""
@@ -29,7 +29,7 @@ _log = logs.get("worker")
 
 
 def report_outcomes(
-    shared: SharedState,
+    shared: WorkerSharedState,
     transaction: HandlerTransaction,
     deliveries: Sequence[Delivery],
     counts: Counter[str],
@@ -39,7 +39,7 @@ def report_outcomes(
     of ``deliveries`` by outcome."""
     group = shared.group
     if counts:
-        shared.observe(Delivered(group, dict(counts), seconds, deliveries))
+        shared.observe(BatchHandled(group, dict(counts), seconds, deliveries))
     if (spans := traces.active()) is not None:
         trace_outcomes(spans, group, deliveries)
     if (reporting := sentry.active()) is not None:
@@ -48,9 +48,9 @@ def report_outcomes(
         shared.observe(failed_together(group, call_deliveries, error))
     for delivery in deliveries:
         if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
-            with logs.about(partial(log_fields, group, [delivery], failed.attempts)):
+            with logs.LogFieldsContext(partial(log_fields, group, [delivery], failed.attempts)):
                 shared.observe(failed)
-            if delivery.outcome is Outcome.DEAD:
+            if delivery.outcome is DeliveryOutcome.DEAD:
                 _call_after_dead(shared, delivery)
                 _log_missed_on_dead(group, delivery)
     log_discarded_runs(shared, transaction)
@@ -59,7 +59,7 @@ def report_outcomes(
         _warn_of_slow_sqlite_handler(shared, *slowest)
 
 
-def log_discarded_runs(shared: SharedState, transaction: HandlerTransaction) -> None:
+def log_discarded_runs(shared: WorkerSharedState, transaction: HandlerTransaction) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
     for deliveries, reason, is_routine in transaction.discarded_runs.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
@@ -83,7 +83,7 @@ def _log_missed_on_dead(group: str, delivery: Delivery) -> None:
         _log.warning("on_dead_skipped", **fields, reason=report["error"], do="bothends dead list")
 
 
-def _call_after_dead(shared: SharedState, delivery: Delivery) -> None:
+def _call_after_dead(shared: WorkerSharedState, delivery: Delivery) -> None:
     handler = delivery.handler
     message = delivery.message
     failure = failure_of(delivery)
@@ -91,7 +91,7 @@ def _call_after_dead(shared: SharedState, delivery: Delivery) -> None:
         handler.after_dead(shared.config.store, message, failure)
 
 
-def _warn_of_slow_sqlite_handler(shared: SharedState, seconds: float, delivery: Delivery) -> None:
+def _warn_of_slow_sqlite_handler(shared: WorkerSharedState, seconds: float, delivery: Delivery) -> None:
     assert delivery.handler is not None
     name = name_of(delivery.handler.function)
     if shared.config.batch_sizer.should_warn(name):

@@ -8,18 +8,18 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice
 
 from bothends.handling.transactions.crash_suspects import Name
-from bothends.stores.inbox_types import Lease
-from bothends.worker.dispatcher import RETRIES_S, Dispatcher
-from bothends.worker.work import Item, Work
+from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.worker.dispatcher import RETRIES_S, KeyOrderDispatcher
+from bothends.worker.work import HandlerWorkItem, InFlightRecord
 
-__all__ = ["PASSES", "BandedDispatcher"]
+__all__ = ["PASSES", "PriorityDispatcher"]
 
 PASSES = 9
 """The number of batches of a higher band that may go first before a lower band gets one."""
 _COOLDOWN_MAX_S = 3600.0
 
 
-class BandedDispatcher:
+class PriorityDispatcher:
     """A replacement for ``KeyOrderDispatcher`` that serves several priorities (bands), with one dispatcher for each. A key
     includes its topic, so there is no ordering between bands.
 
@@ -33,9 +33,9 @@ class BandedDispatcher:
 
     def __init__(self, topics: Sequence[str], threads: int) -> None:
         self.topics = tuple(topics)
-        self.leases: deque[Lease] = deque()
+        self.leases: deque[BlockedKeyLease] = deque()
         self._band_by_topic = {topic: band for band, topic in enumerate(topics)}
-        self._bands = [Dispatcher() for _ in topics]
+        self._bands = [KeyOrderDispatcher() for _ in topics]
         self._cooldown_factor = max(0.0, (PASSES + 1) / threads - 1)
         """The seconds that a band goes without a turn for each second that its latest batch took."""
         self._cooldown_until_s = [0.0] * len(topics)
@@ -46,7 +46,7 @@ class BandedDispatcher:
         self._retries_first_since_s: float | None = None
         """Since when retries have gone before records that could have run."""
 
-    def __iter__(self) -> Iterator[Item]:
+    def __iter__(self) -> Iterator[InFlightRecord]:
         return chain(*self._bands)
 
     @property
@@ -56,19 +56,19 @@ class BandedDispatcher:
     def waiting_by_band(self) -> list[int]:
         return [band.waiting for band in self._bands]
 
-    def first_record_of_each_band(self) -> list[Item]:
+    def first_record_of_each_band(self) -> list[InFlightRecord]:
         """Returns the first record of each band, whether it runs or waits."""
         return [item for band in self._bands for item in islice(band, 1)]
 
-    def add(self, items: Sequence[Item]) -> None:
+    def add(self, items: Sequence[InFlightRecord]) -> None:
         for topic, band_items in groupby(items, lambda item: item.partition.topic):
             self._bands[self._band_by_topic[topic]].add(list(band_items))
 
-    def drop(self, gone: Callable[[Item], bool]) -> None:
+    def drop(self, gone: Callable[[InFlightRecord], bool]) -> None:
         for band in self._bands:
             band.drop(gone)
 
-    def next_lease(self, now_s: float) -> Lease | None:
+    def next_lease(self, now_s: float) -> BlockedKeyLease | None:
         lease = min(self._find_runnable_leases(), key=self._band_of_lease, default=None)
         if lease is None:
             return None
@@ -86,7 +86,7 @@ class BandedDispatcher:
         self.leases.remove(lease)
         return lease
 
-    def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[Item]:
+    def next_records(self, most: int, now_s: float, free: int, is_soon_done: Callable[[int], bool]) -> list[InFlightRecord]:
         self._retries_first_since_s = None
         if not (ready := self._find_ready_bands()):
             return []
@@ -102,7 +102,7 @@ class BandedDispatcher:
     def _is_lower_band_due(self, band: int, first: int, now_s: float) -> bool:
         return self._passes[band][first] >= PASSES and not self._bands[band].running and now_s >= self._cooldown_until_s[band]
 
-    def note_work_time(self, work: Work, began_s: float, now_s: float) -> None:
+    def note_work_time(self, work: HandlerWorkItem, began_s: float, now_s: float) -> None:
         """Starts the cooldown of a work item's band, in proportion to how long the work item took."""
         if work.items:
             band = self._band_by_topic[work.items[0].partition.topic]
@@ -116,15 +116,15 @@ class BandedDispatcher:
         the highest bands count."""
         return min(most, sum(band.count_ready_keys(most) for band in self._bands[:bands]))
 
-    def peek_next_records(self, most: int) -> list[Item]:
+    def peek_next_records(self, most: int) -> list[InFlightRecord]:
         return next((band.peek_next_records(most) for band in self._bands if band.waiting), [])
 
-    def lock_keys(self, work: Work) -> None:
+    def lock_keys(self, work: HandlerWorkItem) -> None:
         self._dispatcher_of_work(work).lock_keys(work)
         if work.lease is not None:
             self._running_retries[self._band_of_lease(work.lease)] += 1
 
-    def unlock_keys(self, work: Work, done: Sequence[Item] = ()) -> None:
+    def unlock_keys(self, work: HandlerWorkItem, done: Sequence[InFlightRecord] = ()) -> None:
         self._dispatcher_of_work(work).unlock_keys(work, done)
         if work.lease is not None:
             self._running_retries[self._band_of_lease(work.lease)] -= 1
@@ -134,7 +134,9 @@ class BandedDispatcher:
     def held_back_names(self) -> Iterable[Name]:
         return [name for band in self._bands for name in band.held_back_names()]
 
-    def hold_back(self, items: Sequence[Item], names: Sequence[Name], is_claimed: Callable[[Name], bool]) -> list[int]:
+    def hold_back(
+        self, items: Sequence[InFlightRecord], names: Sequence[Name], is_claimed: Callable[[Name], bool]
+    ) -> list[int]:
         return self._dispatcher_of_records(items).hold_back(items, names, is_claimed)
 
     def release_unclaimed(self, is_claimed: Callable[[Name], bool]) -> None:
@@ -147,18 +149,18 @@ class BandedDispatcher:
         """Returns the bands with a record that could run, the highest first."""
         return [number for number, band in enumerate(self._bands) if band.waiting and band.has_ready()]
 
-    def _find_runnable_leases(self) -> Iterable[Lease]:
+    def _find_runnable_leases(self) -> Iterable[BlockedKeyLease]:
         return (lease for lease in self.leases if self._bands[self._band_of_lease(lease)].is_free(lease))
 
-    def _band_of_lease(self, lease: Lease) -> int:
+    def _band_of_lease(self, lease: BlockedKeyLease) -> int:
         """Returns the band of a leased key. A key that was parked from a topic that the consumer no longer reads gets the
         middle band."""
         return self._band_by_topic.get(lease.key.topic, len(self._bands) // 2)
 
-    def _dispatcher_of_work(self, work: Work) -> Dispatcher:
+    def _dispatcher_of_work(self, work: HandlerWorkItem) -> KeyOrderDispatcher:
         return self._dispatcher_of_records(work.items) if work.lease is None else self._bands[self._band_of_lease(work.lease)]
 
-    def _dispatcher_of_records(self, items: Sequence[Item]) -> Dispatcher:
+    def _dispatcher_of_records(self, items: Sequence[InFlightRecord]) -> KeyOrderDispatcher:
         """Returns the dispatcher for a work item's records, which all belong to one band. If no records are left, returns the
         first dispatcher."""
         return self._bands[self._band_by_topic[items[0].partition.topic] if items else 0]

@@ -15,16 +15,16 @@ from bothends.brokers.log.shared_poller import SharedPoller
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.core.thread_context import empty_context
 from bothends.message import Record
-from bothends.worker.in_flight_lock import HostLock
+from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["Reader"]
+__all__ = ["SharedPollThread"]
 
 _CHECK_EVERY_S = 0.1
 _ROUND_EVERY = 5
 """At every fifth check, all workers acknowledge and poll, even if they have not asked for a poll."""
 
 
-class Member(Protocol):
+class PolledWorker(Protocol):
     """The interface of a worker for which the shared poll thread polls."""
 
     needs_poll: bool
@@ -43,19 +43,19 @@ class Member(Protocol):
     def take_records(self, records: list[Record]) -> None: ...
 
 
-class Reader:
+class SharedPollThread:
     """Polls the broker for several workers on one thread. The thread runs as long as it has any worker."""
 
-    def __init__(self, lock: HostLock, poller: SharedPoller | None) -> None:
+    def __init__(self, lock: WorkerHostLock, poller: SharedPoller | None) -> None:
         self._lock = lock
         self._poller = poller
-        self._members: dict[Member, tuple[LogSubscription | None, Callable[[], None]]] = {}
+        self._members: dict[PolledWorker, tuple[LogSubscription | None, Callable[[], None]]] = {}
         """The subscription and the ``resume`` callback of each worker. The dict is replaced under the lock and never changed,
         so the thread reads it without the lock."""
         self._is_running = False
         self._woken = threading.Event()
 
-    def add(self, member: Member, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
+    def add(self, member: PolledWorker, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
         """Polls for a worker until that worker needs a thread of its own, and then calls ``resume``."""
         member.on_wake = self._wake
         if self._poller is not None and subscription is not None:
@@ -100,7 +100,7 @@ class Reader:
             self._is_running = bool(self._members)
             return self._is_running
 
-    def _poll(self, due: list[Member]) -> None:
+    def _poll(self, due: list[PolledWorker]) -> None:
         subscriptions = {member: self._members[member][0] for member in due}
         limits = {member: member.prepare_poll() for member in due}
         wanted = {subscription: limits[member] for member, subscription in subscriptions.items() if subscription is not None}
@@ -108,7 +108,7 @@ class Reader:
         for member, subscription in subscriptions.items():
             member.take_records([] if subscription is None else records.get(subscription, []))
 
-    def _release(self, members: Iterable[Member]) -> None:
+    def _release(self, members: Iterable[PolledWorker]) -> None:
         for member in members:
             subscription, resume = self._members[member]
             with self._lock:

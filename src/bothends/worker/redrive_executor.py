@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from bothends.repairs.redrive_jobs import due, follow, take_over
-from bothends.stores.common.hosts import Connect
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
@@ -23,7 +23,7 @@ _JOBS_MAX = 10
 _log = logs.get("worker")
 
 
-def execute_redrive_jobs(admin: AdminSteps, connect: Connect, stopping: threading.Event) -> None:
+def execute_redrive_jobs(admin: AdminSteps, connect: ConnectionFactory, stopping: threading.Event) -> None:
     """Executes the due redrive jobs, one batch of each in turn, until none is left."""
     jobs: dict[int, Iterator[Any]] = {}
     try:

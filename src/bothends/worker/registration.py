@@ -17,14 +17,14 @@ from bothends.config.urls import address_of
 from bothends.deprecated.retry_mode import asks_to_block
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.handling.running.sqlalchemy_orm import check_factory
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.repairs.purge import keep_of, note_purgeable
 from bothends.repairs.topic_records import has_unread
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema
-from bothends.stores.answered import Recovery, note_no_inbox, note_recovery, recoveries
-from bothends.stores.common.hosts import Connect
+from bothends.stores.answered import LostPositionRecovery, note_no_inbox, note_recovery, recoveries
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumer_history import has_inbox_rows
@@ -33,15 +33,15 @@ from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.received_manifests import has_open
 from bothends.stores.steps import run
 from bothends.telemetry import logs
-from bothends.worker.handler_periods import HandlerPeriods, former_types
-from bothends.worker.hooks import Inherited, MakeUpgrade
+from bothends.worker.handler_periods import HandlerCoverageRecorder, former_types
+from bothends.worker.hooks import InheritedConsumerSettings, MakeUpgrade
 from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names
 from bothends.worker.renamed_consumers import find_consumer_row
 from bothends.worker.reply_topics import check_reply_topic
 from bothends.worker.stall_detector import note_start
 
-__all__ = ["Registration", "check_configuration", "claim_group", "register"]
+__all__ = ["ConsumerRegistration", "check_configuration", "claim_group", "register"]
 
 _PING_S = 5.0
 _LOCK_S, _FROZEN_S = 1.0, 30.0
@@ -51,22 +51,24 @@ _log = logs.get("worker")
 
 
 @dataclass(frozen=True)
-class Registration:
+class ConsumerRegistration:
     """What a worker learns from the database when it registers its consumer at the start."""
 
     row: RegisteredConsumer
     database: DatabaseId
-    inherited: Inherited | None
+    inherited: InheritedConsumerSettings | None
     now_s: float
     """The database's time, in Unix seconds."""
-    recovered: dict[str, Recovery]
+    recovered: dict[str, LostPositionRecovery]
     """By topic, the records that are read again because the broker lost the position. ``claim_group`` may add entries before
     any record is read."""
     former_types: dict[str, float]
     has_open_manifests: bool
 
 
-def check_configuration(consumer: Consumer, broker: Broker, registry: Registry | None, *, has_loop: bool) -> None:
+def check_configuration(
+    consumer: Consumer, broker: Broker, registry: ConfluentRegistryClient | None, *, has_loop: bool
+) -> None:
     """Raises ConfigError for a consumer that can never work."""
     if not consumer.handlers:
         raise ConfigError(f"consumer {consumer.name} has no handler; is its module named in include=?")
@@ -98,10 +100,10 @@ def register(
     adopt: bool,
     services: Sequence[str] | None,
     go_on: Callable[[], bool],
-    connect: Connect | None = None,
+    connect: ConnectionFactory | None = None,
     succeeds: bool = False,
     make_upgrade: MakeUpgrade | None = None,
-) -> Registration | None:
+) -> ConsumerRegistration | None:
     """Finds or creates the consumer's row in the database, and records its declaration. Returns None if ``go_on()`` returns
     False while the consumer is being migrated from an earlier release."""
     inbox = store.inbox
@@ -132,7 +134,7 @@ def register(
             if not all(go_on() for _ in upgrade.steps()):
                 return None
             inherited = upgrade.inherited()
-        periods = HandlerPeriods(store.admin, consumer, prefix, known, rows)
+        periods = HandlerCoverageRecorder(store.admin, consumer, prefix, known, rows)
         periods.read_broker_positions(broker, group, partial(run, executor=connection))
         connection.begin()
         run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
@@ -164,7 +166,7 @@ def register(
 
 
 def _record_declaration(
-    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, periods: HandlerPeriods
+    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, periods: HandlerCoverageRecorder
 ) -> None:
     """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
     if consumer.topics:
@@ -185,14 +187,14 @@ def _load_registration(
     connection: Connection,
     row: RegisteredConsumer,
     database: DatabaseId,
-    inherited: Inherited | None,
-) -> Registration:
+    inherited: InheritedConsumerSettings | None,
+) -> ConsumerRegistration:
     """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
     recovered = run(recoveries(store.admin, row.id), connection)
     former = run(former_types(store.admin, consumer, row.id), connection)
     is_open = run(has_open(store.admin, row.id), connection)
     now_s = run(store.inbox.consumed(row.id, 0), connection).now_s
-    return Registration(row, database, inherited, now_s, recovered, former, is_open)
+    return ConsumerRegistration(row, database, inherited, now_s, recovered, former, is_open)
 
 
 def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
@@ -208,7 +210,7 @@ def _read_inbox_keep_s(consumer: Consumer, broker: Broker) -> float | None:
 
 
 def claim_group(
-    registration: Registration, consumer: Consumer, store: Store, broker: Broker, connect: Connect
+    registration: ConsumerRegistration, consumer: Consumer, store: Store, broker: Broker, connect: ConnectionFactory
 ) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
@@ -238,7 +240,9 @@ def claim_group(
     return cluster, StartAt(datetime.fromisoformat(row.start_at), known)
 
 
-def _note_lost_topics(registration: Registration, store: Store, lags: Sequence[Lag], connect: Connect) -> None:
+def _note_lost_topics(
+    registration: ConsumerRegistration, store: Store, lags: Sequence[Lag], connect: ConnectionFactory
+) -> None:
     """Records a recovery for each topic that the consumer has read before, but has no position in. Such a topic is read from
     its start. It may have been empty until now, or a restore may have removed the position, so its records are treated as old
     copies."""

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 
 from bothends.errors import ConfigError
 from bothends.service import Consumer
-from bothends.stores.consumers import Recorded, by_name
+from bothends.stores.consumers import StoredConsumer, by_name
 
 __all__ = ["find_consumer_row"]
 
@@ -16,9 +16,9 @@ def find_consumer_row(
     consumer: Consumer,
     prefix: str,
     database: str,
-    recorded: Sequence[Recorded],
+    recorded: Sequence[StoredConsumer],
     services: Collection[str] | None = None,
-) -> Recorded | None:
+) -> StoredConsumer | None:
     """Returns the row that the consumer continues, found by its name or a former one; None if the consumer is new. In a
     copy of the database the prefix may differ: the copy then has a consumer group of its own, and an inbox that knows
     what was handled. ``services`` are the names of the application's services, if they are known.

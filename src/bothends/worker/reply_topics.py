@@ -7,7 +7,7 @@ from bothends.codecs.requests import is_reply_topic
 from bothends.core.display import amount
 from bothends.errors import ConfigError
 from bothends.service import Consumer
-from bothends.stores.consumers import WORKER_GONE_S, Recorded, seen
+from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.steps import Steps
@@ -15,7 +15,7 @@ from bothends.stores.steps import Steps
 __all__ = ["check_reply_topic"]
 
 
-def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: Recorded) -> Steps[None]:
+def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: StoredConsumer) -> Steps[None]:
     """Raises ConfigError if a saga has changed its reply topic while it has open instances or a live worker. ``own`` is the
     consumer's row before this start."""
     dropped = [topic for topic in own.topics if is_reply_topic(topic) and topic not in consumer.topics]

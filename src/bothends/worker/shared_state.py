@@ -8,16 +8,16 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.worker.deadlock_rate import DeadlockRate
-from bothends.worker.host_state import HostState
+from bothends.worker.deadlock_rate import DeadlockRateMonitor
+from bothends.worker.host_state import WorkerHostState
 from bothends.worker.in_flight_lock import InFlightLock
-from bothends.worker.suspect_isolation import SuspectIsolation
+from bothends.worker.suspect_isolation import CrashSuspectIsolation
 
-__all__ = ["SharedState"]
+__all__ = ["WorkerSharedState"]
 
 
 @dataclass(eq=False, slots=True)
-class SharedState:
+class WorkerSharedState:
     """The state that the poll, handler, clock and maintenance threads share for one consumer's worker."""
 
     config: ConsumerConfig
@@ -26,15 +26,15 @@ class SharedState:
     group: str
     """The consumer's full name, as log lines have it."""
     in_flight_lock: InFlightLock
-    isolation: SuspectIsolation
+    isolation: CrashSuspectIsolation
     loop: asyncio.AbstractEventLoop | None
     """Executes coroutine handlers."""
     resources: object
     observe: Callable[[object], None]
     """Receives the notifications of ``events.py``. Called from handler threads."""
-    host: HostState
+    host: WorkerHostState
     wake: threading.Event = field(default_factory=threading.Event)
-    deadlocks: DeadlockRate = field(default_factory=DeadlockRate)
+    deadlocks: DeadlockRateMonitor = field(default_factory=DeadlockRateMonitor)
     error: BaseException | None = None
 
     def fail(self, error: BaseException) -> None:

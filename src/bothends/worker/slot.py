@@ -16,29 +16,29 @@ from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.core.backoff import Backoff
 from bothends.core.consuming import describe_error
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import RegistryError, StoreUnavailable
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Commands, Control, ExtraConnectionFailed, Released
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import Commands, ControlCommand, ExtraConnectionFailed, Released
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery, read_envelope, with_body
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.writer_schemas import without_schema
 from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.telemetry import logs, outages
 from bothends.worker.connection_borrower import ConnectionBorrower, call_on_loop
-from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.late_threads import LateThread
+from bothends.worker.in_flight import InFlightTracker, WorkerPhase
+from bothends.worker.late_threads import AbandonedThread
 from bothends.worker.outcome_reports import log_discarded_runs, report_outcomes
-from bothends.worker.shared_state import SharedState
-from bothends.worker.slot_permit import SlotPermit
-from bothends.worker.work import Item, Stall, TimedOut, Work
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.slot_permit import SlotRunPermit
+from bothends.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 
-__all__ = ["Slot", "Wait", "Waits"]
+__all__ = ["HandlerSlot", "SlotSleepRequest", "Waits"]
 
 T = TypeVar("T")
 
@@ -55,27 +55,27 @@ _AHEAD_STEP, _AHEAD_BYTES = 20, 8_192
 """The number of envelopes to decode before checking for the database's answer again, and the size in bytes above which a record
 is not decoded ahead."""
 _OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
-_SUCCESSES = frozenset({Outcome.PROCESSED, Outcome.DUPLICATE, Outcome.IGNORED})
+_SUCCESSES = frozenset({DeliveryOutcome.PROCESSED, DeliveryOutcome.DUPLICATE, DeliveryOutcome.IGNORED})
 """Outcomes whose report runs no user code."""
 _log = logs.get("worker")
 
 
-class Wait(NamedTuple):
+class SlotSleepRequest(NamedTuple):
     """Yielded by a slot to return its borrowed connection and sleep for ``seconds``, or until the slot is woken. The code after
     it runs on a thread, not on the event loop, and may therefore block."""
 
     seconds: float = 0.0
 
 
-Waits: TypeAlias = "Generator[Commands[None] | Wait, None, T]"
+Waits: TypeAlias = "Generator[Commands[None] | SlotSleepRequest, None, T]"
 """A generator that yields commands for the slot's runner, and waits. An error of the runner is thrown into it."""
 
 
-class Slot:
+class HandlerSlot:
     """One unit of a consumer's concurrency: processes one work item (a batch of records, or a key to retry) at a time. Only one
     thread or asyncio task uses it at a time."""
 
-    def __init__(self, shared: SharedState, index: int) -> None:
+    def __init__(self, shared: WorkerSharedState, index: int) -> None:
         config = shared.config
         self._shared = shared
         self._in_flight_lock = shared.in_flight_lock
@@ -85,21 +85,21 @@ class Slot:
         self.thread_id = 0
         """The id of the thread that runs the slot's synchronous handlers."""
         self._woken = asyncio.Event() if config.consumer.is_async else threading.Event()
-        self._result: tuple[Work, Sequence[Delivery], Counter[str]] | None = None
+        self._result: tuple[HandlerWorkItem, Sequence[Delivery], Counter[str]] | None = None
         """The finished work item that is not settled yet, with its messages and their number by outcome."""
         self._abandoned_session: Session | None = None
         """The session of an abandoned thread, until it is ended."""
         self._batch_size = float(config.consumer.batch_max)
-        self._decoded_ahead: dict[Item, Delivery] = {}
-        self._not_yet_decoded: list[Item] = []
+        self._decoded_ahead: dict[InFlightRecord, Delivery] = {}
+        self._not_yet_decoded: list[InFlightRecord] = []
         """The records that will probably come next: those whose envelope is decoded, and the others."""
         self._expects_duplicates = False
         """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
         self._outage_reporter = f"{shared.group} {index}"
-        self.permit = SlotPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
+        self.permit = SlotRunPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
         self.borrower = ConnectionBorrower(shared, self.permit)
-        runner_class = AsyncRunner if config.consumer.is_async else Runner
-        self.runner: Runner | AsyncRunner = runner_class(
+        runner_class = AsyncHandlerRunner if config.consumer.is_async else SyncHandlerRunner
+        self.runner: SyncHandlerRunner | AsyncHandlerRunner = runner_class(
             config,
             group=shared.group,
             resources=shared.resources,
@@ -116,10 +116,10 @@ class Slot:
         """Opens a connection while the worker is joining its group, so that the first message need not wait for one."""
         yield from self._execute_ignoring_errors(_only_connect())
 
-    def process_work(self, work: Work) -> Waits[None]:
+    def process_work(self, work: HandlerWorkItem) -> Waits[None]:
         """Handles a work item: builds its batch, or the retry of its key, and executes it."""
         self.permit.set_work(work)
-        transaction = (yield from self._build_batch(work)) if work.lease is None else KeyRetry(self._config, work.lease)
+        transaction = (yield from self._build_batch(work)) if work.lease is None else ParkedKeyRetry(self._config, work.lease)
         work.transaction = transaction
         if work.items or work.lease is not None:
             yield from self._execute_with_retries(work, transaction)
@@ -127,7 +127,7 @@ class Slot:
         else:
             self._result = work, (), Counter()
 
-    def take_over_timed_out_work(self, timed_out: TimedOut, thread: LateThread) -> Waits[None]:
+    def take_over_timed_out_work(self, timed_out: TimedOutWorkItem, thread: AbandonedThread) -> Waits[None]:
         """Continues a work item whose thread was abandoned after a timeout. The transaction decides whether the timeout counts
         as a message's failed attempt."""
         work = self.permit.work = timed_out.work
@@ -139,7 +139,7 @@ class Slot:
         # A run without a transaction must not overlap its retry, so wait for the old thread. Its start marker or lease keeps
         # other workers away meanwhile.
         while thread.is_awaited() and self.permit.may_commit():
-            yield Wait(_CHECK_EVERY_S)
+            yield SlotSleepRequest(_CHECK_EVERY_S)
         # If the work item may not commit, something else has ended it, such as a stop, and no message is at fault.
         if self.permit.may_commit():
             work.transaction.time_out(timed_out.culprits, thread.choose_error())
@@ -153,16 +153,16 @@ class Slot:
 
     # Waiting
 
-    def execute_or_wait(self, wanted: Commands[None] | Wait) -> None:
+    def execute_or_wait(self, wanted: Commands[None] | SlotSleepRequest) -> None:
         """Executes the commands, or the wait, that the slot has yielded. For synchronous handlers."""
-        if isinstance(wanted, Wait):
+        if isinstance(wanted, SlotSleepRequest):
             self._end_spare_loan()
             cast(threading.Event, self._woken).wait(wanted.seconds)
             self._woken.clear()
         else:
             self.runner.drive(wanted)
 
-    async def wait_on_loop(self, wait: Wait) -> None:
+    async def wait_on_loop(self, wait: SlotSleepRequest) -> None:
         """Returns the slot's spare connection and sleeps on the event loop until the slot is woken. Raises TimeoutError if
         ``wait.seconds`` pass first."""
         self._end_spare_loan()
@@ -171,7 +171,7 @@ class Slot:
         self._woken.clear()
 
     def wake(self) -> None:
-        """Ends a ``Wait``. Any thread may call it."""
+        """Ends a ``SlotSleepRequest``. Any thread may call it."""
         if self._config.consumer.is_async:
             call_on_loop(cast(asyncio.AbstractEventLoop, self._shared.loop), self._woken.set)
         else:
@@ -183,7 +183,7 @@ class Slot:
 
     # Making a batch
 
-    def _build_batch(self, work: Work) -> Waits[Batch]:
+    def _build_batch(self, work: HandlerWorkItem) -> Waits[NewMessageBatch]:
         """Decodes as many of the records as fit into one transaction, and gives back the others."""
         # A generator, so that only the records that fit into the transaction, and one more, are decoded.
         envelopes: Iterable[Delivery] = (self._decoded_ahead.get(item) or self._decode_envelope(item) for item in work.items)
@@ -199,7 +199,7 @@ class Slot:
         with self._in_flight_lock as in_flight:
             self._decoded_ahead = {}
             self._not_yet_decoded = in_flight.shorten_work(work, len(deliveries))
-        return Batch(self._config, self.permit.drop_claimed_messages(deliveries), duplicates)
+        return NewMessageBatch(self._config, self.permit.drop_claimed_messages(deliveries), duplicates)
 
     def _find_duplicates_in_inbox(self, envelopes: Sequence[Delivery]) -> Waits[set[Name]]:
         """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
@@ -212,7 +212,7 @@ class Slot:
 
         yield from self._execute_ignoring_errors(ask())
         # Decoding the events comes next and runs user code. Return the connection, and leave the event loop if on one.
-        yield Wait()
+        yield SlotSleepRequest()
         return duplicates
 
     def _execute_ignoring_errors(self, commands: Commands[None]) -> Waits[None]:
@@ -223,7 +223,7 @@ class Slot:
         except Exception as error:
             _log.debug("batch_not_prepared", error=error)
 
-    def _decode_envelope(self, item: Item) -> Delivery:
+    def _decode_envelope(self, item: InFlightRecord) -> Delivery:
         config = self._config
         return read_envelope(config.consumer, item.record if config.registry is None else without_schema(item.record))
 
@@ -237,7 +237,7 @@ class Slot:
 
     # Executing it
 
-    def _execute_with_retries(self, work: Work, transaction: Batch | KeyRetry) -> Waits[None]:
+    def _execute_with_retries(self, work: HandlerWorkItem, transaction: NewMessageBatch | ParkedKeyRetry) -> Waits[None]:
         """Executes a work item to its end, and tries again after database outages. Stops early if the work item may no longer
         commit."""
         began_s = time.monotonic()
@@ -267,7 +267,7 @@ class Slot:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
                     break  # a stop has closed the waiting connection; that is not an outage
                 # Reporting the error may block. Return the connection, and leave the event loop if on one.
-                yield Wait()
+                yield SlotSleepRequest()
                 failures += 1
                 lacks_connection |= isinstance(error, ExtraConnectionFailed)
                 in_a_run = transaction.discarded_runs.lost(error)
@@ -275,41 +275,43 @@ class Slot:
                 # Do not report an outage the first time that a run loses its connection. If only that connection was lost, the
                 # next try succeeds.
                 if not (in_a_run and failures == 1 and isinstance(error, StoreUnavailable)):
-                    self._report_stall(error, Stall(began_s, _describe_without_message_data(error)), work, first=failures == 1)
+                    self._report_stall(
+                        error, WorkStall(began_s, _describe_without_message_data(error)), work, first=failures == 1
+                    )
                 if self._may_retry():
-                    yield Wait(_DATABASE_AGAIN.after(failures))
+                    yield SlotSleepRequest(_DATABASE_AGAIN.after(failures))
                 # Ask again, because the worker may have stopped or lost the partition during the wait.
                 if not self._may_retry():
                     break
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
         yield from self._report(work, transaction, began_s)
 
-    def _execute_unless_suspect_runs(self, transaction: Batch | KeyRetry) -> Waits[None]:
+    def _execute_unless_suspect_runs(self, transaction: NewMessageBatch | ParkedKeyRetry) -> Waits[None]:
         """Executes the transaction's commands, after waiting until no crash suspect is running exclusively."""
         try:
             while not self.permit.isolation.begin_shared_run(self.permit, self.wake):
                 if not self.permit.may_commit():
                     raise Released("the partition was given up, or the process is stopping")
-                yield Wait(_CHECK_EVERY_S)
+                yield SlotSleepRequest(_CHECK_EVERY_S)
             yield transaction.commands()
         finally:
             self.permit.isolation.end_run(self.permit)
 
     def _may_retry(self) -> bool:
         with self._in_flight_lock as in_flight:
-            return in_flight.phase is Phase.RUNNING and in_flight.may_commit(self.permit.work)
+            return in_flight.phase is WorkerPhase.RUNNING and in_flight.may_commit(self.permit.work)
 
     def _end_abandoned_session(self, session: Session) -> Commands[None]:
         """Ends an abandoned thread's database session to free its locks. Correctness does not depend on this, because that
         thread will not commit in any case."""
         yield from self._config.store.sessions.end(session)
 
-    def _report_stall(self, error: Exception, stall: Stall, work: Work, *, first: bool) -> None:
+    def _report_stall(self, error: Exception, stall: WorkStall, work: HandlerWorkItem, *, first: bool) -> None:
         """Reports an error that stalls the work item without using a retry. Raises ConfigError if the tables do not match this
         release."""
         store = self._config.store
         registry = self._config.registry
-        if misfit := schema.misfit(store, error):
+        if misfit := schema.schema_mismatch_error(store, error):
             raise misfit from error
         work.stall = stall
         if isinstance(error, RegistryError) and registry is not None:
@@ -321,14 +323,14 @@ class Slot:
 
     # Ending it
 
-    def _report(self, work: Work, transaction: Batch | KeyRetry, began_s: float) -> Waits[None]:
-        deliveries = transaction.deliveries if isinstance(transaction, Batch) else transaction.done
+    def _report(self, work: HandlerWorkItem, transaction: NewMessageBatch | ParkedKeyRetry, began_s: float) -> Waits[None]:
+        deliveries = transaction.deliveries if isinstance(transaction, NewMessageBatch) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: outcomes.count(outcome) for outcome in set(outcomes) if outcome is not None})
         seconds = time.monotonic() - began_s
         # Reporting a failure runs user code that may block. Return the connection, and leave the event loop if on one.
         if not _SUCCESSES.issuperset(outcomes) or transaction.blame.failed_batch_calls or transaction.discarded_runs.has_any():
-            yield Wait()
+            yield SlotSleepRequest()
         self._result = work, deliveries, counts
         if work.lease is None:
             # A batch of duplicates is probably followed by more.
@@ -337,7 +339,7 @@ class Slot:
         self._batch_size = min(max(1.0, size), float(self._config.consumer.batch_max))
         report_outcomes(self._shared, transaction, deliveries, counts, seconds)
 
-    def settle(self, in_flight: InFlight) -> None:
+    def settle(self, in_flight: InFlightTracker) -> None:
         """Hands the finished records over to be acknowledged, and requeues the others. Must be called under the host's lock."""
         if self._result is None:
             return
@@ -348,7 +350,7 @@ class Slot:
             in_flight.counts.add_types(deliveries)
         if done:
             copies = [
-                delivery.outcome is Outcome.DUPLICATE and delivery.resent is None
+                delivery.outcome is DeliveryOutcome.DUPLICATE and delivery.resent is None
                 for delivery in deliveries
                 if delivery.outcome is not None
             ]
@@ -358,7 +360,7 @@ class Slot:
         if "parked" in counts or work.lease is not None:
             self._shared.host.lock.afterwards.append(self._shared.wake_maintenance)
         self.cpu_s = 0.0
-        self.permit.set_work(Work(work.thread))
+        self.permit.set_work(HandlerWorkItem(work.thread))
 
 
 def _only_connect() -> Commands[None]:
@@ -367,7 +369,7 @@ def _only_connect() -> Commands[None]:
 
 
 def _try_extra_connection() -> Commands[None]:
-    yield Control.CONNECT
+    yield ControlCommand.CONNECT
 
 
 def _describe_without_message_data(error: Exception) -> str:

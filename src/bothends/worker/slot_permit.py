@@ -7,33 +7,33 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import Permit
-from bothends.handling.transactions.commands import Exclusive, Lapse, Released, Turn
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun, Released, RequestExclusiveRun
 from bothends.handling.transactions.delivery import Delivery
 from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.stores.guard import Guard
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 from bothends.system import deadline
-from bothends.worker.in_flight import Phase
-from bothends.worker.shared_state import SharedState
-from bothends.worker.suspect_isolation import SuspectIsolation
-from bothends.worker.work import Work
+from bothends.worker.in_flight import WorkerPhase
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.suspect_isolation import CrashSuspectIsolation
+from bothends.worker.work import HandlerWorkItem
 
-__all__ = ["SlotPermit"]
+__all__ = ["SlotRunPermit"]
 
 _CHECK_EVERY_S = 0.5
 _HALTED_WAIT_S = 0.3
 """Seconds for which a statement or a connection is still waited for after the stop timeout has expired."""
 
 
-class SlotPermit(Permit):
+class SlotRunPermit(HandlerRunPermit):
     """Tells the runner of slot ``index`` whether it may begin handlers and commit, according to the worker's
     ``InFlightTracker``. ``meanwhile`` does optional work while the database is answering, as in ``Guard``."""
 
-    def __init__(self, shared: SharedState, index: int, meanwhile: Callable[[], bool] | None) -> None:
-        self.work = Work(index)
+    def __init__(self, shared: WorkerSharedState, index: int, meanwhile: Callable[[], bool] | None) -> None:
+        self.work = HandlerWorkItem(index)
         """The slot's latest work item. Only the slot's thread writes this."""
         self.session: Session | None = None
         self.server = ""
@@ -47,7 +47,7 @@ class SlotPermit(Permit):
         self.is_in_user_code = False
         # The built-in consumer of replies is never blocked by a crash suspect, because the exclusive run may be waiting for a
         # reply.
-        self.isolation = SuspectIsolation() if shared.config.consumer.built_in else shared.isolation
+        self.isolation = CrashSuspectIsolation() if shared.config.consumer.built_in else shared.isolation
 
     # The connection
 
@@ -85,7 +85,7 @@ class SlotPermit(Permit):
         """Returns for how long the runner may wait for a connection before it asks again. Raises Released or
         StoreUnavailable if it must not."""
         with self._in_flight_lock as in_flight:
-            is_halted = in_flight.phase is Phase.HALTED
+            is_halted = in_flight.phase is WorkerPhase.HALTED
             if self.work.taken or (is_halted and (waited_s >= _HALTED_WAIT_S or self._has_only_marker_to_delete())):
                 raise StoreUnavailable("the connection was given up")
             if in_flight.should_give_back(self.work):
@@ -104,12 +104,12 @@ class SlotPermit(Permit):
         guard.work_while_waiting = self._while_waiting
 
     def _may_wait_for_database(self, silent_s: float) -> bool:
-        is_halted = self._in_flight.phase is Phase.HALTED
+        is_halted = self._in_flight.phase is WorkerPhase.HALTED
         return not self.work.taken and silent_s < (_HALTED_WAIT_S if is_halted else self._config.silent_s)
 
     # The work
 
-    def set_work(self, work: Work) -> None:
+    def set_work(self, work: HandlerWorkItem) -> None:
         """Switches to a new work item, and carries over the session and server of the previous one. A call that has outlived
         its handler may still be using the runner's connection."""
         work.session, work.server, self.work = self.work.session, self.work.server, work
@@ -158,7 +158,7 @@ class SlotPermit(Permit):
     def void(self) -> str | None:
         return self.work.void
 
-    def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
+    def calling(self, effect: ExternalCallKey) -> AbstractContextManager[object]:
         """Returns a context manager that registers a running ``ctx.once`` call, so that the heartbeat renews its lease.
         ``contextmanager`` is not used, because it assigns to the traceback of the call's exception, which may be a frozen
         dataclass."""
@@ -167,18 +167,18 @@ class SlotPermit(Permit):
         ending.callback(self._call_under_lock, self.work.effects.discard, effect)
         return ending
 
-    def _call_under_lock(self, change: Callable[[EffectKey], None], effect: EffectKey) -> None:
+    def _call_under_lock(self, change: Callable[[ExternalCallKey], None], effect: ExternalCallKey) -> None:
         with self._lock:
             change(effect)
 
     # Crash suspects
 
-    def exclude(self, wanted: Exclusive) -> Turn:
+    def exclude(self, wanted: RequestExclusiveRun) -> ExclusiveRunAnswer:
         if self._config.consumer.built_in:
-            return Turn.SHARED
+            return ExclusiveRunAnswer.SHARED
         return self.isolation.request_exclusive_run(self, whole=wanted.whole)
 
-    def lapse_later(self, lapse: Lapse) -> None:
+    def lapse_later(self, lapse: ExpireExclusiveRun) -> None:
         self.isolation.schedule_lapse(self, self._shared, lapse)
 
     def share(self) -> None:

@@ -12,8 +12,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Event, get_ident
 
-from bothends.core.connection_loans import Loan
-from bothends.handling.transactions.commands import Abandoned
+from bothends.core.connection_loans import ConnectionLoan
+from bothends.handling.transactions.commands import ThreadAbandoned
 from bothends.handling.transactions.delivery import log_fields
 from bothends.stores.steps import drive
 from bothends.system import deadline
@@ -21,15 +21,15 @@ from bothends.system.thread_end import at_thread_end
 from bothends.telemetry import logs
 from bothends.worker.connection_borrower import connection_kind_of, first_need_of
 from bothends.worker.connection_lender import PooledConnection
-from bothends.worker.in_flight import InFlight, Phase
-from bothends.worker.late_threads import LateThreads
-from bothends.worker.shared_state import SharedState
-from bothends.worker.slot import Slot, Waits
-from bothends.worker.tasks import Tasks
-from bothends.worker.thread_pool import ThreadPool
-from bothends.worker.work import TimedOut
+from bothends.worker.in_flight import InFlightTracker, WorkerPhase
+from bothends.worker.late_threads import AbandonedThreadWatcher
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.slot import HandlerSlot, Waits
+from bothends.worker.tasks import AsyncioTaskLauncher
+from bothends.worker.thread_pool import HandlerThreadPool
+from bothends.worker.work import TimedOutWorkItem
 
-__all__ = ["Slots"]
+__all__ = ["HandlerSlotScheduler"]
 
 _CHECK_EVERY_S = 0.25
 """The maximum seconds between two timeout checks while work runs. A deadline that is further off than this when its run begins
@@ -37,16 +37,18 @@ is met exactly."""
 _log = logs.get("worker")
 
 
-class Slots:
+class HandlerSlotScheduler:
     """Starts a consumer's ready work items on slots, and replaces slots whose handler has timed out.
 
     For ``retire_process`` see ``AbandonedThreadWatcher``. ``wake_poller`` is called when ``InFlightTracker.needs_poll`` is set.
     The host's lock guards the private attributes.
     """
 
-    def __init__(self, shared: SharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]) -> None:
+    def __init__(
+        self, shared: WorkerSharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]
+    ) -> None:
         consumer = shared.config.consumer
-        self.late_threads = LateThreads(shared, retire_process)
+        self.late_threads = AbandonedThreadWatcher(shared, retire_process)
         self.have_ended = Event()
         """Set once the worker is stopping and no work item is running."""
         self._shared = shared
@@ -55,13 +57,15 @@ class Slots:
         self._wake_poller = wake_poller
         self._kind = connection_kind_of(consumer)
         self._first_need = None if shared.has_own_connection() else first_need_of(consumer)
-        self._tasks = Tasks(shared, self._finish, self._fail) if consumer.is_async else None
-        self._threads = ThreadPool(self._host.lock, keeps_threads=True) if shared.has_own_thread() else self._host.threads
-        self._slots: dict[int, Slot] = {}
-        self._running: set[Slot] = set()
-        self._request: Loan[PooledConnection] | None = None
+        self._tasks = AsyncioTaskLauncher(shared, self._finish, self._fail) if consumer.is_async else None
+        self._threads = (
+            HandlerThreadPool(self._host.lock, keeps_threads=True) if shared.has_own_thread() else self._host.threads
+        )
+        self._slots: dict[int, HandlerSlot] = {}
+        self._running: set[HandlerSlot] = set()
+        self._request: ConnectionLoan[PooledConnection] | None = None
         """The connection loan that was requested for the next work item."""
-        self._phase = Phase.RUNNING
+        self._phase = WorkerPhase.RUNNING
 
     def start(self, connections: int | None) -> None:
         """Registers the consumer with the host's connection pool, thread pool and clock thread, and begins to start work.
@@ -79,7 +83,7 @@ class Slots:
             # Open one connection ahead, so that the first message need not wait for it. Only the first consumer that needs this
             # kind of connection does so.
             if consumer.topics and config.store.dialect.has_server and is_first:
-                self._start(slot := Slot(self._shared, -1), slot.connect(), self._host.threads)
+                self._start(slot := HandlerSlot(self._shared, -1), slot.connect(), self._host.threads)
 
     def halt(self) -> None:
         """Takes the work items away from all handlers that are still running, so that they are rolled back."""
@@ -112,13 +116,13 @@ class Slots:
             self._host.clock_thread.check_by(
                 min((now_s := time.monotonic()) + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s))
             )
-        elif in_flight.phase is not Phase.RUNNING:
+        elif in_flight.phase is not WorkerPhase.RUNNING:
             self.have_ended.set()
         if in_flight.needs_poll:
             self._host.lock.afterwards.append(self._wake_poller)
         in_flight.has_news = in_flight.needs_poll = False
 
-    def _start_ready_work(self, in_flight: InFlight) -> None:
+    def _start_ready_work(self, in_flight: InFlightTracker) -> None:
         lender = self._host.lender
         while (index := in_flight.next_slot()) is not None:
             if self._request is None and self._first_need is not None:
@@ -128,7 +132,7 @@ class Slots:
             if self._request is not None and lender.is_waiting(self._request, self._react_to_news):
                 return
             if (slot := self._slots.get(index)) is None:
-                slot = self._slots[index] = Slot(self._shared, index)
+                slot = self._slots[index] = HandlerSlot(self._shared, index)
             if (work := in_flight.hand_out(index, slot.batch_size, time.monotonic())) is None:
                 break
             slot.borrower.spare_loan, self._request = self._request, None
@@ -138,14 +142,14 @@ class Slots:
             lender.end(self._request)
             self._request = None
 
-    def _start(self, slot: Slot, steps: Waits[None], pool: ThreadPool | None = None) -> None:
+    def _start(self, slot: HandlerSlot, steps: Waits[None], pool: HandlerThreadPool | None = None) -> None:
         self._running.add(slot)
         if self._tasks is None:
             (pool or self._threads).submit(partial(self._run_on_thread, slot, steps), partial(self._fail, slot))
         else:
             self._tasks.start(slot, steps)
 
-    def _finish(self, slot: Slot) -> None:
+    def _finish(self, slot: HandlerSlot) -> None:
         self._running.discard(slot)
         slot.borrower.end_spare_loan()
         try:
@@ -154,21 +158,21 @@ class Slots:
             self._shared.fail(error)
         self._react_to_news()
 
-    def _take_over(self, late: Sequence[TimedOut]) -> None:
+    def _take_over(self, late: Sequence[TimedOutWorkItem]) -> None:
         """Gives each timed-out work item to a new slot, which gets a thread without waiting for a connection."""
         for timed_out in late:
             old = self._slots[index := timed_out.work.thread]
             self._running.remove(old)
             thread = self.late_threads.add(old, old.thread_id, old.permit.work.effects, timed_out)
             self._host.lock.afterwards.append(old.abandon)
-            slot = self._slots[index] = Slot(self._shared, index)
+            slot = self._slots[index] = HandlerSlot(self._shared, index)
             steps = slot.take_over_timed_out_work(timed_out, thread)
-            is_halt = self._in_flight.phase is Phase.HALTED
+            is_halt = self._in_flight.phase is WorkerPhase.HALTED
             self._start(slot, steps if is_halt else self._log_timeout_before(steps, timed_out, len(self.late_threads.by_slot)))
 
     # Without the lock
 
-    def _run_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None] | None:
+    def _run_on_thread(self, slot: HandlerSlot, steps: Waits[None]) -> Callable[[], None] | None:
         began_s = time.thread_time()
         # This thread owns the slot's connection, and a SQLite connection must be closed by its own thread.
         if slot.thread_id != get_ident() and self._shared.has_own_connection():
@@ -186,8 +190,8 @@ class Slots:
         slot.cpu_s = time.thread_time() - began_s
         return partial(self._finish, slot)
 
-    def _fail(self, slot: Slot, error: BaseException) -> None:
-        if isinstance(error, Abandoned):
+    def _fail(self, slot: HandlerSlot, error: BaseException) -> None:
+        if isinstance(error, ThreadAbandoned):
             _log.debug("abandoned_handler_returned", consumer=self._shared.group)
         else:
             self._shared.fail(error)
@@ -214,7 +218,7 @@ class Slots:
         except Exception as error:
             self._shared.fail(error)
 
-    def _log_timeout_before(self, steps: Waits[None], late: TimedOut, abandoned: int) -> Waits[None]:
+    def _log_timeout_before(self, steps: Waits[None], late: TimedOutWorkItem, abandoned: int) -> Waits[None]:
         """Logs a handler's timeout, and then continues with ``steps``. This happens on the new thread, because a log handler
         may block, and the clock thread serves all consumers."""
         timeout_s = self._shared.config.timeout_of(late.culprits[0].handler)

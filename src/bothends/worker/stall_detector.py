@@ -16,9 +16,9 @@ from bothends.stores.consumer_history import clear_starts
 from bothends.stores.consumers import STALLED_S, seen
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import outages
-from bothends.worker.shared_state import SharedState
+from bothends.worker.shared_state import WorkerSharedState
 
 __all__ = ["StallDetector", "note_start"]
 
@@ -50,7 +50,7 @@ def note_start(store: Store, consumer: int, name: str, database: DatabaseId, *, 
         yield from warnings.note(
             store.admin,
             name,
-            Trouble(
+            HealthProblem(
                 "group_used_from_another_address",
                 f"its database was at {before.removeprefix(id_prefix)}, and is at {database.name}",
                 "if these are two servers, one a snapshot of the other, run `bothends consumers detach` on the copy",
@@ -64,7 +64,7 @@ class StallDetector:
     """Detects that a worker makes no progress or cannot use a server, and stores that problem for ``health``. Only the
     maintenance thread may use this, except where a method says otherwise."""
 
-    def __init__(self, shared: SharedState) -> None:
+    def __init__(self, shared: WorkerSharedState) -> None:
         self._shared = shared
         self._texts = shared.config.store.admin
         self._reporter = uuid.uuid4().hex
@@ -72,12 +72,12 @@ class StallDetector:
         """The name under which the maintenance thread reports outages."""
         self._progress_at = time.monotonic()
         self._first_progress_at = math.inf
-        self._stored_trouble: Trouble | None = None
+        self._stored_trouble: HealthProblem | None = None
         self._renew_at = 0.0
         self._stops_cleared = self._has_worker_failed = False
         self.reads_queues = False
         """Whether the worker reads from queues. Set by the poll thread before it reports any progress."""
-        self._old_backlog_trouble: Trouble | None = None
+        self._old_backlog_trouble: HealthProblem | None = None
         """The problem to report while a queue's backlog is too old. Set and cleared by the poll thread."""
         self._has_used_bands = False
         self._bands_noted_at = -math.inf
@@ -147,7 +147,7 @@ class StallDetector:
     def _warn_earlier_releases_of_bands(self) -> Steps[None]:
         if self._has_used_bands and time.monotonic() >= self._bands_noted_at + _BANDS_RENEW_S:
             high, _, low = self._shared.config.consumer.bands
-            warning = Trouble(
+            warning = HealthProblem(
                 warnings.FOR_EARLIER_RELEASES,
                 f"calls with a priority may wait in {high} and {low}, which only workers of a later release read",
                 "after a rollback, run a worker of that release until its `bothends status` shows no lag",
@@ -167,21 +167,21 @@ class StallDetector:
                 yield from clear_starts(self._texts, self._shared.config.number)
             self._stops_cleared = True
 
-    def _find_current_trouble(self) -> Trouble | None:
+    def _find_current_trouble(self) -> HealthProblem | None:
         config = self._shared.config
         if (
             outage := outages.lasting({self._shared.group, config.group}, _OUTAGE_S) or self._find_lasting_failure()
         ) is not None:
             url, error = outage
-            return Trouble(
+            return HealthProblem(
                 "worker_cut_off",
-                f"a worker cannot use {mask(url)}: {troubles.told(error)}",
+                f"a worker cannot use {mask(url)}: {troubles.safe_error_text(error)}",
                 "see `refused` or `outage_lasts` in its log, and check the URL, the rights and the network of that process",
             )
         still_s = time.monotonic() - self._progress_at
         if still_s <= STALLED_S + config.consumer.timeout_s:
             return self._old_backlog_trouble
-        return Trouble(
+        return HealthProblem(
             "stalled",
             f"a worker is alive, but for {still_s:.0f} s it has neither finished a message nor found nothing to do",
             "see in the database whether it waits for a lock, in its log whether it reaches the broker, and in "

@@ -7,24 +7,24 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from bothends.handling.transactions.commands import Lapse, Turn
+from bothends.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun
 
-__all__ = ["EXCLUSIVE_S", "PROCESS", "ScheduledLapse", "SuspectIsolation"]
+__all__ = ["EXCLUSIVE_S", "PROCESS", "ScheduledIsolationEnd", "CrashSuspectIsolation"]
 
 EXCLUSIVE_S = 3.0
 """Seconds for which a crash suspect waits for other runs to end, and for which it then blocks new runs."""
 
 
-class ScheduledLapse(NamedTuple):
+class ScheduledIsolationEnd(NamedTuple):
     """Says that a crash suspect's run stops being exclusive at ``at_s`` (monotonic seconds). ``worker`` must update the run's
     start marker first."""
 
     worker: object
-    lapse: Lapse
+    lapse: ExpireExclusiveRun
     at_s: float
 
 
-class SuspectIsolation:
+class CrashSuspectIsolation:
     """A non-blocking readers-writer lock for handler runs: allows many shared runs at a time, or one exclusive run of a crash
     suspect. A *runner* is any object that identifies a slot of a worker.
 
@@ -42,7 +42,7 @@ class SuspectIsolation:
         self._waiting_suspects: set[object] = set()
         """Runners that wait to be exclusive."""
         self._exclusive_runner: object | None = None
-        self._scheduled_lapse: ScheduledLapse | None = None
+        self._scheduled_lapse: ScheduledIsolationEnd | None = None
 
     def begin_shared_run(self, runner: object, wake: Callable[[], object]) -> bool:
         """Tries to begin a shared run, and returns whether it did. If not, the runner must ask again or call ``end_run``.
@@ -55,23 +55,23 @@ class SuspectIsolation:
                 self._waiting_runners[runner] = wake
             return runner in self._shared_runs
 
-    def request_exclusive_run(self, runner: object, *, whole: bool) -> Turn:
+    def request_exclusive_run(self, runner: object, *, whole: bool) -> ExclusiveRunAnswer:
         """Tries to turn the runner's shared run into the exclusive one. After WAIT the runner must ask again or call
         ``end_run``. Unless ``whole`` is set, the answer is SHARED if another run has lasted for ``EXCLUSIVE_S``."""
         with self._lock:
             self._shared_runs.pop(runner, None)
             self._waiting_suspects.add(runner)
             if self._exclusive_runner is not None:
-                return Turn.WAIT
+                return ExclusiveRunAnswer.WAIT
             if not self._shared_runs:
                 self._waiting_suspects.remove(runner)
                 self._exclusive_runner = runner
-                return Turn.EXCLUSIVE
+                return ExclusiveRunAnswer.EXCLUSIVE
             if whole or time.monotonic() - min(self._shared_runs.values()) < EXCLUSIVE_S:
-                return Turn.WAIT
+                return ExclusiveRunAnswer.WAIT
             self._waiting_suspects.remove(runner)
             self._admit_waiting_runners(runner)
-            return Turn.SHARED
+            return ExclusiveRunAnswer.SHARED
 
     def make_run_shared(self, runner: object) -> None:
         """Turns the exclusive run into a shared one, if it is this runner's."""
@@ -90,18 +90,18 @@ class SuspectIsolation:
             ):
                 self._admit_waiting_runners()
 
-    def schedule_lapse(self, runner: object, worker: object, lapse: Lapse) -> None:
+    def schedule_lapse(self, runner: object, worker: object, lapse: ExpireExclusiveRun) -> None:
         with self._lock:
             if self._exclusive_runner is runner:
-                self._scheduled_lapse = ScheduledLapse(worker, lapse, time.monotonic() + EXCLUSIVE_S)
+                self._scheduled_lapse = ScheduledIsolationEnd(worker, lapse, time.monotonic() + EXCLUSIVE_S)
 
-    def find_due_lapse(self, worker: object) -> ScheduledLapse | None:
+    def find_due_lapse(self, worker: object) -> ScheduledIsolationEnd | None:
         """Returns the scheduled end of the exclusive run if it belongs to this worker and is due, and otherwise None."""
         with self._lock:
             lapsing = self._scheduled_lapse
         return lapsing if lapsing is not None and lapsing.worker is worker and lapsing.at_s <= time.monotonic() else None
 
-    def apply_lapse(self, lapsing: ScheduledLapse) -> None:
+    def apply_lapse(self, lapsing: ScheduledIsolationEnd) -> None:
         """Turns the exclusive run into a shared one, unless it has already ended. The run then counts as too old for other
         suspects to wait for."""
         with self._lock:
@@ -118,5 +118,5 @@ class SuspectIsolation:
         self._waiting_runners.clear()
 
 
-PROCESS = SuspectIsolation()
+PROCESS = CrashSuspectIsolation()
 """Shared by all services and consumers of this process, since a crash ends them all."""

@@ -15,50 +15,55 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import cast
 
-from bothends.handling.running.async_runner import AsyncRunner
+from bothends.handling.running.async_runner import AsyncHandlerRunner
 from bothends.handling.transactions.commands import Commands, Released
 from bothends.worker.connection_borrower import call_on_loop
-from bothends.worker.in_flight import InFlight
-from bothends.worker.shared_state import SharedState
-from bothends.worker.slot import Slot, Wait, Waits
+from bothends.worker.in_flight import InFlightTracker
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.slot import HandlerSlot, SlotSleepRequest, Waits
 
-__all__ = ["Tasks"]
+__all__ = ["AsyncioTaskLauncher"]
 
 
-class Tasks:
+class AsyncioTaskLauncher:
     """Runs the work items of a consumer with coroutine handlers as asyncio tasks, and their blocking steps on a pool thread.
     ``finish`` ends a slot's work item under the host's lock. ``fail`` ends it with an error, without the lock."""
 
     def __init__(
-        self, shared: SharedState, finish: Callable[[Slot], None], fail: Callable[[Slot, BaseException], None]
+        self,
+        shared: WorkerSharedState,
+        finish: Callable[[HandlerSlot], None],
+        fail: Callable[[HandlerSlot, BaseException], None],
     ) -> None:
         assert shared.loop is not None
         self._loop = shared.loop
         self._host = shared.host
         self._finish = finish
         self._fail = fail
-        self._queue: deque[tuple[Slot, Waits[None]]] = deque()
+        self._queue: deque[tuple[HandlerSlot, Waits[None]]] = deque()
         """The work items that need a thread. Only the first one has a thread. Guarded by the host's lock."""
-        self._tasks: dict[Slot, asyncio.Task[None]] = {}
+        self._tasks: dict[HandlerSlot, asyncio.Task[None]] = {}
         """Strong references to the running asyncio tasks, because the loop keeps only weak ones."""
 
-    def start(self, slot: Slot, steps: Waits[None]) -> None:
+    def start(self, slot: HandlerSlot, steps: Waits[None]) -> None:
         """Executes a slot's next step on a pool thread, and then continues in an asyncio task. Like
         ``cancel_those_that_cannot_commit``, this must be called under the host's lock."""
         self._queue.append((slot, steps))
         if len(self._queue) == 1:
             self._submit_first()
 
-    def cancel_those_that_cannot_commit(self, slots: Iterable[Slot], in_flight: InFlight) -> None:
+    def cancel_those_that_cannot_commit(self, slots: Iterable[HandlerSlot], in_flight: InFlightTracker) -> None:
         for slot in slots:
             if in_flight.must_cancel(slot.permit.work):
-                self._host.lock.afterwards.append(partial(call_on_loop, self._loop, cast(AsyncRunner, slot.runner).cancel))
+                self._host.lock.afterwards.append(
+                    partial(call_on_loop, self._loop, cast(AsyncHandlerRunner, slot.runner).cancel)
+                )
 
     def _submit_first(self) -> None:
         slot, steps = self._queue[0]
         self._host.threads.submit(partial(self._step_on_thread, slot, steps), partial(self._fail, slot))
 
-    def _step_on_thread(self, slot: Slot, steps: Waits[None]) -> Callable[[], None]:
+    def _step_on_thread(self, slot: HandlerSlot, steps: Waits[None]) -> Callable[[], None]:
         began_s = time.thread_time()
         has_ended = False
         try:
@@ -77,13 +82,13 @@ class Tasks:
         if has_ended:
             self._finish(slot)
 
-    def _create_task(self, slot: Slot, steps: Waits[None], wanted: Commands[None] | Wait) -> None:
+    def _create_task(self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | SlotSleepRequest) -> None:
         self._tasks[slot] = self._loop.create_task(self._run(slot, steps, wanted))
 
-    async def _run(self, slot: Slot, steps: Waits[None], wanted: Commands[None] | Wait | None) -> None:
-        runner = cast(AsyncRunner, slot.runner)
+    async def _run(self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | SlotSleepRequest | None) -> None:
+        runner = cast(AsyncHandlerRunner, slot.runner)
         try:
-            while wanted is not None and not isinstance(wanted, Wait):
+            while wanted is not None and not isinstance(wanted, SlotSleepRequest):
                 wanted = await _execute(runner, steps, wanted)
             slot.cpu_s, runner.cpu_s = slot.cpu_s + runner.cpu_s, 0.0
             if wanted is not None:
@@ -102,7 +107,9 @@ class Tasks:
                 self.start(slot, steps)
 
 
-async def _execute(runner: AsyncRunner, steps: Waits[None], commands: Commands[None]) -> Commands[None] | Wait | None:
+async def _execute(
+    runner: AsyncHandlerRunner, steps: Waits[None], commands: Commands[None]
+) -> Commands[None] | SlotSleepRequest | None:
     """Executes the commands, and passes any error back into ``steps``. Returns what the slot yields next, or None if its work
     item is finished."""
     try:

@@ -16,9 +16,9 @@ from typing import TypeAlias
 
 from bothends.core.thread_context import empty_context
 from bothends.system.thread_end import end_thread
-from bothends.worker.in_flight_lock import HostLock
+from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["IDLE_S", "Job", "ThreadPool"]
+__all__ = ["IDLE_S", "Job", "HandlerThreadPool"]
 
 IDLE_S = 30.0
 """Seconds without work after which a thread ends."""
@@ -30,7 +30,7 @@ so that the same thread gets the work that this step makes ready. A job that ret
 raise."""
 
 
-class _Thread:
+class _PoolThreadState:
     """The state of one pool thread: its current job, and the event that wakes it."""
 
     def __init__(self, job: Job) -> None:
@@ -38,15 +38,15 @@ class _Thread:
         self.woken = threading.Event()
 
 
-class ThreadPool:
+class HandlerThreadPool:
     """An unbounded pool of threads that run handlers. All methods must be called under the host's lock. With ``keeps_threads``,
     idle threads do not time out as long as a worker is registered."""
 
-    def __init__(self, lock: HostLock, *, keeps_threads: bool = False) -> None:
+    def __init__(self, lock: WorkerHostLock, *, keeps_threads: bool = False) -> None:
         self._lock = lock
         self._keeps_threads = keeps_threads
         self._worker_count = 0
-        self._idle: list[_Thread] = []
+        self._idle: list[_PoolThreadState] = []
         """The idle threads. The last one gets the next job, so that the others can time out."""
         self._context = copy_context()
         """The context that new threads inherit, such as Sentry's scopes. It must not be the context of the handler run that
@@ -70,13 +70,13 @@ class ThreadPool:
 
     def _start_thread(self, job: Job, on_failure: Callable[[RuntimeError], None]) -> None:
         name = f"bothends-thread-{next(_numbers)}"
-        thread = threading.Thread(target=self._run, args=(_Thread(job),), name=name, daemon=True, **empty_context())
+        thread = threading.Thread(target=self._run, args=(_PoolThreadState(job),), name=name, daemon=True, **empty_context())
         try:
             self._context.copy().run(thread.start)
         except RuntimeError as error:
             on_failure(error)
 
-    def _run(self, thread: _Thread) -> None:
+    def _run(self, thread: _PoolThreadState) -> None:
         try:
             while thread.job is not None and (last_step := thread.job()) is not None:
                 with self._lock:

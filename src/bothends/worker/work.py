@@ -10,22 +10,22 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from bothends.brokers.contract import Partition
-from bothends.handling.transactions.batch import Batch
+from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.message import Record
 from bothends.stores.common.sessions import Session
-from bothends.stores.inbox_types import Lease
-from bothends.stores.rows import EffectKey
+from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.stores.rows import ExternalCallKey
 
-__all__ = ["DispatchKey", "Item", "Stall", "TimedOut", "Work"]
+__all__ = ["DispatchKey", "InFlightRecord", "WorkStall", "TimedOutWorkItem", "HandlerWorkItem"]
 
 DispatchKey = tuple[str, bytes]
 """(topic, key). Messages of a partition that have the same value must run in order."""
 
 
-class Item(Struct, frozen=True, eq=False):
+class InFlightRecord(Struct, frozen=True, eq=False):
     """A fetched record that is not finished yet. ``assignment`` numbers the partition assignment under which it was fetched."""
 
     record: Record
@@ -36,7 +36,7 @@ class Item(Struct, frozen=True, eq=False):
     size: int
 
 
-class Stall(NamedTuple):
+class WorkStall(NamedTuple):
     """Says since when (monotonic seconds) a work item has been failing without using a retry, and with which error last."""
 
     since_s: float
@@ -44,16 +44,16 @@ class Stall(NamedTuple):
 
 
 @dataclass(eq=False, slots=True)
-class Work:
+class HandlerWorkItem:
     """The unit of work that one thread handles: a batch of records, or one leased key to retry. The host's lock guards all
     fields except ``transaction``."""
 
     thread: int
-    items: Sequence[Item] = ()
-    lease: Lease | None = None
+    items: Sequence[InFlightRecord] = ()
+    lease: BlockedKeyLease | None = None
     assignments: frozenset[tuple[Partition, int]] = frozenset()
     """The partitions of ``items``, with their assignments."""
-    transaction: Batch | KeyRetry | None = None
+    transaction: NewMessageBatch | ParkedKeyRetry | None = None
     """The object that handles the messages. The thread sets it before it runs anything, and only the thread that owns the work
     item may change that object."""
     culprits: Sequence[Delivery] = ()
@@ -68,9 +68,9 @@ class Work:
     """The database server that the work item's latest connection reached."""
     waits_since_s: float | None = None
     """Set while the work item waits for a connection. That time does not count towards its timeout or its duration."""
-    effects: set[EffectKey] = field(default_factory=set)
+    effects: set[ExternalCallKey] = field(default_factory=set)
     """The calls of ``ctx.once`` that run now."""
-    stall: Stall | None = None
+    stall: WorkStall | None = None
     names: Sequence[Name] = ()
     """The (source, id) of each item, if the inbox can recognise copies of all of them. Only then may a run commit after its
     partition was revoked."""
@@ -84,10 +84,10 @@ class Work:
     without the lock."""
 
 
-class TimedOut(NamedTuple):
+class TimedOutWorkItem(NamedTuple):
     """A timed-out work item that a new thread must take over. ``culprits`` are the messages that were running on the old
     thread, and ``session`` identifies that thread's connection."""
 
-    work: Work
+    work: HandlerWorkItem
     culprits: Sequence[Delivery]
     session: Session | None

@@ -26,7 +26,7 @@ from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.time_limit import stopping_when
-from bothends.core.capacity import Room
+from bothends.core.capacity import ParkingCapacity
 from bothends.core.connection_loans import THREADS
 from bothends.core.stop_times import rollback_s
 from bothends.core.thread_context import Suspension
@@ -39,34 +39,34 @@ from bothends.handling.transactions.delivery import read_envelope
 from bothends.handling.transactions.limit_gate import limit_gates
 from bothends.handling.transactions.writer_schemas import without_schema
 from bothends.message import Record
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
-from bothends.stores.refusals import Refusals
+from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.rows import queue_key
 from bothends.stores.troubles import note_stop
 from bothends.system.processes import this_process
 from bothends.telemetry import logs, outages
 from bothends.versions import chain
 from bothends.worker.hooks import MakeUpgrade
-from bothends.worker.host import Host
-from bothends.worker.in_flight import InFlight, Phase
+from bothends.worker.host import WorkerHost
+from bothends.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.worker.in_flight_lock import InFlightLock
-from bothends.worker.load_reporter import LoadReporter
-from bothends.worker.maintenance import Maintenance
+from bothends.worker.load_reporter import WorkerLoadReporter
+from bothends.worker.maintenance import ConsumerMaintenance
 from bothends.worker.queue_prefetch import SOON_S
-from bothends.worker.registration import Registration, check_configuration, claim_group, register
-from bothends.worker.shared_state import SharedState
-from bothends.worker.slots import Slots
-from bothends.worker.suspect_isolation import PROCESS, SuspectIsolation
+from bothends.worker.registration import ConsumerRegistration, check_configuration, claim_group, register
+from bothends.worker.shared_state import WorkerSharedState
+from bothends.worker.slots import HandlerSlotScheduler
+from bothends.worker.suspect_isolation import PROCESS, CrashSuspectIsolation
 from bothends.worker.work import DispatchKey
 
 __all__ = ["Worker"]
 
 T = TypeVar("T")
 
-ROOM = Room()
+DEFAULT_PARKING_LIMIT = ParkingCapacity()
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
 """Error reasons that are attributed to a topic, but also occur while one node of the broker restarts."""
 REVOKE_S = 2.0
@@ -102,19 +102,19 @@ class Worker:
     idle_loop_count = 0
     """A counter that grows while this worker is reading and finds nothing to do. The verifier reads it, and
     ``active_registration`` too."""
-    active_registration: Registration | None = None
+    active_registration: ConsumerRegistration | None = None
     """The consumer's registration. Set once the worker has joined its group."""
     has_handed_over = False
     """Whether the worker is stopping, and another process may already join the group under its name."""
     needs_poll = False
     """Whether the worker must poll again without waiting."""
     on_wake: Callable[[], None] | None = None
-    _registration: Registration
+    _registration: ConsumerRegistration
     """Set in ``_start_threads``, like the next four attributes."""
-    _shared: SharedState
-    _maintenance: Maintenance
-    _slots: Slots
-    _load_reporter: LoadReporter
+    _shared: WorkerSharedState
+    _maintenance: ConsumerMaintenance
+    _slots: HandlerSlotScheduler
+    _load_reporter: WorkerLoadReporter
 
     def __init__(
         self,
@@ -128,17 +128,17 @@ class Worker:
         loop: asyncio.AbstractEventLoop | None = None,
         resources: object = None,
         observe: Callable[[object], None] | None = None,
-        isolation: SuspectIsolation = PROCESS,
+        isolation: CrashSuspectIsolation = PROCESS,
         retire_process: Callable[[], bool] | None = None,
         by_message: bool = False,
         adopt: bool = False,
-        room: Room = ROOM,
+        room: ParkingCapacity = DEFAULT_PARKING_LIMIT,
         transaction_s: float = 0.05,
         connections: int | None = None,
         registry_url: str | None = None,
         services: Sequence[str] | None = None,
         timed: Callable[[str, float, bool, str | None], None] | None = None,
-        host: Host | None = None,
+        host: WorkerHost | None = None,
         succeeds: bool = False,
         upgrade: MakeUpgrade | None = None,
     ) -> None:
@@ -147,7 +147,7 @@ class Worker:
         self.consumer = consumer
         self.store = store
         self.broker = broker
-        self.host = host or Host(store)
+        self.host = host or WorkerHost(store)
         self.host.register_lease(lease_s)
         self.group = prefix + consumer.name
         self._prefix = prefix
@@ -280,7 +280,7 @@ class Worker:
     def _retry_until_servers_answer(self, action: Callable[[], T], *used: str) -> T | None:
         """Calls ``action`` until the database and the broker are available for it, and returns its result. Returns None if the
         worker stops first. On success, records that any outage of the URLs in ``used`` is over."""
-        refusals = Refusals(self.store, self.group, self.group, "the start of a worker", self.host.connect)
+        refusals = PermanentErrorReporter(self.store, self.group, self.group, "the start of a worker", self.host.connect)
         while self._count_loop_and_continue():
             try:
                 result = action()
@@ -295,13 +295,13 @@ class Worker:
                 if not broker_away and not isinstance(error, StoreUnavailable) and fault_of(error) is None:
                     raise
                 # A database error may only mean that the tables are missing or of another release. Waiting would not fix that.
-                if misfit := schema.misfit(self.store, error, self.host.connect):
+                if misfit := schema.schema_mismatch_error(self.store, error, self.host.connect):
                     raise misfit from error
                 refusals.failed(self.broker.url if broker_away else self.store.url, error)
                 self._stop.wait(_START_AGAIN_S)
         return None
 
-    def _start_threads(self, registration: Registration) -> None:
+    def _start_threads(self, registration: ConsumerRegistration) -> None:
         row = registration.row
         inherited = registration.inherited
         clock = self.host.clock
@@ -325,16 +325,16 @@ class Worker:
             on_queues=not self.broker.features.positions,
             recovered=registration.recovered,
             former_types=registration.former_types,
-            gates=limit_gates(self.consumer, lambda: self._in_flight.phase is not Phase.RUNNING),
+            gates=limit_gates(self.consumer, lambda: self._in_flight.phase is not WorkerPhase.RUNNING),
         )
         check_middleware(config)
         self._registration = registration
-        self._shared = SharedState(
+        self._shared = WorkerSharedState(
             config, self.group, self.in_flight_lock, self._isolation, self._loop, self._resources, self._observe, self.host
         )
-        self._slots = Slots(self._shared, self._retire_process, self.request_poll)
-        self._load_reporter = LoadReporter(self._shared)
-        self._maintenance = Maintenance(self._shared, self._parking_limit)
+        self._slots = HandlerSlotScheduler(self._shared, self._retire_process, self.request_poll)
+        self._load_reporter = WorkerLoadReporter(self._shared)
+        self._maintenance = ConsumerMaintenance(self._shared, self._parking_limit)
         with self.in_flight_lock as in_flight:
             in_flight.pause("operator", row.paused)
         self.host.add_worker(self._maintenance)
@@ -570,7 +570,7 @@ class Worker:
 
     def _has_records_in_flight(self, partitions: set[Partition] | None = None) -> bool:
         with self.in_flight_lock as in_flight:
-            return in_flight.phase is not Phase.HALTED and in_flight.has_records(partitions)
+            return in_flight.phase is not WorkerPhase.HALTED and in_flight.has_records(partitions)
 
     # Stopping
 
@@ -678,15 +678,17 @@ class Worker:
             subscription.close()
 
 
-def _make_registry(consumer: Consumer, url: str | None) -> Registry | None:
+def _make_registry(consumer: Consumer, url: str | None) -> ConfluentRegistryClient | None:
     """Returns a schema registry if the consumer's events need one, or can use the one at ``url``."""
     codecs = {event.codec for handler in consumer.handlers.values() for event in chain(handler.event, "up")} - {None}
-    return Registry(url) if "avro" in codecs or (codecs and url) else None
+    return ConfluentRegistryClient(url) if "avro" in codecs or (codecs and url) else None
 
 
-def _make_in_flight(consumer: Consumer, broker: Broker, slots: int, transaction_s: float, reads_queues: bool) -> InFlight:
+def _make_in_flight(
+    consumer: Consumer, broker: Broker, slots: int, transaction_s: float, reads_queues: bool
+) -> InFlightTracker:
     stores_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
-    return InFlight(
+    return InFlightTracker(
         slots,
         consumer.batch_max,
         acknowledged_first=consumer.at_most_once,

@@ -12,7 +12,7 @@ from typing import Any
 import psycopg
 
 from bothends import Service
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 
 __all__ = ["ERRORS", "Plant", "connect", "savepoint", "say", "script"]
 
@@ -51,7 +51,7 @@ class Plant:
     make: Callable[[bool], Service]
     start: Callable[[Any], Sequence[object] | None]
     events: Sequence[object]
-    causes: tuple[Cause, ...]
+    causes: tuple[FindingCause, ...]
     """What may be said to be behind it."""
     own_connections: bool = False
     """Whether the handler opens connections of its own, so that the database has to be a file."""

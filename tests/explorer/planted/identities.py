@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from bothends import Context, Service
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import Plant, say, script
 from tests.explorer.planted.events import ONE, TWO, Paid
 
@@ -51,21 +51,23 @@ def varies_harmlessly(wrong: bool) -> Service:
 
 
 PLANTS = (
-    Plant("an id made anew", _booking("new-id", lambda: str(uuid.uuid4())), start, (ONE,), (Cause.NEW_IDENTITY,)),
-    Plant("a time as identity", _booking("new-time", lambda: f"{time.time():.0f}"), start, (ONE,), (Cause.NEW_IDENTITY,)),
+    Plant("an id made anew", _booking("new-id", lambda: str(uuid.uuid4())), start, (ONE,), (FindingCause.NEW_IDENTITY,)),
+    Plant(
+        "a time as identity", _booking("new-time", lambda: f"{time.time():.0f}"), start, (ONE,), (FindingCause.NEW_IDENTITY,)
+    ),
     Plant(
         "a clock time as identity",
         _booking("new-datetime", lambda: datetime.now().strftime("%Y%m%d%H%M%S")),
         start,
         (ONE,),
-        (Cause.NEW_IDENTITY,),
+        (FindingCause.NEW_IDENTITY,),
     ),
     Plant(
         "a random number as identity",
         _booking("new-random", lambda: str(random.randint(0, 10**9))),
         start,
         (ONE,),
-        (Cause.NEW_IDENTITY,),
+        (FindingCause.NEW_IDENTITY,),
     ),
-    Plant("values that vary", varies_harmlessly, start, (ONE, TWO), (Cause.NEW_IDENTITY, Cause.NO_MARK)),
+    Plant("values that vary", varies_harmlessly, start, (ONE, TWO), (FindingCause.NEW_IDENTITY, FindingCause.NO_MARK)),
 )

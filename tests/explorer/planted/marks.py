@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from bothends import Context, Service
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import Plant, connect, say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 
@@ -150,11 +150,11 @@ def commits(wrong: bool) -> Service:
 
 
 PLANTS = (
-    Plant("deduplication in memory", remembers, start, (ONE,), (Cause.MEMORY,)),
-    Plant("deduplication in a set made inside the handler", forgets, start, (ONE,), (Cause.NO_MARK,)),
-    Plant("state in a global", counts_in_memory, start, (ONE, TWO), (Cause.MEMORY,)),
-    Plant("the mark in another transaction", marks_elsewhere, start, (ONE,), (Cause.OTHER_TRANSACTION,), True),
-    Plant("the effect in another transaction", takes_elsewhere, start, (ONE,), (Cause.OTHER_TRANSACTION,), True),
-    Plant("a commit inside the handler", commits, start, (ONE,), (Cause.ENDED_TRANSACTION,)),
-    Plant("numbers from a generator", numbers_in_memory, start, (ONE, TWO), (Cause.MEMORY,)),
+    Plant("deduplication in memory", remembers, start, (ONE,), (FindingCause.MEMORY,)),
+    Plant("deduplication in a set made inside the handler", forgets, start, (ONE,), (FindingCause.NO_MARK,)),
+    Plant("state in a global", counts_in_memory, start, (ONE, TWO), (FindingCause.MEMORY,)),
+    Plant("the mark in another transaction", marks_elsewhere, start, (ONE,), (FindingCause.OTHER_TRANSACTION,), True),
+    Plant("the effect in another transaction", takes_elsewhere, start, (ONE,), (FindingCause.OTHER_TRANSACTION,), True),
+    Plant("a commit inside the handler", commits, start, (ONE,), (FindingCause.ENDED_TRANSACTION,)),
+    Plant("numbers from a generator", numbers_in_memory, start, (ONE, TWO), (FindingCause.MEMORY,)),
 )

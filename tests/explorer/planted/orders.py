@@ -3,7 +3,7 @@
 from typing import Any
 
 from bothends import Context, Service
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import Plant, say, script
 from tests.explorer.planted.events import ONE, STOCK, Cancelled, Paid, Priced
 
@@ -66,12 +66,12 @@ def prices_go_back(wrong: bool) -> Service:
 
 
 PLANTS = (
-    Plant("a cancellation that comes first", cancels_late, start_orders, (ONE, Cancelled("1001")), (Cause.ORDER,)),
+    Plant("a cancellation that comes first", cancels_late, start_orders, (ONE, Cancelled("1001")), (FindingCause.ORDER,)),
     Plant(
         "an old version that overwrites a newer one",
         prices_go_back,
         start_prices,
         (Priced("brie", 450, 1), Priced("brie", 480, 2)),
-        (Cause.STALE,),
+        (FindingCause.STALE,),
     ),
 )

@@ -5,7 +5,7 @@ from typing import Any
 
 from bothends import Context, Service
 from bothends.explorer import recorded
-from bothends.explorer.findings.causes import Cause
+from bothends.explorer.findings.causes import FindingCause
 from tests.explorer.planted import ERRORS, Plant, savepoint, say, script
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid, StockMoved
 
@@ -168,11 +168,11 @@ def produces_before_the_commit(wrong: bool) -> Service:
 
 
 PLANTS = (
-    Plant("an outside call without a key", charges_without_key, start, (ONE,), (Cause.CALL_WITHOUT_KEY,)),
-    Plant("a key that changes", charges_with_a_new_key, start, (ONE,), (Cause.CALL_WITH_NEW_KEY,)),
-    Plant("a call beside the one that is held", holds_what_is_unknown, start, (ONE,), (Cause.CALL_WITHOUT_KEY,)),
-    Plant("a swallowed call", swallows_the_call, start, (ONE, TWO), (Cause.SWALLOWED,)),
-    Plant("a swallowed statement", swallows_the_statement, start, (ONE,), (Cause.SWALLOWED,)),
-    Plant("an event published directly", publishes_directly, start, (ONE,), (Cause.CALL_WITHOUT_KEY,)),
-    Plant("an own producer before the commit", produces_before_the_commit, start, (ONE,), (Cause.CALL_WITHOUT_KEY,)),
+    Plant("an outside call without a key", charges_without_key, start, (ONE,), (FindingCause.CALL_WITHOUT_KEY,)),
+    Plant("a key that changes", charges_with_a_new_key, start, (ONE,), (FindingCause.CALL_WITH_NEW_KEY,)),
+    Plant("a call beside the one that is held", holds_what_is_unknown, start, (ONE,), (FindingCause.CALL_WITHOUT_KEY,)),
+    Plant("a swallowed call", swallows_the_call, start, (ONE, TWO), (FindingCause.SWALLOWED,)),
+    Plant("a swallowed statement", swallows_the_statement, start, (ONE,), (FindingCause.SWALLOWED,)),
+    Plant("an event published directly", publishes_directly, start, (ONE,), (FindingCause.CALL_WITHOUT_KEY,)),
+    Plant("an own producer before the commit", produces_before_the_commit, start, (ONE,), (FindingCause.CALL_WITHOUT_KEY,)),
 )

@@ -7,7 +7,7 @@ import tempfile
 import time
 
 from bothends.brokers import open_broker
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.stores import open_store
 from tests.histories.grounds.ground import EVENT_TOPICS, Ground
 
@@ -97,7 +97,7 @@ class MemoryQueueGround(_InMemory):
             self._server().delete(place)
 
     def lacks_a_queue(self, consumers):
-        return not all(self._server().stored(Place(one.group, topic)) for one in consumers for topic in one.topics)
+        return not all(self._server().stored(ConsumerQueueId(one.group, topic)) for one in consumers for topic in one.topics)
 
     def empty_queue(self, group, topic):
-        self._server().stored(Place(group, topic)).messages.clear()
+        self._server().stored(ConsumerQueueId(group, topic)).messages.clear()

@@ -5,7 +5,7 @@ import time
 
 from bothends.brokers import time_limit
 from bothends.brokers.log import groups
-from bothends.stores.postgresql.log_connection import LogConnection
+from bothends.stores.postgresql.log_connection import BrokerDatabaseConnection
 from tests.acceptance.aged import AgedServer
 from tests.acceptance.servers import servers
 from tests.histories.grounds.ground import Ground
@@ -108,7 +108,7 @@ class ThreeDatabasesGround(_OnPostgresql):
 
 def _let_the_broker_wait_in_ticks():
     """A reader that waited at its socket would keep the other threads from running."""
-    plain = LogConnection.notifications
+    plain = BrokerDatabaseConnection.notifications
 
     def notifications(connection, timeout_s):
         if found := plain(connection, 0.0):
@@ -116,5 +116,5 @@ def _let_the_broker_wait_in_ticks():
         time.sleep(timeout_s)
         return plain(connection, 0.0)
 
-    LogConnection.notifications = notifications
+    BrokerDatabaseConnection.notifications = notifications
     groups.LEASE_S = time_limit.POLL_S = _SEVERAL_TICKS_S

@@ -11,7 +11,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.content_hash import content_hash
 from bothends.message import RecordPosition
-from bothends.stores.inbox_types import Entry
+from bothends.stores.inbox_types import NewInboxEntry
 from bothends.stores.meta import carried_over_row
 from tests.cli.conftest import bothends, project, shelf
 from tests.waiting import HANG_S, until
@@ -72,7 +72,7 @@ class Old(Desk):
 
     def handled(self, source, id, order):
         self.connection.begin()
-        entry = Entry(source, id, content_hash(body(order)))
+        entry = NewInboxEntry(source, id, content_hash(body(order)))
         admitted = self.run(self.store.inbox.admit(self.number, [entry], lock_timeout_ms=None, lease_s=HANG_S))
         self.run(self.store.inbox.check_commit(None, admitted.transaction, last=True))
         self.connection.commit()

@@ -10,7 +10,7 @@ from bothends.errors import PositionLost
 from bothends.handling.running.once import effect_key
 from bothends.ids import derived_id
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import body, both_brokers, cloud_event
@@ -145,7 +145,7 @@ def test_a_topic_that_was_missing_at_the_first_start_is_a_new_one(old):
 def test_a_detached_copy_gets_a_group_of_its_own(old):
     declare(old)
     old.migrated(prefix="prod.")
-    in_transaction(old.connection, lambda: detach(old.store.admin, "shop", Actor("me")))
+    in_transaction(old.connection, lambda: detach(old.store.admin, "shop", AuditActor("me")))
     with working(old, old.broker, prefix="staging."):
         pass
     found = old.sql(f"select group_name from {old.table('consumers')} where id = :id", id=old.number)

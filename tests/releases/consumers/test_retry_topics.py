@@ -8,13 +8,13 @@ import pytest
 from bothends import ForeignJson
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.handling.running.once import effect_key
-from bothends.legacy.carry_over import CarryOver
+from bothends.legacy.carry_over import LegacyConsumerMigration
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.redrive import redrive
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.operations.audit_log import audit_rows
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event
 from tests.waiting import until
@@ -31,7 +31,7 @@ def declare(old, **options):
 
 def carry_over(old, connection):
     row = by_name(old.run(recorded(old.store.admin.table)), old.group)
-    return CarryOver(old.consumer, old.group, row, old.store, connection, old.broker).steps()
+    return LegacyConsumerMigration(old.consumer, old.group, row, old.store, connection, old.broker).steps()
 
 
 @both_brokers
@@ -133,7 +133,7 @@ def test_a_call_of_an_earlier_run_is_not_repeated(old, called_in):
     old.forwarded("a", 0)
     old.migrated(position=1)
     name = f"topic:{getattr(old, called_in)}", f"{getattr(old, called_in)}:0:0", "charge"
-    effect = EffectKey(old.number, *name)
+    effect = ExternalCallKey(old.number, *name)
     old.run(old.store.effects.start(effect, key=effect_key(old.consumer.name, *name), worker="w", lease_s=1.0))
     old.run(old.store.effects.complete(effect, result=b'"first"'))
     old.work()
@@ -152,7 +152,7 @@ def test_a_dead_letter_of_a_deleted_retry_topic_is_redriven(old):
     old.work()
     old.broker.delete_topic(old.retry)
     [(id,)] = old.rows("id", "dead_letters")
-    in_transaction(old.connection, lambda: redrive(old.store.admin, id, Actor("me")))
+    in_transaction(old.connection, lambda: redrive(old.store.admin, id, AuditActor("me")))
     old.again()
     assert (old.effects(), old.rows("state", "dead_letters")) == ([f"{old.retry}:0:0"], [("done",)])
 

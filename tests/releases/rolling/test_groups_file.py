@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from bothends.stores import open_store
-from bothends.stores.groups import TopicLog
+from bothends.stores.groups import BrokerTopicInfo
 from bothends.stores.steps import run
 from tests.releases.listed import RELEASES
 from tests.releases.rolling.record import RECORDED
@@ -15,8 +15,8 @@ from tests.releases.rolling.record import RECORDED
 @pytest.mark.parametrize(
     ("group", "log", "positions"),
     [
-        ("shop.killed", TopicLog("orders", "log-of-orders", 3), [7, 0, 2**62]),
-        ("shop.stopped", TopicLog("refunds", "log-of-refunds", 2), [12, 5]),
+        ("shop.killed", BrokerTopicInfo("orders", "log-of-orders", 3), [7, 0, 2**62]),
+        ("shop.stopped", BrokerTopicInfo("refunds", "log-of-refunds", 2), [12, 5]),
     ],
     ids=["killed", "stopped"],
 )

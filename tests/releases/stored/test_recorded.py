@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 import bothends
-from bothends.runtime.assembly import Assembly
+from bothends.runtime.assembly import RelayAndWorkerBuilder
 from tests.releases.listed import RELEASES
 from tests.releases.stored import rows
 from tests.releases.stored.record import load
@@ -40,8 +40,8 @@ def running_here(service):
 @pytest.fixture
 def check(take_over, monkeypatch):
     """Takes over as ``bothends run --adopt`` does, which restored data needs, but in this process."""
-    threads = Assembly.threads
-    monkeypatch.setattr(Assembly, "threads", lambda self, task: threads(self, task | {"adopt": True}))
+    threads = RelayAndWorkerBuilder.threads
+    monkeypatch.setattr(RelayAndWorkerBuilder, "threads", lambda self, task: threads(self, task | {"adopt": True}))
 
     def check(site, *, stamped=False):
         load(site, stamped=stamped)

@@ -16,16 +16,16 @@ from starlette.testclient import TestClient
 
 from bothends import Permanent, Retry, Service, StepFailed, TimedOut, command, event, running
 from bothends.app import of
-from bothends.runtime.purger import Purger
+from bothends.runtime.purger import RetentionPurger
 from bothends.stores import open_store, schema
 from bothends.stores.operations import saga_rows
 from bothends.stores.operations.queries import counted
 from bothends.stores.steps import run
-from bothends.web.access import Access, User
-from bothends.web.backend import Backend
+from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from bothends.worker.heartbeat import Heartbeat
+from bothends.worker.heartbeat import HeartbeatThread
 from tests.verifying.ends import QUICK
 from tests.waiting import HANG_S, until
 
@@ -129,9 +129,11 @@ class Shop:
         for name, value in _SETTINGS.items():
             monkeypatch.setenv(f"BOTHENDS_{name}", value)
         self._urls, self._lives, self._runs, self._purged = (database, broker), itertools.count(), Counter(), set()
-        purge, begin = Purger._once, Heartbeat.__init__
-        monkeypatch.setattr(Heartbeat, "__init__", lambda one, *given: (begin(one, *given), setattr(one, "_every_s", 0.05))[0])
-        monkeypatch.setattr(Purger, "_once", lambda purger, stop: (purge(purger, stop), self._purged.add(purger)))
+        purge, begin = RetentionPurger._once, HeartbeatThread.__init__
+        monkeypatch.setattr(
+            HeartbeatThread, "__init__", lambda one, *given: (begin(one, *given), setattr(one, "_every_s", 0.05))[0]
+        )
+        monkeypatch.setattr(RetentionPurger, "_once", lambda purger, stop: (purge(purger, stop), self._purged.add(purger)))
         self.store = open_store(database)
         schema.apply(self.store)
 
@@ -218,9 +220,10 @@ class Shop:
 
     def _look(self, service):
         """Asks for health and metrics, and follows the links of the pages that renew themselves."""
-        with closing(Backend(lambda: of(service))) as backend:
+        with closing(DashboardBackend(lambda: of(service))) as backend:
             client = TestClient(
-                Dashboard(backend, Access({_TOKEN: User("anna")})), headers={"authorization": f"Bearer {_TOKEN}"}
+                Dashboard(backend, DashboardAuthenticator({_TOKEN: User("anna")})),
+                headers={"authorization": f"Bearer {_TOKEN}"},
             )
             links, seen = ["/", "/api/health", "/metrics", *(f"/sagas?show={one}" for one in _SELECTIONS)], set()
             for link in links:

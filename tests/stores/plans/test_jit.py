@@ -13,9 +13,9 @@ from starlette.testclient import TestClient
 from bothends import Service, event, running
 from bothends.app import of
 from bothends.stores import open_store, schema
-from bothends.stores.postgresql.log_tables import PostgresqlLogTables
-from bothends.web.access import Access, User
-from bothends.web.backend import Backend
+from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
+from bothends.web.access import DashboardAuthenticator, User
+from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from tests.stores.plans import meter
 from tests.stores.plans.test_recurring import OF_MEMBERS
@@ -54,8 +54,10 @@ def test_no_statement_of_a_hundred_consumers_is_compiled(request, monkeypatch, s
         service.consumer(f"wide{number}", concurrency=1).handle(kind)(lambda one, ctx: waiting.discard(type(one)))
     costs = meter.record_costs(monkeypatch, nested=False)
     asyncio.run(live())
-    with closing(Backend(lambda: of(service))) as backend:
-        client = TestClient(Dashboard(backend, Access({_TOKEN: User("anna")})), headers={"authorization": f"Bearer {_TOKEN}"})
+    with closing(DashboardBackend(lambda: of(service))) as backend:
+        client = TestClient(
+            Dashboard(backend, DashboardAuthenticator({_TOKEN: User("anna")})), headers={"authorization": f"Bearer {_TOKEN}"}
+        )
         assert [client.get(path).status_code for path in ("/", "/metrics")] == [200, 200]
         assert client.get("/api/health").status_code in (200, 503)
     assert compiled(costs) == {}
@@ -64,7 +66,7 @@ def test_no_statement_of_a_hundred_consumers_is_compiled(request, monkeypatch, s
 @pytest.mark.parametrize("server", SERVERS)
 def test_no_statement_in_the_brokers_functions_is_compiled(request, monkeypatch, server):
     url, names = request.getfixturevalue(server), [f"topic{n}" for n in range(WIDTH)]
-    with closing(PostgresqlLogTables(url, lambda most_s: HANG_S)) as tables, psycopg.connect(url, autocommit=True) as db:
+    with closing(PostgresqlBrokerTables(url, lambda most_s: HANG_S)) as tables, psycopg.connect(url, autocommit=True) as db:
         for name in names:
             tables.create(name, 12, 86_400.0)
         tables.append([(names[0], 0, None, b"", b"")] * 1_000)

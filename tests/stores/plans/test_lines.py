@@ -4,10 +4,10 @@ from contextlib import closing
 
 import pytest
 
-from bothends.handling.transactions.line_waker import LINES_MAX
+from bothends.handling.transactions.line_waker import WAIT_QUEUES_MAX
 from bothends.stores import open_store, schema
 from bothends.stores.common.limits import read_slots
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import run
 from tests.stores.plans import filling, meter
@@ -25,7 +25,7 @@ FILLING = [
 def ask_as_a_worker(store):
     inbox, key = store.inbox, OrderingKey("orders", True, b"k1")
     with closing(store.connect()) as connection:
-        assert len(run(inbox.list_lines(1, after="", most=LINES_MAX), connection)) == LINES_MAX
+        assert len(run(inbox.list_lines(1, after="", most=WAIT_QUEUES_MAX), connection)) == WAIT_QUEUES_MAX
         assert run(inbox.first_turns(1, ["long", "none"]), connection).keys() == {"long"}
         for steps in (
             inbox.wake_lines(1, {"long": 5, "short7": 5}),
@@ -34,9 +34,9 @@ def ask_as_a_worker(store):
             inbox.prolong_sleep(1),
             inbox.measure(1, 100_000),
             store.hosts.look([1]),
-            inbox.leave_line(1, Lease(key, "waiting", 0)),
-            inbox.return_to_line(1, Lease(key, "waiting", 0), "long", last=True),
-            inbox.return_to_line(1, Lease(key, "retrying", 0), "long", last=False),
+            inbox.leave_line(1, BlockedKeyLease(key, "waiting", 0)),
+            inbox.return_to_line(1, BlockedKeyLease(key, "waiting", 0), "long", last=True),
+            inbox.return_to_line(1, BlockedKeyLease(key, "retrying", 0), "long", last=False),
             inbox.join_lines(1, {key: "long"}),
             read_slots(store.admin, ["short7"]),
             inbox.lock_counters(["short7"]),

@@ -8,18 +8,18 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
-from bothends.admin.erasure.survey import TaskCall, name_of
+from bothends.admin.erasure.survey import TaskCallMentioningKey, name_of
 from bothends.core.display import shown
 from bothends.core.message_names import TASK_TYPE
 from bothends.message import Record
 
-__all__ = ["CallSearch"]
+__all__ = ["TaskArgumentSearch"]
 
 _TOKEN = re.compile(r"[^\W_]+|.", re.DOTALL)
 """A run of letters and digits, or any other character."""
 
 
-class CallSearch:
+class TaskArgumentSearch:
     """Finds keys in the arguments and results of task calls, as a value or as whole words in a text: 7 is in
     ``"/customers/7/"``, but not in 17."""
 
@@ -31,7 +31,7 @@ class CallSearch:
             if tokens := _TOKEN.findall(text):
                 self._lengths.setdefault(tokens[0], set()).add(len(tokens))
 
-    def in_record(self, record: Record) -> TaskCall | None:
+    def in_record(self, record: Record) -> TaskCallMentioningKey | None:
         """Returns the task call in a record if it contains one of the keys, and otherwise None. A body that is not a JSON
         object is searched as text."""
         if record.key is not None or not record.value or dict(record.headers).get("ce_type") != TASK_TYPE.encode():
@@ -43,7 +43,7 @@ class CallSearch:
         content = call if isinstance(call, dict) else {"args": record.value.decode(errors="replace")}
         return self.in_content(name_of(record)[1], record.origin.topic, content)
 
-    def in_content(self, id: str, topic: str, call: dict[str, Any]) -> TaskCall | None:
+    def in_content(self, id: str, topic: str, call: dict[str, Any]) -> TaskCallMentioningKey | None:
         values = [call.get("args"), call.get("kwargs"), call.get("value")]
         while values:
             value = values.pop()
@@ -52,7 +52,7 @@ class CallSearch:
             elif isinstance(value, list):
                 values += value
             elif value is not None and (key := self._in_text(str(value))) is not None:
-                return TaskCall(id, topic, str(call.get("task", "")), str(shown(key)))
+                return TaskCallMentioningKey(id, topic, str(call.get("task", "")), str(shown(key)))
         return None
 
     def _in_text(self, text: str) -> bytes | None:

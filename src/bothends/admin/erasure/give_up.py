@@ -10,23 +10,31 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
-from bothends.admin.console import Database
-from bothends.admin.erasure.search import KeySearch, is_gone
-from bothends.admin.erasure.survey import Arrival, Reader, Row, Survey, Unhandled, chunks, grouped
-from bothends.admin.keys import Receiver, answer, receiver_of
+from bothends.admin.console import AdminDatabase
+from bothends.admin.erasure.search import ErasureKeySearch, is_gone
+from bothends.admin.erasure.survey import (
+    ConsumerEventView,
+    ErasableMessageRow,
+    ErasureSearchResult,
+    StartedConsumer,
+    UnhandledMessageToErase,
+    chunks,
+    grouped,
+)
+from bothends.admin.keys import ConsumerWithReplyOutbox, answer, receiver_of
 from bothends.codecs import erased
-from bothends.repairs.dead_letters import let_key_go
+from bothends.repairs.dead_letters import release_held_key
 from bothends.stores import Store, outage_rows
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.operations import dead_letter_rows, dropped_rows, erased_rows, inbox_rows, key_rows, key_search
 from bothends.stores.operations.inbox_rows import InboxKey
-from bothends.stores.operations.key_rows import Queue
+from bothends.stores.operations.key_rows import ConsumerOrderingKey
 from bothends.stores.operations.key_search import EventTable
 from bothends.stores.steps import Steps
 
-__all__ = ["give_up", "pass_versions"]
+__all__ = ["give_up", "mark_versions_handled"]
 
 T = TypeVar("T")
 _LOCK_S, _SILENT_S = 0.25, key_search.DUE_SOON_S / 2
@@ -34,7 +42,7 @@ _MESSAGES_AT_ONCE = 100
 _RELAYED_TABLES: tuple[EventTable, ...] = ("outbox", "delayed", "held")
 
 
-def give_up(search: KeySearch, survey: Survey) -> list[Unhandled]:
+def give_up(search: ErasureKeySearch, survey: ErasureSearchResult) -> list[UnhandledMessageToErase]:
     """Discards the unhandled messages that ``survey`` lists, and returns those that were discarded. The others were handled or
     published meanwhile, or the next search finds them again."""
     done: set[tuple[str | None, str]] = set()
@@ -61,7 +69,7 @@ def give_up(search: KeySearch, survey: Survey) -> list[Unhandled]:
     ]
 
 
-def _try(search: KeySearch, database: Database, make: Callable[[], Steps[list[T]]]) -> list[T]:
+def _try(search: ErasureKeySearch, database: AdminDatabase, make: Callable[[], Steps[list[T]]]) -> list[T]:
     """Runs the steps in a transaction with a short lock timeout. Returns an empty list if a handler or a relay holds the locks
     for longer; the messages then stay unhandled, and are reported."""
 
@@ -93,7 +101,7 @@ def _cancel_task(store: Store, name: Name) -> Steps[list[str]]:
 
 
 def _give_up_received(
-    search: KeySearch, database: Database, rows: Sequence[Row], not_begun: set[Name]
+    search: ErasureKeySearch, database: AdminDatabase, rows: Sequence[ErasableMessageRow], not_begun: set[Name]
 ) -> Iterator[tuple[str | None, str]]:
     """Discards parked messages and dead letters, and yields the consumer and the id of each. Adds the messages that never began
     to run to ``not_begun``. Discards the last parked messages of a key first, so that a worker that runs between two
@@ -103,7 +111,7 @@ def _give_up_received(
     for (consumer, topic, key, keyed), messages in parked.items():
         known = search.consumers[database].get(consumer)
         receiver = None if known is None else receiver_of(search.console, known.name)
-        queue = Queue(consumer, topic, bool(keyed), key)
+        queue = ConsumerOrderingKey(consumer, topic, bool(keyed), key)
         for batch in chunks(messages[::-1], _MESSAGES_AT_ONCE):
             discard = partial(_discard_parked, database.store, queue, batch, receiver, frees=batch[-1] is messages[0])
             discarded = _try(search, database, discard)
@@ -116,7 +124,12 @@ def _give_up_received(
 
 
 def _discard_parked(
-    store: Store, queue: Queue, messages: Sequence[Row], receiver: Receiver | None, *, frees: bool
+    store: Store,
+    queue: ConsumerOrderingKey,
+    messages: Sequence[ErasableMessageRow],
+    receiver: ConsumerWithReplyOutbox | None,
+    *,
+    frees: bool,
 ) -> Steps[list[tuple[Name, bool]]]:
     """Turns parked messages of one key into discarded dead letters. Returns the source and id of each, and whether it had begun
     to run."""
@@ -141,12 +154,12 @@ def _discard_parked(
         discarded.append((message.name, position not in not_begun))
     yield from key_rows.end_lease(admin, queue)
     if frees:
-        yield from key_rows.go_on(admin, queue)
+        yield from key_rows.resume_key(admin, queue)
         yield from outage_rows.delete_unused_values(admin, queue.consumer)
     return discarded
 
 
-def _discard_dead_letters(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[tuple[int, str]]]:
+def _discard_dead_letters(admin: AdminSteps, rows: Sequence[ErasableMessageRow]) -> Steps[list[tuple[int, str]]]:
     discarded = []
     for row in rows:
         yield from dead_letter_rows.lock(admin, *row.ref)
@@ -155,22 +168,22 @@ def _discard_dead_letters(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[
             continue
         if letter.reason != "conflict":  # else the inbox row belongs to another message
             yield from inbox_rows.mark_discarded(admin, letter.inbox)
-        yield from let_key_go(admin, letter)
+        yield from release_held_key(admin, letter)
         yield from dead_letter_rows.mark_discarded(admin, letter.id)
         discarded.append((letter.consumer_id, letter.message_id))
     return discarded
 
 
-def _discard_unread(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[list[str]]:
+def _discard_unread(reader: StartedConsumer, arrivals: Sequence[ConsumerEventView]) -> Steps[list[str]]:
     """Adds "discarded" inbox rows for events that a consumer has not received, and returns their ids. Unpublished events get
     such rows too: a relay may have sent one, and died before it recorded that."""
     names = {arrival.name for arrival in arrivals if arrival.name[1] and reader.declared.inbox}
     ids = yield from erased_rows.add_discarded(reader.database.store.admin, reader.row.id, names)
-    yield from pass_versions(reader, arrivals)
+    yield from mark_versions_handled(reader, arrivals)
     return ids
 
 
-def pass_versions(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[None]:
+def mark_versions_handled(reader: StartedConsumer, arrivals: Sequence[ConsumerEventView]) -> Steps[None]:
     """Marks the entity versions up to those of these events as handled, since later versions would otherwise wait for them."""
     highest = dict(sorted(arrival.sequence for arrival in arrivals if arrival.sequence is not None))
     if highest:
@@ -182,7 +195,7 @@ def pass_versions(reader: Reader, arrivals: Sequence[Arrival]) -> Steps[None]:
 # At the producer
 
 
-def _withdraw_events(search: KeySearch, database: Database, rows: Sequence[Row]) -> Iterator[str]:
+def _withdraw_events(search: ErasureKeySearch, database: AdminDatabase, rows: Sequence[ErasableMessageRow]) -> Iterator[str]:
     admin = database.store.admin
     for batch in chunks([row for row in rows if row.table == "timers"]):
         yield from _try(search, database, partial(_cancel_timers, admin, batch))
@@ -193,7 +206,7 @@ def _withdraw_events(search: KeySearch, database: Database, rows: Sequence[Row])
         yield from _try(search, database, partial(_delete_unpublished, database.store, waiting))
 
 
-def _cancel_timers(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[str]]:
+def _cancel_timers(admin: AdminSteps, rows: Sequence[ErasableMessageRow]) -> Steps[list[str]]:
     ids = []
     for row in rows:
         if (yield from erased_rows.delete_timer(admin, *row.ref)):
@@ -201,7 +214,7 @@ def _cancel_timers(admin: AdminSteps, rows: Sequence[Row]) -> Steps[list[str]]:
     return ids
 
 
-def _delete_unpublished(store: Store, rows: Sequence[Row]) -> Steps[list[str]]:
+def _delete_unpublished(store: Store, rows: Sequence[ErasableMessageRow]) -> Steps[list[str]]:
     """Deletes unpublished events, and returns their ids. Deletes all or none: if only a key's first event were deleted, a relay
     would publish those that wait behind it."""
     admin = store.admin

@@ -9,12 +9,12 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
-from bothends.admin.console import Database
-from bothends.admin.erasure.give_up import give_up, pass_versions
-from bothends.admin.erasure.search import KeySearch
-from bothends.admin.erasure.survey import Row, Survey, Unhandled, chunks, grouped
-from bothends.repairs.audit import Actor, audit
-from bothends.repairs.errors import Refused
+from bothends.admin.console import AdminDatabase
+from bothends.admin.erasure.give_up import give_up, mark_versions_handled
+from bothends.admin.erasure.search import ErasureKeySearch
+from bothends.admin.erasure.survey import ErasableMessageRow, ErasureSearchResult, UnhandledMessageToErase, chunks, grouped
+from bothends.repairs.audit import AuditActor, audit
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import erased_rows
 from bothends.stores.operations.resends import release_lease, try_lease
@@ -23,18 +23,20 @@ from bothends.stores.steps import Steps
 __all__ = ["check_possible", "erase"]
 
 
-def check_possible(survey: Survey) -> None:
+def check_possible(survey: ErasureSearchResult) -> None:
     """Raises OperatorCommandRefused if a PostgreSQL publication forbids deleting the outbox rows that the erasure must
     remove."""
     for database in {row.database for row in survey.rows if row.table == "outbox"}:
         if statements := database.ask(database.store.erasure.needed_for_deletes()):
-            raise Refused(
+            raise OperatorCommandRefused(
                 f"a publication forbids deleting rows from the outbox of {database.name}; let the tables' owner run this "
                 f"once: {'; '.join(statements)}"
             )
 
 
-def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandled], Survey]:
+def erase(
+    search: ErasureKeySearch, survey: ErasureSearchResult, actor: AuditActor
+) -> tuple[list[UnhandledMessageToErase], ErasureSearchResult]:
     """Discards the keys' unhandled messages, and erases their content. Returns the discarded messages, and a new search result,
     which is empty unless a relay, a worker or the application has interfered. Raises OperatorCommandRefused while a resend
     runs."""
@@ -47,14 +49,16 @@ def erase(search: KeySearch, survey: Survey, actor: Actor) -> tuple[list[Unhandl
         if (survey := search.survey()).unhandled:
             return given_up, survey
     for reader, arrivals in grouped(survey.abandoned, lambda arrival: arrival.reader).items():
-        reader.database.transact(partial(pass_versions, reader, arrivals))
+        reader.database.transact(partial(mark_versions_handled, reader, arrivals))
     _erase_by_name(search, survey)
     _erase_rows(search, [row for row in survey.rows if row.name in survey.replies])
     _erase_rows(search, [row for row in survey.rows if row.name not in survey.replies])
     return given_up, search.survey()
 
 
-def _write_audit_rows(search: KeySearch, database: Database, survey: Survey, actor: Actor) -> None:
+def _write_audit_rows(
+    search: ErasureKeySearch, database: AdminDatabase, survey: ErasureSearchResult, actor: AuditActor
+) -> None:
     """Writes an audit row for each key. The row has only the key's hash, since the key itself may be personal data such as an
     address; the hash proves the erasure to whoever knows the key. The counts are totals over all keys."""
     rows: dict[str, int] = {}
@@ -68,12 +72,12 @@ def _write_audit_rows(search: KeySearch, database: Database, survey: Survey, act
             database.transact(partial(_audit_keys, database.store.admin, actor, keys, detail))
 
 
-def _audit_keys(admin: AdminSteps, actor: Actor, keys: Sequence[bytes], detail: dict[str, Any]) -> Steps[None]:
+def _audit_keys(admin: AdminSteps, actor: AuditActor, keys: Sequence[bytes], detail: dict[str, Any]) -> Steps[None]:
     for key in keys:
         yield from audit(admin, actor, "erase", f"key sha256:{sha256(key).hexdigest()}", detail)
 
 
-def _erase_by_name(search: KeySearch, survey: Survey) -> None:
+def _erase_by_name(search: ErasureKeySearch, survey: ErasureSearchResult) -> None:
     for database in search.databases:
         for names in chunks(survey.names):
             consumers = list(search.consumers[database])
@@ -83,7 +87,7 @@ def _erase_by_name(search: KeySearch, survey: Survey) -> None:
         database.transact(partial(erased_rows.erase_mention, database.store.admin, mention))
 
 
-def _erase_rows(search: KeySearch, rows: Sequence[Row]) -> None:
+def _erase_rows(search: ErasureKeySearch, rows: Sequence[ErasableMessageRow]) -> None:
     for (database, table), table_rows in grouped(rows, lambda row: (row.database, row.table)).items():
         admin = database.store.admin
         if table == "kept":
@@ -104,7 +108,7 @@ def _erase_rows(search: KeySearch, rows: Sequence[Row]) -> None:
             search.advance()
 
 
-def _erase_kept(search: KeySearch, database: Database, rows: Sequence[Row]) -> None:
+def _erase_kept(search: ErasureKeySearch, database: AdminDatabase, rows: Sequence[ErasableMessageRow]) -> None:
     """Erases events from the pages that are kept for resending. Takes the resend lease, since a running resend holds pages in
     memory."""
     admin = database.store.admin
@@ -119,5 +123,7 @@ def _erase_kept(search: KeySearch, database: Database, rows: Sequence[Row]) -> N
 
 def _erase_from_page(admin: AdminSteps, lease: str, page: int, ids: set[str]) -> Steps[None]:
     if not (yield from try_lease(admin, lease)):
-        raise Refused("a resend is running, and the kept events are not erased; run this command again when it has ended")
+        raise OperatorCommandRefused(
+            "a resend is running, and the kept events are not erased; run this command again when it has ended"
+        )
     yield from erased_rows.erase_kept(admin, page, ids)

@@ -12,22 +12,22 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import TypeVar
 
-from bothends.admin.console import Console, Database
-from bothends.admin.erasure.calls import CallSearch
+from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.erasure.calls import TaskArgumentSearch
 from bothends.admin.erasure.survey import (
-    Arrival,
-    Reader,
-    Row,
+    ConsumerEventView,
+    ErasableMessageRow,
+    ErasureSearchResult,
+    ErasureTarget,
+    StartedConsumer,
     State,
-    Survey,
-    Target,
-    TaskCall,
-    Unhandled,
+    TaskCallMentioningKey,
+    UnhandledMessageToErase,
     chunks,
     grouped,
     name_of,
 )
-from bothends.admin.erasure.topic_search import TopicSearch
+from bothends.admin.erasure.topic_search import ErasureTopicSearch
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
 from bothends.codecs import erased, manifests
@@ -38,30 +38,30 @@ from bothends.core.lanes import LANES, lane
 from bothends.core.sagas import instance_of
 from bothends.legacy.formats import as_carried
 from bothends.message import Record, RecordPosition
-from bothends.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, outgoing
-from bothends.repairs.errors import Refused
+from bothends.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import received_manifests
 from bothends.stores.answered import answered
 from bothends.stores.carried_over import carried
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
-from bothends.stores.consumers import Recorded, recorded
+from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.operations import erased_rows, key_search, saga_rows
 from bothends.stores.operations.key_search import (
     DigestTable,
-    EventRow,
+    ErasableEventRow,
+    ErasureSearchCriteria,
+    ErasureTableScan,
     EventTable,
-    Mention,
-    ReceivedRow,
+    ParkedOrDeadMessageRow,
     ReceivedTable,
     Ref,
-    Scan,
-    Wanted,
+    RowMentioningKey,
 )
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["NEWEST", "KeySearch", "is_gone"]
+__all__ = ["NEWEST", "ErasureKeySearch", "is_gone"]
 
 NEWEST = 1_000_000
 ROWS_MAX = 1_000_000
@@ -88,34 +88,36 @@ def is_gone(process: str, lease_lasts: bool, has_server: bool) -> bool:
     return not lease_lasts if is_alive is None else not is_alive
 
 
-class KeySearch:
+class ErasureKeySearch:
     """Searches databases and topics for all keys to erase in one pass. It remembers the message ids that it has found, since
     erasing removes their link to the keys. ``advance`` is called after each part of a table and each page of a topic."""
 
-    def __init__(self, console: Console, target: Target, newest: int, advance: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self, console: AdminSession, target: ErasureTarget, newest: int, advance: Callable[[], object] = lambda: None
+    ) -> None:
         self.console = console
         self.target = target
         self.advance = advance
         self.databases = console.databases()
-        self.consumers: dict[Database, dict[int, Recorded]] = {}
-        self.topics: dict[tuple[str, str], TopicSearch] = {}
+        self.consumers: dict[AdminDatabase, dict[int, StoredConsumer]] = {}
+        self.topics: dict[tuple[str, str], ErasureTopicSearch] = {}
         """The search of each topic, by the broker's URL and the topic's name."""
         self.topics_of_rows: set[str] = set()
         """The topics that the key's rows and their replies belong to."""
         self.seen: set[bytes] = set()
         """The keys that were found in a row, a digest or a record. The others may be misspelt."""
         self._newest = newest
-        self._calls = CallSearch(target.keys)
+        self._calls = TaskArgumentSearch(target.keys)
         self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
-        self._readers: list[Reader] = []
-        self._own: set[tuple[Database, int]] = set()
-        self._survey = Survey()
-        self._published: list[tuple[str, float, Arrival]] = []
+        self._readers: list[StartedConsumer] = []
+        self._own: set[tuple[AdminDatabase, int]] = set()
+        self._survey = ErasureSearchResult()
+        self._published: list[tuple[str, float, ConsumerEventView]] = []
         """The published events in ``kept`` and in the outbox, each with its table and its time."""
 
-    def _add_consumers(self, database: Database) -> None:
+    def _add_consumers(self, database: AdminDatabase) -> None:
         """Loads the database's consumers. Called for each search, since a consumer may start for the first time between two
         searches."""
         self.consumers[database] = {row.id: row for row in database.ask(recorded(database.store.admin.table))}
@@ -126,14 +128,14 @@ class KeySearch:
                 self._own.add((database, row.id))
             if declared is not None and not declared.built_in:
                 note = database.ask(carried(database.store.admin, row))
-                self._readers.append(Reader(database, row, as_carried(declared, note), note))
+                self._readers.append(StartedConsumer(database, row, as_carried(declared, note), note))
 
-    def survey(self) -> Survey:
+    def survey(self) -> ErasureSearchResult:
         """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than
         ``ROWS_MAX`` rows."""
-        self._survey = survey = Survey()
+        self._survey = survey = ErasureSearchResult()
         self._published = []
-        wanted = Wanted(self.target.keys, _marker_of(self.target))
+        wanted = ErasureSearchCriteria(self.target.keys, _marker_of(self.target))
         for database in self.databases:
             self._add_consumers(database)
         for database in self.databases:
@@ -159,7 +161,7 @@ class KeySearch:
         ]
         return survey
 
-    def _scan(self, database: Database, scan: Scan) -> Iterator[Sequence[Ref]]:
+    def _scan(self, database: AdminDatabase, scan: ErasureTableScan) -> Iterator[Sequence[Ref]]:
         """Yields the primary keys of the selected rows, a few at a time."""
         after: Ref | None = None
         while True:
@@ -169,7 +171,9 @@ class KeySearch:
             if after is None:
                 return
 
-    def _rows(self, database: Database, scan: Scan, read: Callable[[Sequence[Ref]], Steps[list[T]]]) -> Iterator[T]:
+    def _rows(
+        self, database: AdminDatabase, scan: ErasureTableScan, read: Callable[[Sequence[Ref]], Steps[list[T]]]
+    ) -> Iterator[T]:
         for refs in self._scan(database, scan):
             yield from database.ask(read(refs))
 
@@ -178,7 +182,7 @@ class KeySearch:
             self.seen.add(key)
             self._keys_by_id[id] = key
 
-    def _note_call(self, call: TaskCall | None) -> None:
+    def _note_call(self, call: TaskCallMentioningKey | None) -> None:
         if call is not None and self.target.topic in (None, call.topic) and call.id.encode() not in self.target.keys:
             self._survey.calls[call.id] = call
             self._check_size()
@@ -197,20 +201,22 @@ class KeySearch:
 
     def _check_size(self) -> None:
         if max(len(self._names), len(self._survey.rows), len(self._survey.calls)) > ROWS_MAX:
-            raise Refused(f"more than {ROWS_MAX} events match; erase fewer keys, or one topic at a time with --topic")
+            raise OperatorCommandRefused(
+                f"more than {ROWS_MAX} events match; erase fewer keys, or one topic at a time with --topic"
+            )
 
-    def _add_row(self, row: Row, record: Record) -> None:
+    def _add_row(self, row: ErasableMessageRow, record: Record) -> None:
         self._survey.rows.append(row)
         self.topics_of_rows.add(row.topic)
         self._note_message(record, [row.name])
 
-    def _arrivals(self, record: Record) -> list[Arrival]:
+    def _arrivals(self, record: Record) -> list[ConsumerEventView]:
         readers = [reader for reader in self._readers if record.origin.topic in reader.declared.topics]
         return [arrival for reader in readers if (arrival := reader.arrival(record)) is not None]
 
     # The producer's tables
 
-    def _search_events(self, database: Database, wanted: Wanted, belongs: _Belongs) -> None:
+    def _search_events(self, database: AdminDatabase, wanted: ErasureSearchCriteria, belongs: _Belongs) -> None:
         admin = database.store.admin
         owners = database.ask(key_search.lane_owners(admin))
         relayed = {number for number, _, process, lasts in owners if not is_gone(process, lasts, admin.dialect.has_server)}
@@ -223,11 +229,15 @@ class KeySearch:
                     stuck = _RELAY if row.lane in relayed and not event.at_rest else None
                     stuck = _SLOT if table == "outbox" and has_slot else stuck
                     state = _STATES[event.state]
-                    self._survey.unhandled.append(Unhandled(database.name, state, row.topic, row.name[1], stuck=stuck))
+                    self._survey.unhandled.append(
+                        UnhandledMessageToErase(database.name, state, row.topic, row.name[1], stuck=stuck)
+                    )
         for event in self._rows(database, key_search.kept_scan(admin, wanted), partial(key_search.kept_rows, admin)):
             self._add_event(database, "kept", event, belongs)
 
-    def _add_event(self, database: Database, table: str, event: EventRow, belongs: _Belongs) -> Row | None:
+    def _add_event(
+        self, database: AdminDatabase, table: str, event: ErasableEventRow, belongs: _Belongs
+    ) -> ErasableMessageRow | None:
         """Adds an event to the search result, and returns its row. Returns None if ``belongs`` rejects the event, or it has
         another key."""
         key = event.row[KEY]
@@ -242,7 +252,7 @@ class KeySearch:
             return None
         event_lane = 0 if table == "timers" else event.ref[0] % LANES if key is None else lane(key)
         ref = (*event.ref, event.row[ID].decode()) if table == "timers" else event.ref
-        row = Row(database, table, ref, record.origin.topic, name, not event.state, event_lane)
+        row = ErasableMessageRow(database, table, ref, record.origin.topic, name, not event.state, event_lane)
         self._add_row(row, record)
         if event.state:
             self._survey.expected += self._arrivals(record)
@@ -250,14 +260,14 @@ class KeySearch:
             self._published += [(table, event.kept_s or added_at(event.row), arrival) for arrival in self._arrivals(record)]
         return row
 
-    def _search_debezium(self, database: Database) -> None:
+    def _search_debezium(self, database: AdminDatabase) -> None:
         for topic, _, id in database.ask(key_search.waiting_for_debezium(database.store.admin, self.target.keys)):
             if self.target.topic in (None, topic):
-                self._survey.unhandled.append(Unhandled(database.name, "unpublished", topic, id, stuck=_DEBEZIUM))
+                self._survey.unhandled.append(UnhandledMessageToErase(database.name, "unpublished", topic, id, stuck=_DEBEZIUM))
 
     # Between producer and consumer
 
-    def _search_topics(self) -> list[Arrival]:
+    def _search_topics(self) -> list[ConsumerEventView]:
         """Searches the brokers' topics for the keys. Returns the matching records that consumers have not read."""
         app = self.console.app
         for service in app.services:
@@ -277,14 +287,14 @@ class KeySearch:
                         for reader in self._readers
                         if topic in reader.declared.topics and app.settings[reader.declared.service.name].broker_url == url
                     ]
-                    self.topics[url, topic] = TopicSearch(self.console, service, topic, readers)
+                    self.topics[url, topic] = ErasureTopicSearch(self.console, service, topic, readers)
         return [
             arrival
             for search in self.topics.values()
             for arrival in search.read(self.target, self._calls, self._newest, self._note_message, self.advance)
         ]
 
-    def _find_owed(self) -> list[Arrival]:
+    def _find_owed(self) -> list[ConsumerEventView]:
         """Returns the published events that lie within a consumer's coverage, so that it must handle them. The broker may have
         lost them, or hold them in a queue. An outbox row that the relay has passed may also belong to a discarded event, so it
         counts only if the topic is not a searchable log."""
@@ -305,7 +315,7 @@ class KeySearch:
             ]
         return owed
 
-    def _add_unread(self, arrivals: list[Arrival]) -> None:
+    def _add_unread(self, arrivals: list[ConsumerEventView]) -> None:
         for (reader, source), group in grouped(arrivals, lambda arrival: (arrival.reader, arrival.name[0])).items():
             admin = reader.database.store.admin
             for batch in chunks(group):
@@ -316,7 +326,9 @@ class KeySearch:
                     stuck = None if reader.declared.inbox and arrival.name[1] else _NO_INBOX
                     self._survey.expected.append(arrival)
                     self._survey.unhandled.append(
-                        Unhandled(reader.database.name, "unread", arrival.topic, arrival.name[1], reader.row.name, stuck)
+                        UnhandledMessageToErase(
+                            reader.database.name, "unread", arrival.topic, arrival.name[1], reader.row.name, stuck
+                        )
                     )
 
     def _add_unread_calls(self) -> None:
@@ -334,7 +346,7 @@ class KeySearch:
 
     # The consumer's tables
 
-    def _search_received(self, database: Database, wanted: Wanted, belongs: _Belongs) -> None:
+    def _search_received(self, database: AdminDatabase, wanted: ErasureSearchCriteria, belongs: _Belongs) -> None:
         admin = database.store.admin
         by_short = self.target.by_short if wanted.keys else {}
         for table in _RECEIVED_TABLES:
@@ -348,18 +360,21 @@ class KeySearch:
                 else:
                     self._note_call(self._calls.in_record(received.record))
 
-    def _add_received(self, database: Database, table: str, received: ReceivedRow) -> None:
+    def _add_received(self, database: AdminDatabase, table: str, received: ParkedOrDeadMessageRow) -> None:
         """Adds a parked message or a dead letter to the search result. A redriven dead letter does not count as unhandled,
         since its parked message does."""
         topic = received.record.origin.topic
         is_settled = received.state not in ("parked", "open")
-        self._add_row(Row(database, table, received.ref, topic, (received.source, received.id), is_settled), received.record)
+        self._add_row(
+            ErasableMessageRow(database, table, received.ref, topic, (received.source, received.id), is_settled),
+            received.record,
+        )
         if not is_settled:
-            consumer: Recorded | None = self.consumers[database].get(received.consumer)
+            consumer: StoredConsumer | None = self.consumers[database].get(received.consumer)
             stuck = None if (database, received.consumer) in self._own or self.target.topic else _FOREIGN
             state: State = "parked" if received.state == "parked" else "dead"
             self._survey.unhandled.append(
-                Unhandled(database.name, state, topic, received.id, consumer and consumer.name, stuck)
+                UnhandledMessageToErase(database.name, state, topic, received.id, consumer and consumer.name, stuck)
             )
         if received.state != "done" and received.reason != "conflict":
             for reader in self._readers:
@@ -369,7 +384,7 @@ class KeySearch:
                 if is_sequenced_reader and (arrival := reader.arrival(received.record)) is not None:
                     self._survey.abandoned.append(arrival)
 
-    def _search_tasks(self, database: Database, wanted: Wanted) -> None:
+    def _search_tasks(self, database: AdminDatabase, wanted: ErasureSearchCriteria) -> None:
         admin = database.store.admin
         named = {message.id for message in self._survey.unhandled}
         scan = key_search.task_scan(admin, wanted)
@@ -381,13 +396,13 @@ class KeySearch:
                 self._note_call(self._calls.in_content(id, topic, content))
             elif self.target.topic in (None, topic) and (task := database.ask(tasks.read(database.store, source, id))):
                 waits = task[1].status == "waiting"
-                self._survey.rows.append(Row(database, "tasks", (source, id), topic, (source, id), not waits))
+                self._survey.rows.append(ErasableMessageRow(database, "tasks", (source, id), topic, (source, id), not waits))
                 self._names[source, id] = None
                 self._note_key(id.encode(), id)
                 if waits and id not in named:
-                    self._survey.unhandled.append(Unhandled(database.name, "awaited", topic, id))
+                    self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", topic, id))
 
-    def _search_digests(self, database: Database) -> None:
+    def _search_digests(self, database: AdminDatabase) -> None:
         """Finds messages by the key digests in stored results, errors and replies, which outlive the messages. Inboxes are
         large, so those of consumers that are known to handle no commands are skipped."""
 
@@ -409,7 +424,7 @@ class KeySearch:
                     self._requests.update(names)
                 self._check_size()
 
-    def _search_sagas(self, database: Database, wanted: Wanted) -> None:
+    def _search_sagas(self, database: AdminDatabase, wanted: ErasureSearchCriteria) -> None:
         """Finds the saga instances that mention the keys, and reports the open ones as unhandled. An open instance needs its
         commands and their replies, whatever their key and topic. An instance with another key may have stored a command or an
         undo for one of the keys, which no other row shows."""
@@ -428,13 +443,13 @@ class KeySearch:
                 refs[row.id] = (number, key)
             elif steps:
                 refs[row.id] = (number, key, *steps)
-        self._survey.mentions += [(database, Mention("sagas", ref)) for ref in refs.values()]
+        self._survey.mentions += [(database, RowMentioningKey("sagas", ref)) for ref in refs.values()]
         for batch in chunks(sorted(ids.union(refs))):
             for number, id in database.ask(saga_rows.find_open(admin, batch)):
                 name = sagas[number].name if number in sagas else None
-                self._survey.unhandled.append(Unhandled(database.name, "running", topic, id, name, _SAGA))
+                self._survey.unhandled.append(UnhandledMessageToErase(database.name, "running", topic, id, name, _SAGA))
 
-    def _search_mentions(self, database: Database) -> None:
+    def _search_mentions(self, database: AdminDatabase) -> None:
         admin, target = database.store.admin, self.target
         mentions = [
             (target.by_short.get(key), mention)
@@ -443,13 +458,13 @@ class KeySearch:
         ]
         for refs in self._scan(database, key_search.resent_key_scan(target.by_short)):
             of_topic = [(topic, key) for *_, topic, key in refs if target.topic in (None, topic)]
-            mentions += [(target.by_short[key], Mention("resent_keys", (topic, key))) for topic, key in of_topic]
+            mentions += [(target.by_short[key], RowMentioningKey("resent_keys", (topic, key))) for topic, key in of_topic]
         for id, verb, named, detail in self._rows(database, key_search.audit_scan(), partial(key_search.audit_rows, admin)):
             if verb.startswith("scheduled "):
                 digest = bytes.fromhex(detail.get("key_digest") or "")
-                mentions.append((target.key_in_digest(digest), Mention("audit", (id, "scheduled"))))
+                mentions.append((target.key_in_digest(digest), RowMentioningKey("audit", (id, "scheduled"))))
             elif target.topic in (None, detail.get("topic", target.topic)):
-                mentions.append((target.key_in_audit(named), Mention("audit", (id, "keys"))))
+                mentions.append((target.key_in_audit(named), RowMentioningKey("audit", (id, "keys"))))
         for key, mention in dict.fromkeys(mentions):
             if key is not None:
                 self.seen.add(key)
@@ -464,14 +479,14 @@ class KeySearch:
             is_for_key = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
             return is_for_key and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
 
-        wanted = Wanted((), REQUEST_ID.encode(), REQUEST_ID)
+        wanted = ErasureSearchCriteria((), REQUEST_ID.encode(), REQUEST_ID)
         before = len(self._survey.rows)
         for database in self.databases:
             self._search_events(database, wanted, is_reply)
             self._search_received(database, wanted, is_reply)
         self._survey.replies = {row.name for row in self._survey.rows[before:]}
 
-    def _search_running(self, database: Database) -> None:
+    def _search_running(self, database: AdminDatabase) -> None:
         ids = {id for _, id in self._names}
         keys = {shown(short) for short in self.target.by_short}
         topic = self.target.topic
@@ -480,9 +495,11 @@ class KeySearch:
             among = [id for id in (run["message_id"], *run["one_of"]) if id in ids]
             if run["consumer"] in readers and (among or run["key"] in keys):
                 id = among[0] if among else run["message_id"]
-                self._survey.unhandled.append(Unhandled(database.name, "running", topic, id or "", run["consumer"], _RUNNING))
+                self._survey.unhandled.append(
+                    UnhandledMessageToErase(database.name, "running", topic, id or "", run["consumer"], _RUNNING)
+                )
 
-    def _search_by_name(self, database: Database) -> None:
+    def _search_by_name(self, database: AdminDatabase) -> None:
         admin = database.store.admin
         named = {message.id for message in self._survey.unhandled}
         for names in chunks(self._survey.names):
@@ -491,11 +508,11 @@ class KeySearch:
             for name in database.ask(erased_rows.waiting_requests(admin, names)):
                 self._survey.awaited.append(name)
                 if name[1] not in named:
-                    self._survey.unhandled.append(Unhandled(database.name, "awaited", self.target.topic, name[1]))
+                    self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", self.target.topic, name[1]))
             self.advance()
 
 
-def _marker_of(target: Target) -> bytes:
+def _marker_of(target: ErasureTarget) -> bytes:
     """Returns bytes that every matching row must contain, so that the database can skip most rows. That is the key, if there is
     only one and JSON does not escape it; otherwise the result is empty."""
     key, *others = target.keys
@@ -503,11 +520,11 @@ def _marker_of(target: Target) -> bytes:
     return b"" if others or json.dumps(text, ensure_ascii=False)[1:-1].encode() != key else key
 
 
-def _record_of(event: EventRow) -> Record:
+def _record_of(event: ErasableEventRow) -> Record:
     """Returns the record that a relay would publish for the row. If the row is malformed, the record has no headers."""
     row = event.row
     try:
-        headers = outgoing([row])[0].headers
+        headers = rows_to_records([row])[0].headers
     except ValueError:
         headers = []
     return Record(RecordPosition(row[TOPIC], 0, 0), row[KEY], row[BODY], headers, 0, "")

@@ -8,22 +8,34 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeVar
 
-from bothends.admin.console import Database
+from bothends.admin.console import AdminDatabase
 from bothends.core.display import shown
 from bothends.core.key_digests import key_digest
-from bothends.core.sagas import Step, message_id
+from bothends.core.sagas import SagaStepState, message_id
 from bothends.handling.transactions import dead_letter_topic
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
 from bothends.message import Record
 from bothends.service import Consumer
-from bothends.stores.carried_over import Carried
+from bothends.stores.carried_over import MigratedConsumerState
 from bothends.stores.common.parked_messages import Name
-from bothends.stores.common.sequences import Entity
-from bothends.stores.consumers import Recorded
-from bothends.stores.operations.key_search import Mention, Ref
+from bothends.stores.common.sequences import VersionedEntityKey
+from bothends.stores.consumers import StoredConsumer
+from bothends.stores.operations.key_search import Ref, RowMentioningKey
 from bothends.stores.rows import queue_key
 
-__all__ = ["Arrival", "Reader", "Row", "State", "Survey", "Target", "TaskCall", "Unhandled", "chunks", "grouped", "name_of"]
+__all__ = [
+    "ConsumerEventView",
+    "StartedConsumer",
+    "ErasableMessageRow",
+    "State",
+    "ErasureSearchResult",
+    "ErasureTarget",
+    "TaskCallMentioningKey",
+    "UnhandledMessageToErase",
+    "chunks",
+    "grouped",
+    "name_of",
+]
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -33,7 +45,7 @@ _AUDITED_MAX = 1_000
 """The maximum length, in characters, of the target of an audit row."""
 
 
-class Target:
+class ErasureTarget:
     """The keys to erase, in one topic or, if ``topic`` is None, in all. A message without a key is matched by its id, as in
     ``bothends keys``."""
 
@@ -74,7 +86,7 @@ class Target:
         key = id.encode(errors="replace") if key is None and id else key
         return key if key in self.keys else None
 
-    def keys_of_step(self, instance: str, step: Step) -> list[bytes]:
+    def keys_of_step(self, instance: str, step: SagaStepState) -> list[bytes]:
         """Returns the keys to erase that a saga step's command or undo command has."""
         keys = [
             (
@@ -95,41 +107,41 @@ def name_of(record: Record) -> Name:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Reader:
+class StartedConsumer:
     """A consumer that the application declares and that has run at least once, with its database and its stored record."""
 
-    database: Database
-    row: Recorded
+    database: AdminDatabase
+    row: StoredConsumer
     declared: Consumer
-    carried: Carried | None
+    carried: MigratedConsumerState | None
 
     def envelope(self, record: Record) -> Delivery:
         return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))
 
-    def arrival(self, record: Record) -> Arrival | None:
+    def arrival(self, record: Record) -> ConsumerEventView | None:
         """Decodes a record as this consumer would. Returns None if the consumer would ignore it."""
         delivery = read(self.declared, record if self.carried is None else self.carried.as_then(record))
         if delivery.decoded is DecodeResult.IGNORE:
             return None
         if delivery.message is None:
-            return Arrival(self, record.origin.topic, ("", ""), "", None)
-        return Arrival(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
+            return ConsumerEventView(self, record.origin.topic, ("", ""), "", None)
+        return ConsumerEventView(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
 
 
-class Arrival(NamedTuple):
+class ConsumerEventView(NamedTuple):
     """An event as one consumer decodes it, whether or not the consumer has received it yet."""
 
-    reader: Reader
+    reader: StartedConsumer
     topic: str
     name: Name
     type: str
-    sequence: tuple[Entity, int] | None
+    sequence: tuple[VersionedEntityKey, int] | None
 
 
-class Row(NamedTuple):
+class ErasableMessageRow(NamedTuple):
     """A database row that holds the content of one message to erase. A page of kept events has one instance for each event."""
 
-    database: Database
+    database: AdminDatabase
     table: str
     ref: Ref
     topic: str
@@ -138,7 +150,7 @@ class Row(NamedTuple):
     lane: int = 0
 
 
-class Unhandled(NamedTuple):
+class UnhandledMessageToErase(NamedTuple):
     """A message with a key to erase that has not taken effect yet: it is unpublished, unread, parked, dead, running or
     awaited."""
 
@@ -153,7 +165,7 @@ class Unhandled(NamedTuple):
     """The key that the message belongs to, if a row or a record shows that."""
 
 
-class TaskCall(NamedTuple):
+class TaskCallMentioningKey(NamedTuple):
     """The call of a Django task that has one of the keys in its arguments or its result."""
 
     id: str
@@ -163,25 +175,25 @@ class TaskCall(NamedTuple):
 
 
 @dataclass(slots=True)
-class Survey:
+class ErasureSearchResult:
     """Everything that one search has found for the keys to erase."""
 
-    rows: list[Row] = field(default_factory=list)
-    mentions: list[tuple[Database, Mention]] = field(default_factory=list)
+    rows: list[ErasableMessageRow] = field(default_factory=list)
+    mentions: list[tuple[AdminDatabase, RowMentioningKey]] = field(default_factory=list)
     results: Counter[tuple[str, str]] = field(default_factory=Counter)
     """By service and table, the number of rows that have content under a message's id."""
     names: list[Name] = field(default_factory=list)
     """The source and id of each message with one of the keys."""
     replies: set[Name] = field(default_factory=set)
     """The source and id of each reply among ``rows``. A reply is linked to a key only through its request."""
-    unhandled: list[Unhandled] = field(default_factory=list)
-    expected: list[Arrival] = field(default_factory=list)
+    unhandled: list[UnhandledMessageToErase] = field(default_factory=list)
+    expected: list[ConsumerEventView] = field(default_factory=list)
     """The events that consumers have not received. Once these are discarded, consumers must treat them as duplicates."""
-    abandoned: list[Arrival] = field(default_factory=list)
+    abandoned: list[ConsumerEventView] = field(default_factory=list)
     """Parked messages and dead letters with an entity version, which must be marked as handled."""
     awaited: list[Name] = field(default_factory=list)
     """Requests whose callers are still waiting for a reply."""
-    calls: dict[str, TaskCall] = field(default_factory=dict)
+    calls: dict[str, TaskCallMentioningKey] = field(default_factory=dict)
     """The matching task calls, by id. They are only reported, since the same text may mean something else in their
     arguments."""
 

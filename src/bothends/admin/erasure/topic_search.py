@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
-from bothends.admin.console import Console
-from bothends.admin.erasure.calls import CallSearch
-from bothends.admin.erasure.survey import Arrival, Reader, Target, TaskCall, name_of
+from bothends.admin.console import AdminSession
+from bothends.admin.erasure.calls import TaskArgumentSearch
+from bothends.admin.erasure.survey import ConsumerEventView, ErasureTarget, StartedConsumer, TaskCallMentioningKey, name_of
 from bothends.brokers.contract import Broker
 from bothends.codecs.debezium import unpacked
 from bothends.errors import ConfigError, PositionLost, PublishError
@@ -18,20 +18,20 @@ from bothends.repairs.topic_records import pages
 from bothends.service import Service
 from bothends.stores.common.parked_messages import Name
 
-__all__ = ["TopicSearch"]
+__all__ = ["ErasureTopicSearch"]
 
 _GROUP = "bothends-reader"
 
 
 @dataclass(slots=True, eq=False)
-class TopicSearch:
+class ErasureTopicSearch:
     """Searches one topic of one broker for the keys to erase. Each further ``read`` scans only the records that were added
     since."""
 
-    console: Console
+    console: AdminSession
     service: Service
     topic: str
-    readers: Sequence[Reader]
+    readers: Sequence[StartedConsumer]
     is_log: bool = False
     """Whether the topic could be scanned as a log. Queues cannot."""
     is_missing: bool = False
@@ -39,20 +39,20 @@ class TopicSearch:
     """Whether the topic has older records than those that were scanned."""
     error: str | None = None
     has_key: bool = False
-    _arrivals: list[tuple[RecordPosition, Arrival]] = field(default_factory=list)
-    unread_calls: list[tuple[Arrival, TaskCall]] = field(default_factory=list)
+    _arrivals: list[tuple[RecordPosition, ConsumerEventView]] = field(default_factory=list)
+    unread_calls: list[tuple[ConsumerEventView, TaskCallMentioningKey]] = field(default_factory=list)
     """The calls of tasks that have a key in their arguments, and that consumers' positions have not passed."""
-    _calls: list[tuple[RecordPosition, Arrival, TaskCall]] = field(default_factory=list)
+    _calls: list[tuple[RecordPosition, ConsumerEventView, TaskCallMentioningKey]] = field(default_factory=list)
     _read_until: dict[int, int] = field(default_factory=dict)
 
     def read(
         self,
-        target: Target,
-        calls: CallSearch,
+        target: ErasureTarget,
+        calls: TaskArgumentSearch,
         newest: int,
         on_match: Callable[[Record, Iterable[Name], bytes | None], None],
         advance: Callable[[], object],
-    ) -> list[Arrival]:
+    ) -> list[ConsumerEventView]:
         """Scans the topic's new records. Calls ``on_match`` for each record with a key to erase, passing the record, its
         (source, id) pairs, and the key that a consumer's format derives. Returns the matching events that consumers have not
         read yet."""
@@ -94,7 +94,7 @@ class TopicSearch:
                 yield page
                 self._read_until[lag.partition] = page[-1].origin.offset + 1
 
-    def _note_record(self, target: Target, record: Record) -> tuple[Collection[Name], bytes | None]:
+    def _note_record(self, target: ErasureTarget, record: Record) -> tuple[Collection[Name], bytes | None]:
         """Returns the (source, id) pairs of a record with a key to erase, or none for any other record. Also returns the key if
         a consumer's format derives it; a format may also derive another id."""
         name = name_of(record)
@@ -117,7 +117,7 @@ class TopicSearch:
         self.has_key |= bool(names)
         return names, key
 
-    def _read_positions(self, readers: Iterable[Reader]) -> dict[tuple[Reader, int], int]:
+    def _read_positions(self, readers: Iterable[StartedConsumer]) -> dict[tuple[StartedConsumer, int], int]:
         """Returns the next offset of each consumer in each partition; -1 if it has stored none."""
         return {
             (reader, lag.partition): lag.position
@@ -125,12 +125,12 @@ class TopicSearch:
             for lag in self.console.broker(reader.declared.service).lag(reader.row.group, [self.topic])
         }
 
-    def _find_unread(self) -> list[Arrival]:
+    def _find_unread(self) -> list[ConsumerEventView]:
         positions = self._read_positions(
             {arrival.reader for _, arrival in self._arrivals} | {arrival.reader for _, arrival, _ in self._calls}
         )
 
-        def is_unread(origin: RecordPosition, arrival: Arrival) -> bool:
+        def is_unread(origin: RecordPosition, arrival: ConsumerEventView) -> bool:
             return origin.offset >= positions.get((arrival.reader, origin.partition), -1)
 
         self.unread_calls = [(arrival, call) for origin, arrival, call in self._calls if is_unread(origin, arrival)]

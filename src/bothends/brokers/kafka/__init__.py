@@ -23,14 +23,14 @@ from confluent_kafka.cimpl import NewTopic
 
 from bothends.brokers.contract import DatabaseId, Features, Lag, Partition, StartAt, TopicState
 from bothends.brokers.kafka import event_hubs
-from bothends.brokers.kafka.batch_size import BatchSize
-from bothends.brokers.kafka.by_topic import SubscriptionByTopic
+from bothends.brokers.kafka.batch_size import AdaptiveBatchSize
+from bothends.brokers.kafka.by_topic import PerTopicKafkaSubscription
 from bothends.brokers.kafka.client import (
     CONSUMER,
     LOG,
     NO_COORDINATOR,
     NO_LEADER,
-    blaming,
+    as_publish_errors,
     common_settings,
     error_of,
     free,
@@ -41,17 +41,17 @@ from bothends.brokers.kafka.client import (
     retry_on,
 )
 from bothends.brokers.kafka.group_deletion import delete_group
-from bothends.brokers.kafka.lag import READER, LagReader
+from bothends.brokers.kafka.lag import READER, ConsumerLagReader
 from bothends.brokers.kafka.login import logged_in, token_of, with_token
-from bothends.brokers.kafka.positions import TopicIds, committed, decode, encode, first_offsets, ids_of
+from bothends.brokers.kafka.positions import TopicRecreationDetector, committed, decode, encode, first_offsets, ids_of
 from bothends.brokers.kafka.publisher import KafkaPublisher
 from bothends.brokers.kafka.records import record_of
 from bothends.brokers.kafka.risks import topic_risks, window_of
 from bothends.brokers.kafka.subscription import KafkaSubscription
 from bothends.brokers.log.refusing import check_claim
 from bothends.config.urls import mask
-from bothends.core.retention import Window
-from bothends.core.risks import Risk
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.risks import ConfigurationRisk
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
@@ -89,9 +89,9 @@ class KafkaBroker:
     def __init__(self, url: str, **options: Any) -> None:
         self.url, self._url = url, mask(url)
         settings = with_token(url, common_settings(url, options))
-        self._is_hub = event_hubs.is_meant(url, settings["bootstrap.servers"], settings.pop("event_hubs", None))
+        self._is_hub = event_hubs.is_event_hubs(url, settings["bootstrap.servers"], settings.pop("event_hubs", None))
         self._settings = event_hubs.DEFAULTS | settings if self._is_hub else settings
-        self._batch_size = BatchSize(self._settings.get("batch.size"))
+        self._batch_size = AdaptiveBatchSize(self._settings.get("batch.size"))
         self._open: AdminClient | None = None
         self._opening = threading.Lock()
         self._reader: Consumer | None = None
@@ -100,7 +100,7 @@ class KafkaBroker:
         """Why the broker has refused a login since its latest answer."""
         # Lag is read with read_uncommitted. Otherwise a partition would seem to end at its first open transaction, and the
         # records after that would not count as lag.
-        self._lags = LagReader(partial(self._connect, **{"isolation.level": "read_uncommitted"}))
+        self._lags = ConsumerLagReader(partial(self._connect, **{"isolation.level": "read_uncommitted"}))
 
     def __repr__(self) -> str:
         return f"KafkaBroker({self._url!r})"
@@ -145,13 +145,21 @@ class KafkaBroker:
         if self._is_hub:
             event_hubs.check_group(group)
             database = options.get("database")
-            options |= {"database": database and event_hubs.fitting(database), "commit_every_s": event_hubs.COMMIT_EVERY_S}
+            options |= {
+                "database": database and event_hubs.truncate_database_name(database),
+                "commit_every_s": event_hubs.COMMIT_EVERY_S,
+            }
         return KafkaSubscription(
-            self.url, logged_in(self._settings), group, topics, topics_now=TopicIds(self._ask_topic_ids), **options
+            self.url,
+            logged_in(self._settings),
+            group,
+            topics,
+            topics_now=TopicRecreationDetector(self._ask_topic_ids),
+            **options,
         )
 
-    def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> SubscriptionByTopic:
-        return SubscriptionByTopic(lambda member_topics: self.subscribe(group, member_topics, **options), topics, usual)
+    def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> PerTopicKafkaSubscription:
+        return PerTopicKafkaSubscription(lambda member_topics: self.subscribe(group, member_topics, **options), topics, usual)
 
     def ping(self, timeout_s: float) -> None:
         self._cluster_id(timeout_s)
@@ -184,7 +192,7 @@ class KafkaBroker:
         return TopicState("ok", len(metadata.partitions))
 
     def topic_ids(self, names: Sequence[str]) -> dict[str, str]:
-        with blaming(self._url):
+        with as_publish_errors(self._url):
             return ids_of(self._ask_topic_ids(names))
 
     def _ask_topic_ids(self, names: Sequence[str]) -> Mapping[str, Future[Any]]:
@@ -253,26 +261,26 @@ class KafkaBroker:
                 )
             time.sleep(0.02)
 
-    def window(self, name: str) -> Window:
-        return Window(name, None) if self._is_hub else window_of(name, self._topic_settings(name))
+    def window(self, name: str) -> TopicRetentionWindow:
+        return TopicRetentionWindow(name, None) if self._is_hub else window_of(name, self._topic_settings(name))
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         if self._is_hub:  # it has no settings to show, and Azure keeps the replicas
             return list(event_hubs.risks(self._settings)) if topic is None else [event_hubs.RETENTION]
         if topic is None:
             return []  # a topic's settings include the defaults of the server
-        with blaming(self._url):
+        with as_publish_errors(self._url):
             partitions = self._client.list_topics(topic, timeout=REQUEST_S).topics[topic].partitions.values()
         return list(
             topic_risks(self._topic_settings(topic), min((len(partition.replicas) for partition in partitions), default=1))
         )
 
-    def risks_of_needing(self, topics: Collection[str]) -> list[Risk]:
+    def risks_of_needing(self, topics: Collection[str]) -> list[ConfigurationRisk]:
         """Returns the risks of an application that needs all these topics."""
         return event_hubs.count_risks(self._metadata(None, REQUEST_S).topics, topics) if self._is_hub else []
 
     def _topic_settings(self, name: str) -> dict[str, str]:
-        with blaming(f"topic {name!r}", right="DescribeConfigs"):
+        with as_publish_errors(f"topic {name!r}", right="DescribeConfigs"):
             asked = self._client.describe_configs([ConfigResource(ConfigResource.Type.TOPIC, name)], request_timeout=REQUEST_S)
             [entries] = [answer.result(REQUEST_S + 1) for answer in asked.values()]
         return {setting: entry.value for setting, entry in entries.items() if entry.value is not None}
@@ -293,14 +301,14 @@ class KafkaBroker:
 
     def starts(self, topics: Sequence[str], start: StartAt) -> dict[Partition, int]:
         partitions = self._partitions(topics)
-        with blaming(self._url), self._client_of(READER) as client:
+        with as_publish_errors(self._url), self._client_of(READER) as client:
             return first_offsets(client, partitions, start)
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
         partitions = self._partitions(topics)
         if not partitions:
             return []
-        with blaming(f"{self._url}, group {group!r}"):
+        with as_publish_errors(f"{self._url}, group {group!r}"):
             return self._lags.read(group, partitions, REQUEST_S)
 
     def set_position(self, group: str, position: RecordPosition) -> None:
@@ -322,7 +330,7 @@ class KafkaBroker:
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> None:
         if self._is_hub:
             event_hubs.check_group(group)
-            database = event_hubs.fitting(database)
+            database = event_hubs.truncate_database_name(database)
 
         def change() -> None:
             foreign = []
@@ -369,7 +377,7 @@ class KafkaBroker:
         """Returns the commit metadata for a position that an operator sets. It has the topic's current id, and keeps the
         group's database unchanged."""
         log = self.topic_ids([position.topic]).get(position.topic, "")
-        with blaming(f"{self._url}, group {group!r}", right="Read"):
+        with as_publish_errors(f"{self._url}, group {group!r}", right="Read"):
             [before] = self._committed(group, [Partition(position.topic, position.partition)])
         return encode(decode(before.metadata)._replace(log=log))
 
@@ -442,7 +450,7 @@ class KafkaBroker:
                     }
                 )
             try:
-                with blaming(f"{self._url}, topic {topic!r}", right="Read"):
+                with as_publish_errors(f"{self._url}, topic {topic!r}", right="Read"):
                     return self._read(self._reader, TopicPartition(topic, partition, offset), max_records, log)
             finally:
                 self._reader.unassign()

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 
 from bothends.brokers.contract import Outgoing
 
-__all__ = ["BatchSize"]
+__all__ = ["AdaptiveBatchSize"]
 
 _DEFAULT_BYTES, _LEAST_BYTES = 1_000_000, 500
 """librdkafka's default ``batch.size``, and the lowest value that it is reduced to."""
 
 
-class BatchSize:
+class AdaptiveBatchSize:
     """The ``batch.size`` that the publishers of one Kafka broker share. When the broker refuses a batch as too large, that
     publisher ends, and the next one uses a smaller size."""
 

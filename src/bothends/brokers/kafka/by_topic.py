@@ -14,10 +14,10 @@ from bothends.brokers.contract import Partition
 from bothends.brokers.kafka.subscription import KafkaSubscription
 from bothends.message import Record, RecordPosition
 
-__all__ = ["SubscriptionByTopic"]
+__all__ = ["PerTopicKafkaSubscription"]
 
 
-class SubscriptionByTopic:
+class PerTopicKafkaSubscription:
     """A ``contract.Subscription`` with one Kafka group member for each topic. An empty poll waits only on the topic ``usual``,
     so new records of the other topics are noticed by the next poll."""
 

@@ -25,7 +25,7 @@ __all__ = [
     "NO_COORDINATOR",
     "NO_LEADER",
     "PRODUCER",
-    "blaming",
+    "as_publish_errors",
     "common_settings",
     "error_of",
     "free",
@@ -243,7 +243,7 @@ def publish_error(failure: KafkaException | KafkaError, what: str, *, right: str
 
 
 @contextmanager
-def blaming(what: str, *, right: str = "Describe") -> Iterator[None]:
+def as_publish_errors(what: str, *, right: str = "Describe") -> Iterator[None]:
     """Raises the errors of Kafka in the block as PublishError. See ``publish_error``."""
     try:
         yield

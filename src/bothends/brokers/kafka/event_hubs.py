@@ -11,7 +11,7 @@ from confluent_kafka import KafkaError, KafkaException
 from bothends.brokers.contract import DatabaseId
 from bothends.brokers.kafka.client import error_of
 from bothends.config.urls import addresses, mask
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 
 __all__ = [
@@ -20,8 +20,8 @@ __all__ = [
     "RETENTION",
     "check_group",
     "count_risks",
-    "fitting",
-    "is_meant",
+    "truncate_database_name",
+    "is_event_hubs",
     "refusal",
     "risks",
     "throttled",
@@ -47,7 +47,7 @@ DEFAULTS: dict[str, Any] = {
     "metadata.max.age.ms": _IDLE_MS,
     "topic.metadata.refresh.interval.ms": 10_000,
 }
-RETENTION = Risk(
+RETENTION = ConfigurationRisk(
     "warning",
     "hidden-retention",
     "Event Hubs does not show how long it keeps events, so inbox rows stay for ever unless a consumer declares inbox_keep=",
@@ -68,7 +68,7 @@ _REFUSALS = frozenset(
 )
 
 
-def is_meant(url: str, hosts: str, declared: object) -> bool:
+def is_event_hubs(url: str, hosts: str, declared: object) -> bool:
     """Returns whether the broker is Event Hubs: as ``event_hubs=`` declares, or else by its host's name."""
     if declared is None:
         return any(host.rstrip(".").endswith(_HOSTS) for host, _ in addresses(hosts))
@@ -85,7 +85,7 @@ def check_group(group: str) -> None:
         )
 
 
-def fitting(database: DatabaseId) -> DatabaseId:
+def truncate_database_name(database: DatabaseId) -> DatabaseId:
     """Shortens a database's address, which is only for display, so that it fits into the metadata of an offset commit."""
     name = database.name[:_PLACE_BYTES_MAX]
     while len(json.dumps(name)) > _PLACE_BYTES_MAX:
@@ -110,14 +110,14 @@ def refusal(failure: KafkaException, what: str, instead: str) -> ConfigError | N
     return ConfigError(f"Event Hubs refuses to {what} ({error.name()}); {instead}") if error.code() in _REFUSALS else None
 
 
-def count_risks(there: Collection[str], needed: Collection[str]) -> list[Risk]:
+def count_risks(there: Collection[str], needed: Collection[str]) -> list[ConfigurationRisk]:
     """Returns a warning if the ``needed`` topics, together with the existing event hubs in ``there``, exceed the Standard
     tier's limit."""
     count = len({*there, *needed})
     if not len(there) <= _HUBS_MAX < count:  # A namespace that already exceeds the limit must be in a higher tier.
         return []
     return [
-        Risk(
+        ConfigurationRisk(
             "warning",
             "hub-count",
             f"the namespace needs {count} event hubs, and the Standard tier allows {_HUBS_MAX} "
@@ -127,7 +127,7 @@ def count_risks(there: Collection[str], needed: Collection[str]) -> list[Risk]:
     ]
 
 
-def risks(settings: Mapping[str, Any]) -> Iterator[Risk]:
+def risks(settings: Mapping[str, Any]) -> Iterator[ConfigurationRisk]:
     """Yields the risks of URL settings that override the Event Hubs ``DEFAULTS``. The Kafka client has already accepted
     them."""
 
@@ -136,7 +136,7 @@ def risks(settings: Mapping[str, Any]) -> Iterator[Risk]:
         return int(text) if text.isdecimal() else int(DEFAULTS[name])
 
     if number("message.max.bytes") > _REQUEST_BYTES_MAX:
-        yield Risk(
+        yield ConfigurationRisk(
             "error",
             "message-size",
             f"message.max.bytes is above {_REQUEST_BYTES_MAX:,}, and Event Hubs closes the "
@@ -145,11 +145,13 @@ def risks(settings: Mapping[str, Any]) -> Iterator[Risk]:
         )
     for name in ("session.timeout.ms", "request.timeout.ms"):
         if number(name) < DEFAULTS[name]:
-            yield Risk(
+            yield ConfigurationRisk(
                 "warning",
                 "short-timeout",
                 f"{name} is below {DEFAULTS[name]}, with which Event Hubs can rebalance a group again and again",
                 "leave the setting out",
             )
     if {str(settings.get(name, "none")).lower() for name in ("compression.type", "compression.codec")} - {"none", "gzip"}:
-        yield Risk("error", "compression", "Event Hubs refuses every compression but gzip", "leave the setting out")
+        yield ConfigurationRisk(
+            "error", "compression", "Event Hubs refuses every compression but gzip", "leave the setting out"
+        )

@@ -12,7 +12,7 @@ from bothends.brokers.contract import Lag, Partition
 from bothends.brokers.kafka.client import LOG, refusals_of
 from bothends.brokers.kafka.positions import committed, offsets_at
 
-__all__ = ["READER", "LagReader"]
+__all__ = ["READER", "ConsumerLagReader"]
 
 READER = "bothends-reader"
 """A name for clients that need a group's name and belong to none. They need no right on that group."""
@@ -20,21 +20,21 @@ GROUPS_MAX = 32
 """Most clients that are kept. Each has a few threads and connections."""
 
 
-class _Kept(NamedTuple):
+class _CachedLagClient(NamedTuple):
     client: Consumer
     partitions: frozenset[Partition]
     """The partitions whose metadata this client is known to have."""
     used: bool = False
 
 
-class LagReader:
+class ConsumerLagReader:
     """Reads the lag of Kafka consumer groups. Any thread may use it. A group's client is cached only from the second read on,
     because commands and workers read just once."""
 
     def __init__(self, connect: Callable[[str], Consumer]) -> None:
         self._connect, self._lock = connect, threading.Lock()
         self._asked: set[str] = set()
-        self._idle: dict[str, _Kept] = {}
+        self._idle: dict[str, _CachedLagClient] = {}
 
     def read(self, group: str, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         """Raises KafkaException if the broker does not answer."""
@@ -47,9 +47,9 @@ class LagReader:
                 LOG.debug("kafka_error", group=group, error=error)
         elif cached is not None:
             cached.client.close()
-        return self._ask(group, _Kept(self._connect(group), frozenset(partitions)), partitions, timeout_s)
+        return self._ask(group, _CachedLagClient(self._connect(group), frozenset(partitions)), partitions, timeout_s)
 
-    def _ask(self, group: str, cached: _Kept, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
+    def _ask(self, group: str, cached: _CachedLagClient, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         client, keep_open = cached.client, False
         try:
             if cached.used:

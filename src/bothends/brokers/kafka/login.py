@@ -16,7 +16,7 @@ from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages
 
-__all__ = ["Token", "logged_in", "token_of", "with_token"]
+__all__ = ["OAuthTokenProvider", "logged_in", "token_of", "with_token"]
 
 _SHARED_S = 10.0
 """Seconds for which the clients of one broker share a token before the password function is called again."""
@@ -27,7 +27,7 @@ _WAIT_S = 0.25
 """Seconds for which clients that have a token wait for a new one."""
 
 
-class Token:
+class OAuthTokenProvider:
     """Fetches and caches the OAuth token for one broker's Kafka clients, and serves as their ``oauth_cb``. Any thread may use
     it."""
 
@@ -110,13 +110,13 @@ def with_token(url: str, settings: dict[str, Any]) -> dict[str, Any]:
         for name, _, value in pairs
     ):
         raise ConfigError(f"{mask(url)!r}: write sasl.oauthbearer.extensions as name=value,name=value, with letters as names")
-    token = Token(url, function, {name: value for name, _, value in pairs})
+    token = OAuthTokenProvider(url, function, {name: value for name, _, value in pairs})
     return settings | {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": token}
 
 
-def token_of(settings: dict[str, Any]) -> Token | None:
+def token_of(settings: dict[str, Any]) -> OAuthTokenProvider | None:
     callback = settings.get("oauth_cb")
-    return callback if isinstance(callback, Token) else None
+    return callback if isinstance(callback, OAuthTokenProvider) else None
 
 
 def logged_in(settings: dict[str, Any]) -> dict[str, Any]:

@@ -30,10 +30,10 @@ from bothends.errors import ConfigError
 
 __all__ = [
     "METADATA_BYTES_MAX",
-    "Note",
-    "Positions",
-    "StoredPosition",
-    "TopicIds",
+    "OffsetCommitMetadata",
+    "GroupOffsetStore",
+    "CommittedOffset",
+    "TopicRecreationDetector",
     "committed",
     "decode",
     "encode",
@@ -58,7 +58,7 @@ def _differ(topic_id: str, other_id: str) -> bool:
     return topic_id != other_id and _NO_ID not in (topic_id, other_id)
 
 
-class Note(NamedTuple):
+class OffsetCommitMetadata(NamedTuple):
     """The metadata of a committed Kafka offset: the topic and the database that it belongs to. Empty values are unknown."""
 
     log: str = ""
@@ -73,14 +73,14 @@ class Note(NamedTuple):
         return DatabaseId(self.database, self.place) if self.database else None
 
 
-class StoredPosition(NamedTuple):
+class CommittedOffset(NamedTuple):
     """A committed Kafka offset with its metadata. ``offset`` is -1 if none was committed."""
 
     offset: int
-    note: Note
+    note: OffsetCommitMetadata
 
 
-def encode(note: Note, commit_id: str = "") -> str:
+def encode(note: OffsetCommitMetadata, commit_id: str = "") -> str:
     """Encodes ``note`` as the JSON metadata of an offset commit. Raises ConfigError if it is longer than a broker accepts."""
     fields = note._asdict() | {"commit": commit_id}
     text = json.dumps({name: value for name, value in fields.items() if value}, separators=(",", ":"))
@@ -89,15 +89,17 @@ def encode(note: Note, commit_id: str = "") -> str:
     return text
 
 
-def decode(metadata: str | None) -> Note:
+def decode(metadata: str | None) -> OffsetCommitMetadata:
     """Parses the metadata of a committed offset. Text that ``encode`` did not write gives empty fields."""
     try:
         fields = json.loads(metadata or "{}")
     except (ValueError, RecursionError):
-        return Note()
+        return OffsetCommitMetadata()
     if not isinstance(fields, dict):
-        return Note()
-    return Note(*(value if isinstance(value := fields.get(name), str) else "" for name in Note._fields))
+        return OffsetCommitMetadata()
+    return OffsetCommitMetadata(
+        *(value if isinstance(value := fields.get(name), str) else "" for name in OffsetCommitMetadata._fields)
+    )
 
 
 Answers = Mapping[str, "futures.Future[Any]"]
@@ -117,7 +119,7 @@ def ids_of(answers: Answers) -> dict[str, str]:
     return topic_ids
 
 
-class TopicIds:
+class TopicRecreationDetector:
     """Tracks the ids of the topics that one member reads, to detect a topic that was deleted and created again.
 
     The Kafka client does not notice that: it goes on at its old offset in the new topic, and skips the records before it. So
@@ -191,7 +193,7 @@ def committed(client: Consumer, partitions: Sequence[Partition], timeout_s: floa
     return retry_on(NO_COORDINATOR, lambda left_s: client.committed(asked, timeout=left_s), timeout_s)
 
 
-class Positions:
+class GroupOffsetStore:
     """Reads and commits the positions of one member's group. ``topic_ids`` has the current id of each topic."""
 
     def __init__(self, client: Consumer, topic_ids: Mapping[str, str], group: str, database: DatabaseId | None) -> None:
@@ -200,18 +202,18 @@ class Positions:
     def _committed(self, partitions: Sequence[Partition]) -> list[TopicPartition]:
         return committed(self._client, partitions, _REQUEST_S)
 
-    def _stored(self, partitions: Sequence[Partition]) -> dict[Partition, StoredPosition]:
+    def _stored(self, partitions: Sequence[Partition]) -> dict[Partition, CommittedOffset]:
         """Returns the committed positions. Raises KafkaException if the broker does not answer, and ConfigError if one was
         committed for another database."""
         positions = {
-            Partition(p.topic, p.partition): StoredPosition(max(-1, p.offset), decode(p.metadata))
+            Partition(p.topic, p.partition): CommittedOffset(max(-1, p.offset), decode(p.metadata))
             for p in self._committed(partitions)
         }
         for stored in positions.values():
             check_claim(self._group, stored.note.owner, self._database)
         return positions
 
-    def _belongs_to_current_topic(self, topic: str, stored: StoredPosition) -> bool:
+    def _belongs_to_current_topic(self, topic: str, stored: CommittedOffset) -> bool:
         """Returns whether the stored position belongs to the current topic, and not to a deleted topic with the same name."""
         return stored.offset >= 0 and not (stored.note.log and _differ(stored.note.log, self._topic_ids.get(topic, "")))
 
@@ -225,7 +227,9 @@ class Positions:
         """
         commit_id, database = uuid.uuid4().hex if wait else "", self._database or ()
         offsets = [
-            TopicPartition(topic, number, offset, encode(Note(self._topic_ids.get(topic, ""), *database), commit_id))
+            TopicPartition(
+                topic, number, offset, encode(OffsetCommitMetadata(self._topic_ids.get(topic, ""), *database), commit_id)
+            )
             for (topic, number), offset in positions.items()
         ]
         if not wait:

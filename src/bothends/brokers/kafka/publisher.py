@@ -15,7 +15,7 @@ from typing import Any
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
 from bothends.brokers.contract import BatchReport, Checked, Outgoing
-from bothends.brokers.kafka.batch_size import BatchSize
+from bothends.brokers.kafka.batch_size import AdaptiveBatchSize
 from bothends.brokers.kafka.client import (
     COLLATERAL,
     LOG,
@@ -39,7 +39,7 @@ _ABANDON_S = 0.9
 """Seconds that ``abandon`` may take. Must be shorter than a relay may wait before it renews its lease."""
 
 
-class _Batch:
+class _InFlightKafkaBatch:
     """A batch that was given to the Kafka publisher and has not been reported yet."""
 
     __slots__ = ("delivered", "failures", "lost", "number", "records", "refused")
@@ -66,7 +66,7 @@ class KafkaPublisher:
     POLICY_VIOLATION when it is overloaded, as Event Hubs does."""
 
     def __init__(
-        self, url: str, settings: dict[str, Any], name: str, batch_size: BatchSize, *, throttles: bool = False
+        self, url: str, settings: dict[str, Any], name: str, batch_size: AdaptiveBatchSize, *, throttles: bool = False
     ) -> None:
         self._url, self._throttles = mask(url), throttles
         conf = PRODUCER_DEFAULTS | settings | PRODUCER
@@ -85,7 +85,7 @@ class KafkaPublisher:
         self._pending = 0
         self._culprit: PublishError | None = None
         self._fatal: PublishError | None = None
-        self._rest: tuple[_Batch, int] | None = None
+        self._rest: tuple[_InFlightKafkaBatch, int] | None = None
         """A batch that is only partly handed over, and the index of its first record that waits for space in the client's
         queue."""
 
@@ -104,7 +104,7 @@ class KafkaPublisher:
             )
         if not isinstance(records, Checked):
             self._check_names(records)
-        entry = _Batch(batch, records)
+        entry = _InFlightKafkaBatch(batch, records)
         self._pending += len(records)
         left = len(records)
 
@@ -127,7 +127,7 @@ class KafkaPublisher:
         if not records:
             self._end(entry)
 
-    def _hand_over(self, entry: _Batch, at: int) -> None:
+    def _hand_over(self, entry: _InFlightKafkaBatch, at: int) -> None:
         """Passes the batch's records to the Kafka producer, from index ``at`` on. If the producer's queue is full, the
         remaining records wait in ``_rest`` until delivery reports have freed space. Never waits for the broker."""
         self._rest = None
@@ -173,7 +173,7 @@ class KafkaPublisher:
         if at < len(entry.records):
             entry.refused(len(entry.records) - at)
 
-    def _fail(self, entry: _Batch, at: int, culprit: PublishError) -> None:
+    def _fail(self, entry: _InFlightKafkaBatch, at: int, culprit: PublishError) -> None:
         entry.failures[at] = culprit
         self._culprit = self._culprit or culprit
 
@@ -230,13 +230,13 @@ class KafkaPublisher:
     def _on_error(self, error: KafkaError) -> None:
         LOG.debug("kafka_error", server=self._url, error=error.str())
 
-    def _on_failure(self, entry: _Batch, error: KafkaError, message: Message) -> None:
+    def _on_failure(self, entry: _InFlightKafkaBatch, error: KafkaError, message: Message) -> None:
         topic = message.topic() or ""
         entry.lost.append((_content(topic, message.key(), message.value()), error))
         if error.code() not in COLLATERAL and self._culprit is None:
             self._culprit = self._blame(error, topic)
 
-    def _end(self, entry: _Batch) -> None:
+    def _end(self, entry: _InFlightKafkaBatch) -> None:
         del entry.delivered, entry.refused  # they refer to the batch: its records would stay until the garbage is collected
         failures = entry.failures
         if entry.lost:

@@ -68,7 +68,7 @@ def records_of(
     return list(map(Record, origins, keys, values, headers, times, repeat(log))), failure
 
 
-class _RawMessage(ctypes.Structure):
+class _LibrdkafkaMessageStruct(ctypes.Structure):
     """Mirrors the C struct ``rd_kafka_message_t``."""
 
     _fields_ = (
@@ -121,7 +121,7 @@ def raw_headers(origin: RecordPosition, settings: dict[str, Any]) -> list[tuple[
     library, pointer = ctypes.CDLL(cimpl.__file__), ctypes.c_void_p  # the librdkafka that the client itself uses
     for name in ("rd_kafka_conf_new", "rd_kafka_new", "rd_kafka_topic_new"):
         getattr(library, name).restype = pointer
-    library.rd_kafka_consume.restype = ctypes.POINTER(_RawMessage)
+    library.rd_kafka_consume.restype = ctypes.POINTER(_LibrdkafkaMessageStruct)
     problem, size = ctypes.create_string_buffer(512), ctypes.c_size_t(512)
     conf = pointer(library.rd_kafka_conf_new())
     for name, value in (settings | {"auto.offset.reset": "error", "log_level": 0}).items():

@@ -24,13 +24,13 @@ from bothends.brokers.kafka.client import (
     CONSUMER_DEFAULTS,
     LOG,
     NO_LEADER,
-    blaming,
+    as_publish_errors,
     error_of,
     publish_error,
     refuse_settings,
     retry_on,
 )
-from bothends.brokers.kafka.positions import Positions, TopicIds
+from bothends.brokers.kafka.positions import GroupOffsetStore, TopicRecreationDetector
 from bothends.brokers.kafka.records import records_of
 from bothends.brokers.log.subscription import STORE_EVERY_S, OffsetSubscription
 from bothends.brokers.time_limit import poll_limit
@@ -71,7 +71,7 @@ _REFUSED = frozenset(
 )
 
 
-class _Buffer:
+class _PartitionFetchBuffer:
     """Keeps messages of one partition that were fetched and not delivered yet. They become records only when they are
     delivered, since a record takes several times their memory. ``log`` is the id of their topic."""
 
@@ -107,7 +107,7 @@ class KafkaSubscription(OffsetSubscription):
         group: str,
         topics: Sequence[str],
         *,
-        topics_now: TopicIds,
+        topics_now: TopicRecreationDetector,
         start: StartAt,
         member: str | None = None,
         assigned: Callable[[Sequence[Partition]], None],
@@ -122,7 +122,7 @@ class KafkaSubscription(OffsetSubscription):
         self._commit_every_s, self._commit_at = commit_every_s, 0.0
         self._away, self._ask_at = False, 0.0
         """Whether the client has lost every connection, and when the broker is asked again."""
-        self._buffers: dict[Partition, _Buffer] = {}
+        self._buffers: dict[Partition, _PartitionFetchBuffer] = {}
         self._header_bytes = _BUFFER_BYTES_MAX // _BUFFER_RECORDS_MIN
         """The size of the last delivered record's headers. It is the estimate for buffered messages, whose headers are not read
         yet."""
@@ -156,7 +156,7 @@ class KafkaSubscription(OffsetSubscription):
         except KafkaException as error:
             raise refuse_settings(url, error) from error
         self._topics = topics_now
-        self._positions = Positions(self._client, topics_now.known, group, database)
+        self._positions = GroupOffsetStore(self._client, topics_now.known, group, database)
         self._client.subscribe(list(topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
 
     # Records
@@ -248,7 +248,7 @@ class KafkaSubscription(OffsetSubscription):
         """Lets the client call its callbacks, and moves fetched records into ``_buffers``. Waits for the first record only."""
         if self._without_position:
             self._find_positions()
-        with blaming(self._url):  # such an error is fatal: this member cannot go on
+        with as_publish_errors(self._url):  # such an error is fatal: this member cannot go on
             first = self._client.poll(timeout_s)
             if first is None:
                 return
@@ -271,7 +271,7 @@ class KafkaSubscription(OffsetSubscription):
                     except BothendsError as trouble:
                         self._trouble = self._trouble or trouble
             elif partition in self._offsets and partition not in self._without_position:
-                self._buffers.setdefault(partition, _Buffer(self._topics.known.get(partition.topic, ""))).put(run)
+                self._buffers.setdefault(partition, _PartitionFetchBuffer(self._topics.known.get(partition.topic, ""))).put(run)
 
     def _hand_out(self, wanted: int) -> list[Record]:
         counts: dict[Partition, int] = {}
@@ -285,7 +285,7 @@ class KafkaSubscription(OffsetSubscription):
                 for partition, count in counts.items()
             }
             self._commit_at = time.monotonic() + self._commit_every_s
-            with blaming(self._url):
+            with as_publish_errors(self._url):
                 self._positions.commit(ends, wait=True)
         return [record for partition, count in counts.items() for record in self._take(partition, count)]
 
@@ -296,7 +296,7 @@ class KafkaSubscription(OffsetSubscription):
         records, failure = records_of(partition, messages, self._settings, buffer.log)
         if failure is not None:
             LOG.warning("record_not_read", error=failure, effect="the record is fetched again")
-            buffer = _Buffer(buffer.log)
+            buffer = _PartitionFetchBuffer(buffer.log)
             self._seek(RecordPosition(*partition, int(messages[len(records)].offset() or 0)))
         if records:
             self._header_bytes = sum([len(name) + len(value) for name, value in records[-1].headers])
@@ -307,7 +307,7 @@ class KafkaSubscription(OffsetSubscription):
         self._offsets.hand_out(partition, *[record.origin.offset for record in records])
         return records
 
-    def _fill(self, buffer: _Buffer) -> float:
+    def _fill(self, buffer: _PartitionFetchBuffer) -> float:
         """Returns the part of a buffer's limit that is used; 1 is full."""
         count, most = len(buffer.messages), min(_BUFFER_RECORDS_MAX, _BUFFERS_RECORDS // len(self._offsets))
         return max(count / max(_BUFFER_RECORDS_MIN, most), (buffer.size + count * self._header_bytes) / _BUFFER_BYTES_MAX)
@@ -558,7 +558,7 @@ class KafkaSubscription(OffsetSubscription):
         if partition not in self._offsets or partition in self._without_position:
             return
         position = self._offsets.next(partition)
-        with blaming(self._url):
+        with as_publish_errors(self._url):
             self._learn({partition.topic})
             if partition in self._without_position:
                 return

@@ -9,12 +9,12 @@ from contextlib import contextmanager
 
 from bothends.core.thread_context import empty_context
 
-__all__ = ["Alarm"]
+__all__ = ["IdlePollWaker"]
 
 _ASK_EVERY_S = 0.1
 
 
-class Alarm:
+class IdlePollWaker:
     """Checks the wake-up conditions of idle poll threads ten times a second. Its thread runs only while a poll thread is
     idle."""
 
@@ -29,7 +29,7 @@ class Alarm:
         block."""
         with self._lock:
             if not self._runs:
-                threading.Thread(target=self._run, name="bothends-alarm", daemon=True, **empty_context()).start()
+                threading.Thread(target=self._run, name="bothends-idle-waker", daemon=True, **empty_context()).start()
                 self._runs = True
             self._resting[is_needed] = wake
         try:

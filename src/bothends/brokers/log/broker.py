@@ -13,15 +13,25 @@ from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
-from bothends.brokers.log.alarm import Alarm
-from bothends.brokers.log.groups import StoredGroups
-from bothends.brokers.log.log import LEASE_S, PARTITIONS_MAX, Groups, Log, Member, Membership, Records, first_offsets, topics_of
-from bothends.brokers.log.memberships import Memberships
+from bothends.brokers.log.alarm import IdlePollWaker
+from bothends.brokers.log.groups import ConsumerDatabaseGroupStore
+from bothends.brokers.log.log import (
+    LEASE_S,
+    PARTITIONS_MAX,
+    ConsumerGroupMember,
+    ConsumerGroupStore,
+    GroupCoordinator,
+    Log,
+    Records,
+    first_offsets,
+    topics_of,
+)
+from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.config.urls import mask
-from bothends.core.retention import Window
-from bothends.core.risks import Risk
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
@@ -44,14 +54,14 @@ class LogBroker(ABC):
         self.url = url
         self._own: Records | None = None
         self._using = threading.RLock()
-        self._alarm = Alarm()
+        self._alarm = IdlePollWaker()
 
     @abstractmethod
     def open_records(self) -> Records:
         """Opens the record log for one more publisher, member or operator. A broker that stores its own consumer groups returns
-        a ``RecordLogWithGroups``."""
+        a ``Log``."""
 
-    def _open_member(self, *, at_most_once: bool) -> tuple[Records, Membership]:
+    def _open_member(self, *, at_most_once: bool) -> tuple[Records, GroupCoordinator]:
         log = cast(Log, self.open_records())
         return log, log
 
@@ -69,7 +79,7 @@ class LogBroker(ABC):
         return self._own
 
     @property
-    def _groups(self) -> Groups:
+    def _groups(self) -> ConsumerGroupStore:
         return cast(Log, self._records)
 
     def cluster_id(self) -> str:
@@ -95,7 +105,9 @@ class LogBroker(ABC):
         at_most_once: bool = False,
         database: DatabaseId | None = None,
     ) -> Subscription:
-        group_member = Member(group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database)
+        group_member = ConsumerGroupMember(
+            group, member or f"anonymous-{uuid.uuid4().hex}", tuple(dict.fromkeys(topics)), start, database
+        )
         records, groups = self._open_member(at_most_once=at_most_once)
         return LogSubscription(
             records,
@@ -128,12 +140,12 @@ class LogBroker(ABC):
         with self._using:
             self._records.delete(name)
 
-    def window(self, topic: str) -> Window:
+    def window(self, topic: str) -> TopicRetentionWindow:
         with self._using:
             metadata = self._records.topic(topic)
-            return Window(topic, metadata.keep_s if metadata else None)
+            return TopicRetentionWindow(topic, metadata.keep_s if metadata else None)
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         return []
 
     def lag(self, group: str, topics: Sequence[str]) -> list[Lag]:
@@ -210,7 +222,7 @@ class RecordsBroker(LogBroker):
 
     def __init__(self, url: str) -> None:
         super().__init__(url)
-        self._memberships: Memberships | None = None
+        self._memberships: GroupMembershipManager | None = None
         self._store: Store | None = None
         self._grouped: dict[int, RecordsBroker] = {}
 
@@ -221,11 +233,11 @@ class RecordsBroker(LogBroker):
             if id(store) not in self._grouped:
                 broker = copy.copy(self)
                 RecordsBroker.__init__(broker, self.url)
-                broker._store, broker._memberships = store, Memberships(store, broker.open_records)
+                broker._store, broker._memberships = store, GroupMembershipManager(store, broker.open_records)
                 self._grouped[id(store)] = broker
             return self._grouped[id(store)]
 
-    def _members(self) -> Memberships:
+    def _members(self) -> GroupMembershipManager:
         if self._memberships is None:
             raise ConfigError(
                 f"{mask(self.url)} keeps no consumer groups: use broker.grouped(store), which keeps them in the "
@@ -233,14 +245,14 @@ class RecordsBroker(LogBroker):
             )
         return self._memberships
 
-    def _open_member(self, *, at_most_once: bool) -> tuple[Records, Membership]:
+    def _open_member(self, *, at_most_once: bool) -> tuple[Records, GroupCoordinator]:
         groups = self._members().seat(at_most_once=at_most_once)
         return self.open_records(), groups
 
     @property
-    def _groups(self) -> Groups:
+    def _groups(self) -> ConsumerGroupStore:
         members = self._members()
-        return StoredGroups(self._records, members.connection, members.rows)
+        return ConsumerDatabaseGroupStore(self._records, members.connection, members.rows)
 
     def _positions(self, group: str, topic: str) -> dict[int, int]:
         return {} if self._store is None else super()._positions(group, topic)

@@ -9,7 +9,7 @@ from collections.abc import Container, Sequence
 from typing import TypeVar
 
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
-from bothends.brokers.log.log import LEASE_S, Assignment, Claim, Member, Records, first_offsets
+from bothends.brokers.log.log import LEASE_S, ConsumerGroupMember, PartitionAssignment, PartitionClaim, Records, first_offsets
 from bothends.brokers.log.refusing import check_claim, fenced
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError, StoreUnavailable
@@ -17,10 +17,17 @@ from bothends.message import RecordPosition
 from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.groups import GroupRows, GroupShare, LogPosition, TopicLog
+from bothends.stores.groups import BrokerTopicInfo, GroupPartitionOffset, GroupRows, MemberPartitionAssignment
 from bothends.stores.steps import Steps, run
 
-__all__ = ["LEASE_S", "OWNER_EVERY_S", "GroupsConnection", "GroupsInRows", "StoredGroups", "assignment_of"]
+__all__ = [
+    "LEASE_S",
+    "OWNER_EVERY_S",
+    "GroupDatabaseConnection",
+    "SqlConsumerGroupStore",
+    "ConsumerDatabaseGroupStore",
+    "assignment_of",
+]
 
 T = TypeVar("T")
 OWNER_EVERY_S = 10.0
@@ -28,18 +35,20 @@ OWNER_EVERY_S = 10.0
 _CLOSE_S = 0.5
 
 
-def assignment_of(member: Member, logs: Sequence[TopicLog], share: GroupShare, shift: int = 0) -> Assignment:
+def assignment_of(
+    member: ConsumerGroupMember, logs: Sequence[BrokerTopicInfo], share: MemberPartitionAssignment, shift: int = 0
+) -> PartitionAssignment:
     """Converts the database's answer to a heartbeat into the member's assignment. ``shift`` is added to the stored epochs."""
     topics = {log: topic for topic, log, _ in logs}
-    return Assignment(
-        {Partition(topics[log], number): Claim(log, epoch + shift, at) for log, number, epoch, at in share.mine},
+    return PartitionAssignment(
+        {Partition(topics[log], number): PartitionClaim(log, epoch + shift, at) for log, number, epoch, at in share.mine},
         [Partition(topics[log], number) for log, number in share.surplus],
         share.wanting or bool(share.missing),
         set(member.topics).difference(topics.values()),
     )
 
 
-class GroupsInRows(ABC):
+class SqlConsumerGroupStore(ABC):
     """Implements ``ConsumerGroupStore`` with the step functions of ``GroupRows``. A subclass decides on which connection they
     run."""
 
@@ -61,16 +70,16 @@ class GroupsInRows(ABC):
         self._checked_at[group] = time.monotonic()
         return True
 
-    def join(self, member: Member) -> None:
+    def join(self, member: ConsumerGroupMember) -> None:
         if member.database is not None:
             self.claim(member.group, member.database)
         self._run(self._rows.join(member.group, member.name, member.token, member.topics))
 
-    def beat(self, member: Member, known: Container[str]) -> Assignment:
+    def beat(self, member: ConsumerGroupMember, known: Container[str]) -> PartitionAssignment:
         if member.database is not None and time.monotonic() >= self._checked_at.get(member.group, 0.0) + OWNER_EVERY_S:
             self.claim(member.group, member.database)
         logs = [
-            TopicLog(name, metadata.id, metadata.partitions)
+            BrokerTopicInfo(name, metadata.id, metadata.partitions)
             for name in member.topics
             if (metadata := self._records.topic(name))
         ]
@@ -82,32 +91,32 @@ class GroupsInRows(ABC):
             share = self._share(member, logs)
         return assignment_of(member, logs, share)
 
-    def _share(self, member: Member, logs: Sequence[TopicLog]) -> GroupShare:
+    def _share(self, member: ConsumerGroupMember, logs: Sequence[BrokerTopicInfo]) -> MemberPartitionAssignment:
         share = self._run(self._rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=LEASE_S))
         if share is None:
             raise fenced(member)
         return share
 
-    def _begin(self, member: Member, log: TopicLog, *, anew: bool) -> None:
+    def _begin(self, member: ConsumerGroupMember, log: BrokerTopicInfo, *, anew: bool) -> None:
         """Stores start positions for the topic's partitions that have none. A group that is new to the topic starts where its
         member's ``start`` says. Any other starts at the first record."""
         known = anew or self._run(self._rows.has_read(member.group, log.topic))
         offsets = first_offsets(self._records, log.topic, StartAt() if known else member.start)
         self._run(self._rows.begin(member.group, log.topic, log.log, {p.number: offset for p, offset in offsets.items()}))
 
-    def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
-        rows = [LogPosition(log, partition.number, epoch, at) for partition, (log, epoch, at) in claims.items()]
+    def store(self, group: str, claims: dict[Partition, PartitionClaim]) -> set[Partition]:
+        rows = [GroupPartitionOffset(log, partition.number, epoch, at) for partition, (log, epoch, at) in claims.items()]
         stored = self._run(self._rows.store(group, rows))
         return {partition for partition, claim in claims.items() if (claim.log, partition.number) in stored}
 
-    def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
+    def give_up(self, member: ConsumerGroupMember, partitions: Sequence[Partition]) -> None:
         self._run(
             self._rows.give_up(
                 member.group, member.token, [(self._logs[topic], number) for topic, number in partitions if topic in self._logs]
             )
         )
 
-    def leave(self, member: Member) -> None:
+    def leave(self, member: ConsumerGroupMember) -> None:
         self._run(self._rows.leave(member.group, member.token))
 
     def positions(self, group: str, topic: str) -> dict[int, int]:
@@ -130,7 +139,7 @@ class GroupsInRows(ABC):
         return True
 
 
-class GroupsConnection:
+class GroupDatabaseConnection:
     """Shares one connection to the database that stores the consumer groups, with one thread at a time. The first use opens
     it."""
 
@@ -161,7 +170,7 @@ class GroupsConnection:
                 self._drop()
             if fault is None:
                 raise
-            if misfit := schema.misfit(self.store, error):
+            if misfit := schema.schema_mismatch_error(self.store, error):
                 raise misfit from error
             raise StoreUnavailable(f"{where}, which failed: {error}") from error
         finally:
@@ -193,11 +202,11 @@ class GroupsConnection:
                 self._turn.release()
 
 
-class StoredGroups(GroupsInRows):
+class ConsumerDatabaseGroupStore(SqlConsumerGroupStore):
     """Reads and changes consumer groups in the consumer's database, for a broker that stores none. For one thread at a time.
     Raises StoreUnavailable if the database cannot be used, and PublishError if the broker cannot."""
 
-    def __init__(self, records: Records, connection: GroupsConnection, rows: GroupRows) -> None:
+    def __init__(self, records: Records, connection: GroupDatabaseConnection, rows: GroupRows) -> None:
         super().__init__(records, rows)
         self._connection = connection
 

@@ -1,8 +1,8 @@
-"""Defines the two contracts for brokers with a partitioned log: ``RecordLog`` and ``ConsumerGroupStore``. All such brokers
+"""Defines the two contracts for brokers with a partitioned log: ``Records`` and ``ConsumerGroupStore``. All such brokers
 share the publisher, subscription and broker classes.
 
-A broker that stores consumer groups implements ``RecordLogWithGroups``, which combines the two. Any other implements
-``RecordLog``, and its groups are stored in the database of each consumer (``groups.py``).
+A broker that stores consumer groups implements ``Log``, which combines the two. Any other implements
+``Records``, and its groups are stored in the database of each consumer (``groups.py``).
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ __all__ = [
     "PARTITIONS_MAX",
     "Partitions",
     "Seconds",
-    "Assignment",
-    "Claim",
-    "Groups",
+    "PartitionAssignment",
+    "PartitionClaim",
+    "ConsumerGroupStore",
     "Log",
     "LooksUpMany",
-    "Member",
-    "Membership",
+    "ConsumerGroupMember",
+    "GroupCoordinator",
     "Records",
-    "Topic",
+    "TopicMetadata",
     "Wakes",
     "first_offsets",
     "since",
@@ -47,7 +47,7 @@ _NEIGHBOURS = 1_000
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class ConsumerGroupMember:
     """Describes one member of a consumer group. A new process may take over its ``name``, but ``token`` is unique to this
     process."""
 
@@ -59,7 +59,7 @@ class Member:
     token: str = field(default_factory=lambda: uuid.uuid4().hex)
 
 
-class Claim(NamedTuple):
+class PartitionClaim(NamedTuple):
     """Describes a partition that a member has taken, and its position there."""
 
     log: str
@@ -70,10 +70,10 @@ class Claim(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Assignment:
+class PartitionAssignment:
     """Lists the partitions of a member, as of its last heartbeat."""
 
-    held: dict[Partition, Claim]
+    held: dict[Partition, PartitionClaim]
     """The member's partitions, with their stored positions."""
     surplus: list[Partition]
     """The partitions in ``held`` that the member should give up to other members."""
@@ -88,7 +88,7 @@ Partitions = Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)]
 Seconds = Annotated[float, msgspec.Meta(ge=0)]
 
 
-class Topic(msgspec.Struct, frozen=True, omit_defaults=True):
+class TopicMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
     """A topic's id, partition count and retention."""
 
     id: NoteId
@@ -113,7 +113,7 @@ class Records(Protocol):
 
     def ping(self, timeout_s: float) -> None: ...
 
-    def topic(self, name: str) -> Topic | None: ...
+    def topic(self, name: str) -> TopicMetadata | None: ...
 
     def create(self, topic: str, partitions: int) -> bool: ...
 
@@ -161,21 +161,21 @@ class Records(Protocol):
 
 @runtime_checkable
 class LooksUpMany(Protocol):
-    """An optional extension of ``RecordLog`` that looks up many topics, or many groups' owners, in one request."""
+    """An optional extension of ``Records`` that looks up many topics, or many groups' owners, in one request."""
 
-    def topics(self, names: Collection[str]) -> dict[str, Topic]:
+    def topics(self, names: Collection[str]) -> dict[str, TopicMetadata]:
         """Returns the metadata of the named topics that exist."""
         ...
 
     def owners(self, groups: Mapping[str, DatabaseId]) -> dict[str, DatabaseId]:
-        """Returns the owning database of each group, as ``RecordLog.owner`` does for one. May leave out groups that have no
+        """Returns the owning database of each group, as ``Records.owner`` does for one. May leave out groups that have no
         owner."""
         ...
 
 
 @runtime_checkable
 class Wakes(Protocol):
-    """An optional extension of ``RecordLog`` that can wait for new records at almost no cost, so that idle members stop
+    """An optional extension of ``Records`` that can wait for new records at almost no cost, so that idle members stop
     polling."""
 
     def rest(self, version: int, timeout_s: float) -> None:
@@ -188,37 +188,37 @@ class Wakes(Protocol):
         ...
 
 
-class Membership(Protocol):
+class GroupCoordinator(Protocol):
     """What a member needs from its consumer group: joining, heartbeats, storing positions and leaving. Every method that
     changes something is one transaction."""
 
     beat_s: float
     """Seconds between two heartbeats of a member."""
 
-    def join(self, member: Member) -> None:
+    def join(self, member: ConsumerGroupMember) -> None:
         """Adds the member to its group. If another process had the name, that process is fenced, and its partitions go to the
         new member."""
         ...
 
-    def beat(self, member: Member, known: Container[str]) -> Assignment:
+    def beat(self, member: ConsumerGroupMember, known: Container[str]) -> PartitionAssignment:
         """Renews the member's lease and takes free partitions. If the group has no position in a topic that is ``known`` to
         it, the topic was created again, and is read from its start. Raises PublishError ``fenced`` if another process took the
         name."""
         ...
 
-    def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
+    def store(self, group: str, claims: dict[Partition, PartitionClaim]) -> set[Partition]:
         """Moves positions forward, never back. Returns the partitions that still belong to the member. Partitions that were
         taken again since, or whose topic was deleted, are left out."""
         ...
 
-    def give_up(self, member: Member, partitions: Sequence[Partition]) -> None: ...
+    def give_up(self, member: ConsumerGroupMember, partitions: Sequence[Partition]) -> None: ...
 
-    def leave(self, member: Member) -> None: ...
+    def leave(self, member: ConsumerGroupMember) -> None: ...
 
     def close(self) -> None: ...
 
 
-class Groups(Membership, Protocol):
+class ConsumerGroupStore(GroupCoordinator, Protocol):
     """Stores which member of a consumer group reads which partition, and from which position."""
 
     def positions(self, group: str, topic: str) -> dict[int, int]: ...
@@ -243,11 +243,11 @@ class Groups(Membership, Protocol):
         ...
 
 
-class Log(Records, Groups, Protocol):
+class Log(Records, ConsumerGroupStore, Protocol):
     """A partitioned log that also stores its consumer groups."""
 
 
-def topics_of(records: Records, names: Collection[str]) -> dict[str, Topic]:
+def topics_of(records: Records, names: Collection[str]) -> dict[str, TopicMetadata]:
     """Returns the metadata of the named topics that exist, in one request if the log supports that."""
     if isinstance(records, LooksUpMany):
         return records.topics(names)

@@ -14,39 +14,41 @@ from collections.abc import Callable, Collection, Sequence
 
 from bothends.brokers.contract import StartAt
 from bothends.brokers.log import groups
-from bothends.brokers.log.log import LooksUpMany, Records, Topic, first_offsets
-from bothends.brokers.log.refusing import check_claim, ends_member
-from bothends.brokers.log.seat import Seat
+from bothends.brokers.log.log import LooksUpMany, Records, TopicMetadata, first_offsets
+from bothends.brokers.log.refusing import check_claim, is_fatal_for_member
+from bothends.brokers.log.seat import GroupMembership
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.stores.groups import TopicLog
+from bothends.stores.groups import BrokerTopicInfo
 from bothends.telemetry import outages
 
-__all__ = ["LOOK_AGAIN_S", "Lookout"]
+__all__ = ["LOOK_AGAIN_S", "TopicMetadataWatcher"]
 
 LOOK_AGAIN_S = 0.1
 """Seconds before a retry after a failure, and between heartbeats while a member waits for partitions that others still hold."""
 
 
-class Lookout:
+class TopicMetadataWatcher:
     """Periodically looks up the topics, group owners and start offsets for all group members of a process. ``open_records`` is
     needed unless each membership has its own record log. ``url`` is that of the database that stores the groups."""
 
     def __init__(self, changed: threading.Condition, open_records: Callable[[], Records] | None, url: str) -> None:
         self._changed, self._open_records, self._url = changed, open_records, url
         self._own: Records | None = None
-        self._seen: set[Seat] = set()
+        self._seen: set[GroupMembership] = set()
         """The memberships that the latest round has served."""
-        self._topics: dict[str, Topic | Exception] = {}
+        self._topics: dict[str, TopicMetadata | Exception] = {}
         """The metadata or the error that the broker returned for each of their topics in that round."""
         self._looked_at = -math.inf
         self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
 
-    def due_at(self, seats: Collection[Seat]) -> float:
+    def due_at(self, seats: Collection[GroupMembership]) -> float:
         if [seat for seat in seats if seat not in self._seen or (seat.to_begin and seat.logs is not None)]:
             return -math.inf
-        return self._looked_at + (LOOK_AGAIN_S if None in [seat.logs for seat in seats] else groups.GroupsInRows.beat_s)
+        return self._looked_at + (
+            LOOK_AGAIN_S if None in [seat.logs for seat in seats] else groups.SqlConsumerGroupStore.beat_s
+        )
 
-    def round(self, seats: Sequence[Seat]) -> None:
+    def round(self, seats: Sequence[GroupMembership]) -> None:
         self._seen, self._looked_at = set(seats), time.monotonic()
         for seat in seats:
             if seat.records is not None:
@@ -57,7 +59,7 @@ class Lookout:
             self._look(self._own, others)
         self._looked_at = time.monotonic()
 
-    def _look(self, records: Records, seats: Sequence[Seat]) -> None:
+    def _look(self, records: Records, seats: Sequence[GroupMembership]) -> None:
         try:
             topics = _topics(records, list(dict.fromkeys([name for seat in seats for name in seat.member.topics])))
         except PublishError as error:
@@ -72,7 +74,7 @@ class Lookout:
             if topics == self._topics:
                 seats = [seat for seat in seats if seat.logs is None or seat.to_begin or not seat.is_owner]
             self._topics = topics
-        firsts: dict[tuple[TopicLog, object], dict[int, int]] = {}
+        firsts: dict[tuple[BrokerTopicInfo, object], dict[int, int]] = {}
         for seat in seats:
             try:
                 self._tell(records, seat, topics, firsts)
@@ -82,9 +84,9 @@ class Lookout:
     def _tell(
         self,
         records: Records,
-        seat: Seat,
-        topics: dict[str, Topic | Exception],
-        firsts: dict[tuple[TopicLog, object], dict[int, int]],
+        seat: GroupMembership,
+        topics: dict[str, TopicMetadata | Exception],
+        firsts: dict[tuple[BrokerTopicInfo, object], dict[int, int]],
     ) -> None:
         """Checks that the member's database owns its group, then gives the membership its topics and the start offsets that it
         has asked for. ``firsts`` caches the start offsets that were found for other members in this round."""
@@ -96,8 +98,8 @@ class Lookout:
             if isinstance(topic := topics.get(name), Exception):
                 raise topic
             if topic is not None:
-                logs.append(TopicLog(name, topic.id, topic.partitions))
-        wanted: dict[TopicLog, StartAt] = seat.to_begin
+                logs.append(BrokerTopicInfo(name, topic.id, topic.partitions))
+        wanted: dict[BrokerTopicInfo, StartAt] = seat.to_begin
         for log, start in wanted.items():
             if (log, start.at) not in firsts:
                 firsts[log, start.at] = {
@@ -112,12 +114,12 @@ class Lookout:
                 seat.logs = logs
                 self._changed.notify_all()
 
-    def _failed(self, seat: Seat, error: Exception) -> None:
+    def _failed(self, seat: GroupMembership, error: Exception) -> None:
         with self._changed:
             # A member without ``logs`` gets no heartbeats. If the error persists, its lease ends, and its partitions go to a
             # process that can reach the broker.
             seat.logs = seat.decided_from = None
-        if not isinstance(error, PublishError) or ends_member(error):
+        if not isinstance(error, PublishError) or is_fatal_for_member(error):
             seat.end(error)
         # A passing outage is not reported here, because the member's polls report it.
         elif error.lasts:
@@ -128,7 +130,7 @@ class Lookout:
             self._own.close()
 
 
-def _topics(records: Records, names: Sequence[str]) -> dict[str, Topic | Exception]:
+def _topics(records: Records, names: Sequence[str]) -> dict[str, TopicMetadata | Exception]:
     """Returns the metadata of each named topic that exists, or the error if the broker refuses that topic. Raises PublishError
     if the broker is unreachable."""
     if isinstance(records, LooksUpMany):
@@ -136,7 +138,7 @@ def _topics(records: Records, names: Sequence[str]) -> dict[str, Topic | Excepti
             return dict(records.topics(names))
         except (PublishError, ConfigError) as error:
             _raise_if_unreachable(error)  # Otherwise a single topic may be at fault, so ask for each separately.
-    topics: dict[str, Topic | Exception] = {}
+    topics: dict[str, TopicMetadata | Exception] = {}
     for name in names:
         try:
             if (topic := records.topic(name)) is not None:
@@ -152,7 +154,7 @@ def _raise_if_unreachable(error: Exception) -> None:
         raise error
 
 
-def _check_owners(records: Records, seats: Sequence[Seat]) -> None:
+def _check_owners(records: Records, seats: Sequence[GroupMembership]) -> None:
     """Checks in one request that each member's database still owns its group, and clears ``is_owner`` where that is not
     confirmed. Those members are then checked one by one, so that each gets its own error."""
     expected = {seat.member.group: seat.member.database for seat in seats if seat.is_owner and seat.member.database is not None}

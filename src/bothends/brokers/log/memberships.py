@@ -15,37 +15,37 @@ from typing import Protocol
 
 from bothends.brokers.contract import Partition, StartAt
 from bothends.brokers.log import groups, lookout
-from bothends.brokers.log.groups import GroupsConnection, assignment_of
-from bothends.brokers.log.log import Claim, Records
+from bothends.brokers.log.groups import GroupDatabaseConnection, assignment_of
+from bothends.brokers.log.log import PartitionClaim, Records
 from bothends.brokers.log.refusing import fenced
-from bothends.brokers.log.seat import Seat
+from bothends.brokers.log.seat import GroupMembership
 from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.faults import StoreFault, fault_within, is_refusal
-from bothends.stores.groups import GroupRows, Load, LogPosition, TopicLog
+from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartitionOffset, GroupRows
 from bothends.stores.steps import Steps
 from bothends.telemetry import outages
 
-__all__ = ["Memberships"]
+__all__ = ["GroupMembershipManager"]
 
 _CLOSE_S = 0.5
 _EPOCHS = 1 << 40
 """Added to a member's epochs for each failover. It is larger than any epoch that a partition reaches."""
 
 
-class _Rounds(Protocol):
+class _MembershipThreadTask(Protocol):
     """The recurring work of one of the two membership threads: sending heartbeats, or looking up topics."""
 
-    def due_at(self, seats: Collection[Seat]) -> float:
+    def due_at(self, seats: Collection[GroupMembership]) -> float:
         """Returns when the next round is due, by the monotonic clock."""
 
-    def round(self, seats: Sequence[Seat]) -> None: ...
+    def round(self, seats: Sequence[GroupMembership]) -> None: ...
 
     def close(self) -> None: ...
 
 
-class Memberships:
+class GroupMembershipManager:
     """Maintains all group memberships of a process. While there are any, it runs a heartbeat thread and a topic lookup thread.
     ``open_records`` opens the broker's record log, and is needed unless each membership has its own."""
 
@@ -53,12 +53,12 @@ class Memberships:
         self.changed = threading.Condition(lock := threading.RLock())
         self._to_look = threading.Condition(lock)
         """Wakes the topic lookup thread. It is separate from ``changed``, because most changes do not concern that thread."""
-        self.connection = GroupsConnection(store)
-        self._seats: list[Seat] = []
+        self.connection = GroupDatabaseConnection(store)
+        self._seats: list[GroupMembership] = []
         self._threads: dict[str, threading.Thread] = {}
-        self._work: dict[str, Callable[[], _Rounds]] = {
-            "bothends-groups": lambda: _Heartbeats(self._to_look, self.connection),
-            "bothends-topics": lambda: lookout.Lookout(self.changed, open_records, store.url),
+        self._work: dict[str, Callable[[], _MembershipThreadTask]] = {
+            "bothends-groups": lambda: _GroupHeartbeatTask(self._to_look, self.connection),
+            "bothends-topics": lambda: lookout.TopicMetadataWatcher(self.changed, open_records, store.url),
         }
 
     @property
@@ -68,10 +68,10 @@ class Memberships:
         rows = self.connection.store.groups
         return rows.impatient() if self._active_memberships() else rows
 
-    def seat(self, *, at_most_once: bool, records: Records | None = None) -> Seat:
-        return Seat(self, at_most_once=at_most_once, records=records)
+    def seat(self, *, at_most_once: bool, records: Records | None = None) -> GroupMembership:
+        return GroupMembership(self, at_most_once=at_most_once, records=records)
 
-    def add(self, seat: Seat) -> None:
+    def add(self, seat: GroupMembership) -> None:
         with self.changed:
             self._seats.append(seat)
             for name in [name for name in self._work if name not in self._threads]:
@@ -81,7 +81,7 @@ class Memberships:
             self.changed.notify_all()
             self._to_look.notify()
 
-    def remove(self, seat: Seat) -> None:
+    def remove(self, seat: GroupMembership) -> None:
         """Removes a membership. If it was the last, waits briefly for the threads to close their connections."""
         with self.changed:
             self._seats = [other for other in self._seats if other is not seat]
@@ -94,7 +94,7 @@ class Memberships:
         if not self._active_memberships():
             self.connection.close()
 
-    def _active_memberships(self) -> list[Seat]:
+    def _active_memberships(self) -> list[GroupMembership]:
         return [seat for seat in self._seats if not seat.ended]
 
     def _run(self, name: str) -> None:
@@ -112,22 +112,22 @@ class Memberships:
                     self.changed.notify_all()
                     return
 
-    def _serve(self, rounds: _Rounds) -> None:
+    def _serve(self, rounds: _MembershipThreadTask) -> None:
         try:
             while seats := self._when_due(rounds):
                 rounds.round(seats)
         finally:
             rounds.close()
 
-    def _when_due(self, rounds: _Rounds) -> list[Seat]:
-        woken = self._to_look if isinstance(rounds, lookout.Lookout) else self.changed
+    def _when_due(self, rounds: _MembershipThreadTask) -> list[GroupMembership]:
+        woken = self._to_look if isinstance(rounds, lookout.TopicMetadataWatcher) else self.changed
         with woken:
             while (seats := self._active_memberships()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
                 woken.wait(left_s)
             return seats
 
 
-class _Heartbeats:
+class _GroupHeartbeatTask:
     """Runs the database statements for all group members of a process: heartbeats, stored positions, rebalancing and leaving.
 
     A failover rolls positions and epochs back together with the handlers' effects. A member that went on from its position in
@@ -135,7 +135,7 @@ class _Heartbeats:
     invalidates its claims, and it starts again at the stored positions. A member with ``at_most_once`` continues where it was.
     """
 
-    def __init__(self, to_look: threading.Condition, connection: GroupsConnection) -> None:
+    def __init__(self, to_look: threading.Condition, connection: GroupDatabaseConnection) -> None:
         """``to_look`` wakes the topic lookup thread. Its lock also guards the memberships' shared state."""
         self._to_look, self._connection, self._run = to_look, connection, connection.run
         self._rows, self._url = connection.store.groups.impatient(), connection.store.url
@@ -144,29 +144,29 @@ class _Heartbeats:
         """No statement runs before this time. After a lost connection all members pause together, so that thirty members do not
         reconnect thirty times as often."""
 
-    def due_at(self, seats: Collection[Seat]) -> float:
+    def due_at(self, seats: Collection[GroupMembership]) -> float:
         turns = [seat.again_at for seat in self._with_work(seats)]
         return max(self._resume_at, min([self._renew_at(seats), *turns]))
 
-    def _renew_at(self, seats: Collection[Seat]) -> float:
+    def _renew_at(self, seats: Collection[GroupMembership]) -> float:
         wanting = self._healthy([seat for seat in seats if seat.answer.wanting])
-        return self._renewed_at + (lookout.LOOK_AGAIN_S if wanting else groups.GroupsInRows.beat_s)
+        return self._renewed_at + (lookout.LOOK_AGAIN_S if wanting else groups.SqlConsumerGroupStore.beat_s)
 
     # These three methods filter whole lists, so that a round makes no function call for a member that has nothing to do.
 
     @staticmethod
-    def _healthy(seats: Collection[Seat]) -> list[Seat]:
+    def _healthy(seats: Collection[GroupMembership]) -> list[GroupMembership]:
         return [
             seat for seat in seats if seat.joined and seat.logs is not None and seat.failing_since is None and not seat.ended
         ]
 
-    def _with_work(self, seats: Collection[Seat]) -> list[Seat]:
+    def _with_work(self, seats: Collection[GroupMembership]) -> list[GroupMembership]:
         undecided = self._needing_assignment(seats)
         return [
             seat for seat in seats if not seat.ended and (seat.to_store or seat.to_give_up or seat.leaving or seat in undecided)
         ]
 
-    def _needing_assignment(self, seats: Collection[Seat]) -> set[Seat]:
+    def _needing_assignment(self, seats: Collection[GroupMembership]) -> set[GroupMembership]:
         failovers = self._connection.failovers
         return {
             seat
@@ -174,7 +174,7 @@ class _Heartbeats:
             if seat.logs is not None and (seat.firsts or (seat.decided_from or ())[1:] != (seat.logs, failovers, seat.load))
         }
 
-    def round(self, seats: Sequence[Seat]) -> None:
+    def round(self, seats: Sequence[GroupMembership]) -> None:
         self._run_shared_statements(seats)
         for seat in sorted(self._with_work(seats), key=lambda seat: seat.again_at):
             if time.monotonic() >= max(self._resume_at, seat.again_at) and self._with_work([seat]):
@@ -183,14 +183,14 @@ class _Heartbeats:
                 # the leases of all the others end.
                 self._run_shared_statements(seats)
 
-    def _run_shared_statements(self, seats: Sequence[Seat]) -> None:
+    def _run_shared_statements(self, seats: Sequence[GroupMembership]) -> None:
         if time.monotonic() >= max(self._resume_at, self._renew_at(seats)):
             self._renewed_at = time.monotonic()
             self._try(self._healthy(seats), self._renew)
         if time.monotonic() >= self._resume_at:
             self._try(self._healthy([seat for seat in seats if seat.to_store]), self._store)
 
-    def _try(self, seats: Sequence[Seat], work: Callable[[Sequence[Seat]], None]) -> None:
+    def _try(self, seats: Sequence[GroupMembership], work: Callable[[Sequence[GroupMembership]], None]) -> None:
         began = time.monotonic()
         try:
             if seats:
@@ -211,7 +211,7 @@ class _Heartbeats:
 
     # For all members at once
 
-    def _renew(self, seats: Sequence[Seat]) -> None:
+    def _renew(self, seats: Sequence[GroupMembership]) -> None:
         began = time.monotonic()
         renewal = self._run(
             self._rows.renew({seat.member.group for seat in seats}, [seat.token for seat in seats], lease_s=groups.LEASE_S)
@@ -227,17 +227,17 @@ class _Heartbeats:
                 # The group, the topics, the server or the load has changed, so the assignment must be computed again.
                 seat.decided_from = None
 
-    def _store(self, seats: Sequence[Seat]) -> None:
+    def _store(self, seats: Sequence[GroupMembership]) -> None:
         for at_most_once in (True, False):
             if claims := {seat: seat.to_store for seat in seats if seat.at_most_once is at_most_once}:
                 self._run(self._storing(claims, goes_back=not at_most_once))
 
-    def _storing(self, claims: dict[Seat, dict[Partition, Claim]], *, goes_back: bool) -> Steps[None]:
+    def _storing(self, claims: dict[GroupMembership, dict[Partition, PartitionClaim]], *, goes_back: bool) -> Steps[None]:
         """A step function that stores the positions of several members together. With ``goes_back``, they are stored only on
         the server that the connection last saw. The server and the failover count are read only when the steps run, because
         connecting may find a different server."""
         rows = {
-            (seat, partition): (seat.member.group, LogPosition(log, partition.number, epoch - self._shift(seat), at))
+            (seat, partition): (seat.member.group, GroupPartitionOffset(log, partition.number, epoch - self._shift(seat), at))
             for seat, member_claims in claims.items()
             for partition, (log, epoch, at) in member_claims.items()
         }
@@ -248,12 +248,12 @@ class _Heartbeats:
                 {partition for partition in member_claims if (seat.member.group, *rows[seat, partition][1][:3]) in stored},
             )
 
-    def _shift(self, seat: Seat) -> int:
+    def _shift(self, seat: GroupMembership) -> int:
         return 0 if seat.at_most_once else _EPOCHS * self._connection.failovers
 
     # For one member
 
-    def _take_turn(self, seats: Sequence[Seat]) -> None:
+    def _take_turn(self, seats: Sequence[GroupMembership]) -> None:
         [seat] = seats
         member = seat.member
         # A member records its positions before it asks to give up their partitions. Read all requests under one lock and store
@@ -272,13 +272,13 @@ class _Heartbeats:
         seat.failing_since = None
         outages.back(self._url, f"{member.group} groups")
 
-    def _give_up(self, seat: Seat, partitions: set[Partition]) -> None:
+    def _give_up(self, seat: GroupMembership, partitions: set[Partition]) -> None:
         released = [(seat.log_of[topic], number) for topic, number in sorted(partitions) if topic in seat.log_of]
         self._run(self._rows.give_up(seat.member.group, seat.member.token, released))
         with self._to_look:
             seat.to_give_up, seat.decided_from = seat.to_give_up - partitions, None
 
-    def _decide(self, seat: Seat, logs: list[TopicLog]) -> None:
+    def _decide(self, seat: GroupMembership, logs: list[BrokerTopicInfo]) -> None:
         """Renews the member's lease, and takes the partitions that are due to it."""
         member, rows, began, firsts, load = seat.member, self._rows, time.monotonic(), seat.firsts, seat.load
         if not seat.joined:
@@ -308,8 +308,8 @@ class _Heartbeats:
         seat.answered(assignment_of(member, logs, share, shift), began)
         with self._to_look:
             seat.decided_from, seat.firsts, seat.to_begin = (share.digest, logs, failovers, load), {}, to_begin
-            if seat.load is load is Load.BLOCKED and share.others_are_free and not share.mine:
-                seat.load = Load.ASIDE
+            if seat.load is load is GroupMemberLoad.BLOCKED and share.others_are_free and not share.mine:
+                seat.load = GroupMemberLoad.ASIDE
             if to_begin:
                 self._to_look.notify()
         # Start offsets were just stored for this topic, but some partitions still have none. Pause before the next try, so that

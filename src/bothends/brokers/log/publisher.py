@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from bothends.brokers.contract import BatchReport, Outgoing
 from bothends.brokers.log.log import Records
-from bothends.brokers.log.refusing import Failures, not_sent
+from bothends.brokers.log.refusing import PublishFailureLogger, not_sent
 from bothends.errors import Blame, PublishError
 
 __all__ = ["LogPublisher"]
@@ -32,7 +32,7 @@ class LogPublisher:
         self._unreported = 0
         self._culprit: PublishError | None = None
         self._broken: PublishError | None = None
-        self._failures = Failures()
+        self._failures = PublishFailureLogger()
 
     def send(self, batch: int, records: Sequence[Outgoing]) -> None:
         log = self._open()

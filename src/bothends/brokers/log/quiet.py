@@ -7,10 +7,10 @@ from collections.abc import Callable
 
 from bothends.brokers.contract import Partition
 
-__all__ = ["Quiet"]
+__all__ = ["CaughtUpPartitions"]
 
 
-class Quiet:
+class CaughtUpPartitions:
     """Tracks which partitions one subscription has read to their end. A thread that learns of an append removes the partition
     from ``ends`` while holding ``lock``, and then calls ``wake``."""
 

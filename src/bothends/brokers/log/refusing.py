@@ -7,16 +7,16 @@ import time
 from collections.abc import Callable, Collection, Sequence
 
 from bothends.brokers.contract import DatabaseId, Outgoing
-from bothends.brokers.log.log import Member
-from bothends.core.risks import Risk
+from bothends.brokers.log.log import ConsumerGroupMember
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs
 
 __all__ = [
     "RECORD_BYTES_MAX",
-    "Failures",
+    "PublishFailureLogger",
     "check_claim",
-    "ends_member",
+    "is_fatal_for_member",
     "fenced",
     "not_sent",
     "refusals",
@@ -30,7 +30,7 @@ _TOLD_AFTER_S = 15.0
 _log = logs.get("brokers")
 
 
-class Failures:
+class PublishFailureLogger:
     """Logs one warning when a publisher's requests have kept failing for 15 s. The relay itself only sees that nothing is
     confirmed."""
 
@@ -80,9 +80,9 @@ def refused_topics(records: Sequence[Outgoing], topics: Collection[str], refusal
     return {index: refusal if record.topic in topics else not_sent(refusal) for index, record in enumerate(records)}
 
 
-def size_risk(size: int, fix: str) -> Risk:
+def size_risk(size: int, fix: str) -> ConfigurationRisk:
     """Returns the warning for a broker whose message size limit, ``size`` bytes, is below what the outbox's ``add`` accepts."""
-    return Risk(
+    return ConfigurationRisk(
         "warning",
         "message-size",
         f"it takes only {size} bytes, so a larger event passes `add`, and then is dead in the outbox and holds its key",
@@ -90,7 +90,7 @@ def size_risk(size: int, fix: str) -> Risk:
     )
 
 
-def fenced(member: Member) -> PublishError:
+def fenced(member: ConsumerGroupMember) -> PublishError:
     return PublishError(
         f"group {member.group!r}: another process has joined as member {member.name!r}; give each its own (--member N)",
         blame=Blame.BROKER,
@@ -98,7 +98,7 @@ def fenced(member: Member) -> PublishError:
     )
 
 
-def ends_member(error: PublishError) -> bool:
+def is_fatal_for_member(error: PublishError) -> bool:
     """Returns whether the error ends a group member for good: it was fenced, or the broker denies it access. A single denied
     topic does not, because the member can still read its other topics."""
     return error.reason == "fenced" or (error.reason == "denied" and error.blame is Blame.BROKER)

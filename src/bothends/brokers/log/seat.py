@@ -16,27 +16,27 @@ from typing import Protocol
 
 from bothends.brokers.contract import Partition, StartAt
 from bothends.brokers.log import groups
-from bothends.brokers.log.log import Assignment, Claim, Member, Records
+from bothends.brokers.log.log import ConsumerGroupMember, PartitionAssignment, PartitionClaim, Records
 from bothends.brokers.time_limit import time_left
 from bothends.errors import StoreUnavailable
-from bothends.stores.groups import Digest, Load, TopicLog
+from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupStateDigest
 
-__all__ = ["Seat"]
+__all__ = ["GroupMembership"]
 
 _STORED_S = 1.0
 """Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
 _LEAVE_S = 4.0
 
 
-class _Keeper(Protocol):
+class _MembershipRegistry(Protocol):
     changed: threading.Condition
 
-    def add(self, seat: Seat) -> None: ...
+    def add(self, seat: GroupMembership) -> None: ...
 
-    def remove(self, seat: Seat) -> None: ...
+    def remove(self, seat: GroupMembership) -> None: ...
 
 
-class Seat:
+class GroupMembership:
     """One member's membership in a consumer group that is stored in the consumer's database. Implements ``GroupCoordinator``.
 
     The methods only record a request, which ``GroupMembershipManager`` carries out a moment later on its own threads. With
@@ -45,9 +45,9 @@ class Seat:
     """
 
     beat_s = 0.2
-    member: Member
+    member: ConsumerGroupMember
 
-    def __init__(self, keeper: _Keeper, *, at_most_once: bool, records: Records | None = None) -> None:
+    def __init__(self, keeper: _MembershipRegistry, *, at_most_once: bool, records: Records | None = None) -> None:
         self._keeper, self._changed = keeper, keeper.changed
         self.at_most_once, self.records = at_most_once, records
         self._added = False
@@ -56,18 +56,18 @@ class Seat:
 
         # Requests of the member
         self.known: Container[str] = ()
-        self.to_store: dict[Partition, Claim] = {}
+        self.to_store: dict[Partition, PartitionClaim] = {}
         self.to_give_up: set[Partition] = set()
         self.leaving = False
-        self.load = Load.FREE
+        self.load = GroupMemberLoad.FREE
 
         # Answers of the broker
-        self.logs: list[TopicLog] | None = None
+        self.logs: list[BrokerTopicInfo] | None = None
         """The member's topics that exist. None while the lookup fails, in which case the lease is not renewed."""
         self.is_owner = False
         """Whether the member's database is confirmed as the owner of the group."""
-        self.to_begin: dict[TopicLog, StartAt] = {}
-        self.firsts: dict[TopicLog, dict[int, int]] = {}
+        self.to_begin: dict[BrokerTopicInfo, StartAt] = {}
+        self.firsts: dict[BrokerTopicInfo, dict[int, int]] = {}
         """The offsets at which the group begins, once they are found for ``to_begin``."""
 
         # Answers of the database
@@ -77,9 +77,9 @@ class Seat:
         self.others_are_free = self.any_is_busy = False
         self.log_of: dict[str, str] = {}
         """The id that each topic had when the member last got partitions of it."""
-        self.answer = Assignment({}, [], wanting=True, absent=())
+        self.answer = PartitionAssignment({}, [], wanting=True, absent=())
         self.answered_at: float | None = None
-        self.decided_from: tuple[Digest, list[TopicLog], int, Load] | None = None
+        self.decided_from: tuple[GroupStateDigest, list[BrokerTopicInfo], int, GroupMemberLoad] | None = None
         """The group's digest, the topics, the failover count and the load from which ``answer`` was computed. None means that
         it must be computed again."""
         self.failing_since: float | None = None
@@ -87,11 +87,11 @@ class Seat:
         self._stored: set[Partition] = set()
         self._all_stored = False
 
-    def join(self, member: Member) -> None:
+    def join(self, member: ConsumerGroupMember) -> None:
         self.member, self.token, self._added = member, member.token, True
         self._keeper.add(self)
 
-    def beat(self, member: Member, known: Container[str]) -> Assignment:
+    def beat(self, member: ConsumerGroupMember, known: Container[str]) -> PartitionAssignment:
         with self._changed:
             self.known = known
             if self._error is not None:
@@ -102,14 +102,14 @@ class Seat:
                 raise StoreUnavailable(f"group {member.group!r}: its database has not answered for {groups.LEASE_S:.0f} s")
             return self.answer
 
-    def has_news(self, since: Assignment | None) -> bool:
+    def has_news(self, since: PartitionAssignment | None) -> bool:
         """Returns whether ``beat`` would raise an error, or return a different assignment than ``since``. Any thread may call
         it."""
         answered_at = self.answered_at
         has_expired = answered_at is not None and time.monotonic() >= answered_at + groups.LEASE_S
         return self.ended or self.answer is not since or has_expired
 
-    def store(self, group: str, claims: dict[Partition, Claim]) -> set[Partition]:
+    def store(self, group: str, claims: dict[Partition, PartitionClaim]) -> set[Partition]:
         with self._changed:
             # Build a new dict instead of updating the old one. The heartbeat thread may be storing the old one right now, and
             # ``stored`` tells by identity whether positions were added meanwhile.
@@ -123,14 +123,14 @@ class Seat:
             # If the membership ended first, ``_stored`` still describes earlier positions, and confirms none of these.
             return set(claims) & self._stored if self._all_stored else set()
 
-    def store_later(self, claims: dict[Partition, Claim]) -> threading.Condition:
+    def store_later(self, claims: dict[Partition, PartitionClaim]) -> threading.Condition:
         """Queues positions for storing, without waiting and without waking the heartbeat thread. They are stored together with
         those of all other members when the returned condition is notified, or at the next heartbeat."""
         with self._changed:
             self.to_store = self.to_store | claims
         return self._changed
 
-    def give_up(self, member: Member, partitions: Sequence[Partition]) -> None:
+    def give_up(self, member: ConsumerGroupMember, partitions: Sequence[Partition]) -> None:
         with self._changed:
             self.to_give_up = self.to_give_up.union(partitions)
             # Remove the partitions from the assignment now. The database releases them only later, and until then the next
@@ -138,15 +138,15 @@ class Seat:
             self.answer = self._without_given_up(self.answer)
             self._changed.notify_all()
 
-    def report_load(self, load: Load) -> None:
-        """Reports whether this member can take more work. A member that has given up its partitions (``Load.ASIDE``) keeps that
-        state for as long as it is blocked. Any thread may call this."""
+    def report_load(self, load: GroupMemberLoad) -> None:
+        """Reports whether this member can take more work. A member that has given up its partitions (``GroupMemberLoad.ASIDE``)
+        keeps that state for as long as it is blocked. Any thread may call this."""
         with self._changed:
-            if load is not self.load and (load, self.load) != (Load.BLOCKED, Load.ASIDE):
+            if load is not self.load and (load, self.load) != (GroupMemberLoad.BLOCKED, GroupMemberLoad.ASIDE):
                 self.load = load
                 self._changed.notify_all()
 
-    def leave(self, member: Member) -> None:
+    def leave(self, member: ConsumerGroupMember) -> None:
         if not self._added:
             return
         with self._changed:
@@ -161,7 +161,7 @@ class Seat:
 
     # Called by the membership threads
 
-    def stored(self, claims: dict[Partition, Claim], kept: set[Partition]) -> None:
+    def stored(self, claims: dict[Partition, PartitionClaim], kept: set[Partition]) -> None:
         """Records that the positions in ``claims`` were written, and that the member still owns the partitions in ``kept``. If
         positions were added to ``to_store`` meanwhile, all of them stay queued and are stored again."""
         with self._changed:
@@ -170,7 +170,7 @@ class Seat:
                 if self.at_most_once:
                     self._changed.notify_all()
 
-    def answered(self, answer: Assignment, asked_at: float) -> None:
+    def answered(self, answer: PartitionAssignment, asked_at: float) -> None:
         """Records the assignment from a heartbeat that was sent at ``asked_at``. Keeps the previous assignment object if only
         positions differ: under the same epoch, the member has stored those itself."""
         with self._changed:
@@ -178,7 +178,7 @@ class Seat:
             if _without_positions(answer) != _without_positions(self.answer):
                 self.answer = answer
 
-    def _without_given_up(self, answer: Assignment) -> Assignment:
+    def _without_given_up(self, answer: PartitionAssignment) -> PartitionAssignment:
         return replace(
             answer,
             held={partition: claim for partition, claim in answer.held.items() if partition not in self.to_give_up},
@@ -192,5 +192,5 @@ class Seat:
             self._changed.notify_all()
 
 
-def _without_positions(answer: Assignment) -> Assignment:
+def _without_positions(answer: PartitionAssignment) -> PartitionAssignment:
     return replace(answer, held={partition: claim._replace(position=0) for partition, claim in answer.held.items()})

@@ -14,11 +14,11 @@ from operator import attrgetter
 from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.log.quiet import Quiet
+from bothends.brokers.log.quiet import CaughtUpPartitions
 from bothends.brokers.time_limit import poll_limit
 from bothends.message import Record
 
-__all__ = ["Page", "Place", "ReadsTogether", "SharedPoller"]
+__all__ = ["RecordPage", "ReadPosition", "SupportsSharedPolling", "SharedPoller"]
 
 _RECORDS_MAX = 2_000
 """Records that one request asks for. Partitions without a known backlog share half of them, and backlogs get the rest."""
@@ -27,11 +27,11 @@ _PLACES_MAX = 200
 _STORE_APART_S = 0.4
 """Seconds between two requests to store positions. It is a little less than the time between two polls of an idle worker."""
 
-Place = tuple[Partition, int, str]
+ReadPosition = tuple[Partition, int, str]
 """A partition, the offset from which it is read, and the id that its topic must have."""
 
 
-class Page(NamedTuple):
+class RecordPage(NamedTuple):
     records: list[Record]
     """The records from the requested offset on, without a gap."""
     high: int
@@ -39,24 +39,24 @@ class Page(NamedTuple):
 
 
 @runtime_checkable
-class ReadsTogether(Protocol):
-    """An optional extension of ``RecordLog`` that reads many partitions with one request, and that is notified of appends."""
+class SupportsSharedPolling(Protocol):
+    """An optional extension of ``Records`` that reads many partitions with one request, and that is notified of appends."""
 
     poller: SharedPoller
-    quiet: Quiet | None
+    quiet: CaughtUpPartitions | None
     """The partitions that were read to their end. The first call of ``version`` sets it."""
 
     def is_watching(self) -> bool:
         """Returns whether the log is being watched for appends. While it is not, ``version`` raises an error. Never blocks."""
         ...
 
-    def pages(self, wanted: Mapping[Place, int]) -> Mapping[Place, Page | None]:
+    def pages(self, wanted: Mapping[ReadPosition, int]) -> Mapping[ReadPosition, RecordPage | None]:
         """Reads up to the wanted number of records from each position, in the given order, until the answer is full. Positions
         that were not read are left out. A page is None if ``read`` may raise an error for that position. Never raises."""
         ...
 
 
-class _Subscription(Protocol):
+class _SharedPollSubscription(Protocol):
     """The part of ``LogSubscription`` that the shared poller uses."""
 
     served_in: int
@@ -67,14 +67,16 @@ class _Subscription(Protocol):
 
     def store_later(self) -> threading.Condition | None: ...
 
-    def plan_read(self, room: int, recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]: ...
+    def plan_read(
+        self, room: int, recent: dict[ReadPosition, int], backlogs: dict[ReadPosition, int]
+    ) -> dict[ReadPosition, int]: ...
 
-    def read_pages(self, wanted: Mapping[Place, int]) -> Mapping[Place, Page | None]: ...
+    def read_pages(self, wanted: Mapping[ReadPosition, int]) -> Mapping[ReadPosition, RecordPage | None]: ...
 
-    def take_pages(self, plan: Mapping[Place, int], pages: Mapping[Place, Page | None]) -> list[Record]: ...
+    def take_pages(self, plan: Mapping[ReadPosition, int], pages: Mapping[ReadPosition, RecordPage | None]) -> list[Record]: ...
 
 
-S = TypeVar("S", bound=_Subscription)
+S = TypeVar("S", bound=_SharedPollSubscription)
 
 
 class SharedPoller:
@@ -89,7 +91,7 @@ class SharedPoller:
         self._lock = threading.Lock()
         """Guards the two fields above, because each host in the process polls from its own thread."""
 
-    def watch(self, subscription: _Subscription, on_news: Callable[[], None] | None) -> None:
+    def watch(self, subscription: _SharedPollSubscription, on_news: Callable[[], None] | None) -> None:
         """Registers ``on_news``, which is called whenever an unpaused partition of the subscription may have records, and at
         once if one may have some now. Any thread may call it, so it must not block. None removes the callback."""
         subscription.watch(on_news)
@@ -107,10 +109,10 @@ class SharedPoller:
         # last ones might never be read.
         ready = [subscription for subscription in sorted(rooms, key=attrgetter("served_in")) if subscription.poller()]
         self._store(ready)
-        recent: dict[Place, int] = {}
-        backlogs: dict[Place, int] = {}
+        recent: dict[ReadPosition, int] = {}
+        backlogs: dict[ReadPosition, int] = {}
         plans = [subscription.plan_read(rooms[subscription], recent, backlogs) for subscription in ready]
-        pages: Mapping[Place, Page | None] = {}
+        pages: Mapping[ReadPosition, RecordPage | None] = {}
         if recent or backlogs:
             with poll_limit(0.0):
                 # All subscriptions read the same broker, so any one of them can make the request for all.
@@ -121,7 +123,7 @@ class SharedPoller:
                 polled[subscription], subscription.served_in = records, self._turn
         return polled
 
-    def _store(self, subscriptions: Sequence[_Subscription]) -> None:
+    def _store(self, subscriptions: Sequence[_SharedPollSubscription]) -> None:
         """Queues the subscriptions' acknowledged positions, and wakes the heartbeat threads at most every ``_STORE_APART_S``.
         The positions are thus stored together, however often the caller acknowledges."""
         due = {changed for subscription in subscriptions if (changed := subscription.store_later())}
@@ -135,7 +137,7 @@ class SharedPoller:
                 changed.notify_all()
 
 
-def _within_limits(recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]:
+def _within_limits(recent: dict[ReadPosition, int], backlogs: dict[ReadPosition, int]) -> dict[ReadPosition, int]:
     """Returns how many records one request reads from each position. Partitions with a backlog come last, and get only the
     capacity that the caught-up partitions in ``recent`` leave."""
     first = list(recent.items())[:_PLACES_MAX]

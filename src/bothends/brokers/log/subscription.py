@@ -12,12 +12,12 @@ from operator import attrgetter, itemgetter
 from typing import cast
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.log.alarm import Alarm
-from bothends.brokers.log.log import Assignment, Claim, Member, Membership, Records, Wakes
-from bothends.brokers.log.quiet import Quiet
-from bothends.brokers.log.refusing import ends_member
-from bothends.brokers.log.seat import Seat
-from bothends.brokers.log.shared_poller import Page, Place, ReadsTogether, SharedPoller
+from bothends.brokers.log.alarm import IdlePollWaker
+from bothends.brokers.log.log import ConsumerGroupMember, GroupCoordinator, PartitionAssignment, PartitionClaim, Records, Wakes
+from bothends.brokers.log.quiet import CaughtUpPartitions
+from bothends.brokers.log.refusing import is_fatal_for_member
+from bothends.brokers.log.seat import GroupMembership
+from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller, SupportsSharedPolling
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
 from bothends.core.positions import OffsetTracker
@@ -88,9 +88,9 @@ class LogSubscription(OffsetSubscription):
     def __init__(
         self,
         records: Records,
-        groups: Membership,
-        member: Member,
-        alarm: Alarm,
+        groups: GroupCoordinator,
+        member: ConsumerGroupMember,
+        alarm: IdlePollWaker,
         *,
         url: str,
         assigned: Callable[[Sequence[Partition]], None],
@@ -102,7 +102,7 @@ class LogSubscription(OffsetSubscription):
         self._may_share_database = may_share_database
         self._records, self._groups, self._member = records, groups, member
         self._alarm, self._url = alarm, url
-        self._claims: dict[Partition, Claim] = {}
+        self._claims: dict[Partition, PartitionClaim] = {}
         self._known = set(member.start.known)
         self._turns: deque[Partition] = deque()
         """The member's partitions, in the order in which they are read next."""
@@ -116,14 +116,14 @@ class LogSubscription(OffsetSubscription):
         self._confirmed_at = -math.inf
         """When the heartbeat was sent that the current claims come from."""
         self._beat_at = 0.0
-        self._assignment: Assignment | None = None
+        self._assignment: PartitionAssignment | None = None
         self._caught_up_at: int | None = None
         """The log's version, if the latest poll read every partition and found nothing."""
         self._wakes = records if isinstance(records, Wakes) else None
         self._joined = False
-        self._seat = groups if isinstance(groups, Seat) else None
-        self._shared = records if isinstance(records, ReadsTogether) and self._seat and not at_most_once else None
-        self._quiet: Quiet | None = None
+        self._seat = groups if isinstance(groups, GroupMembership) else None
+        self._shared = records if isinstance(records, SupportsSharedPolling) and self._seat and not at_most_once else None
+        self._quiet: CaughtUpPartitions | None = None
         """The caught-up partitions. Set by the first poll, if the log supports shared polling."""
         self._is_sound = False
         """Whether the latest poll ended without an error, and left capacity for more unacknowledged records."""
@@ -135,7 +135,7 @@ class LogSubscription(OffsetSubscription):
         """The number of the latest shared poll that gave this member records."""
 
     @property
-    def seat(self) -> Seat | None:
+    def seat(self) -> GroupMembership | None:
         """This subscription's group membership, if the group is stored in the consumer's database."""
         return self._seat
 
@@ -164,7 +164,7 @@ class LogSubscription(OffsetSubscription):
             with self._alarm.set(lambda: is_needed() or (seat is not None and seat.has_news(since)), records.wake):
                 records.rest(version, most_s)
         except PublishError as error:
-            if not ends_member(error):  # Otherwise the next poll raises it.
+            if not is_fatal_for_member(error):  # Otherwise the next poll raises it.
                 outages.lost(self._url, self._group, error)
             return False
         return True
@@ -202,7 +202,7 @@ class LogSubscription(OffsetSubscription):
                 self._records.wait(version, min(deadline - now, max(self._beat_at - now, pause_s)))
             except (PublishError, StoreUnavailable) as error:
                 if isinstance(error, PublishError):  # The heartbeat thread logs StoreUnavailable.
-                    if ends_member(error):
+                    if is_fatal_for_member(error):
                         raise
                     outages.lost(self._url, self._group, error)
                 if time.monotonic() >= deadline:
@@ -292,7 +292,9 @@ class LogSubscription(OffsetSubscription):
         self._offsets.stored(positions)
         return self._seat.store_later(self._at(positions))
 
-    def plan_read(self, room: int, recent: dict[Place, int], backlogs: dict[Place, int]) -> dict[Place, int]:
+    def plan_read(
+        self, room: int, recent: dict[ReadPosition, int], backlogs: dict[ReadPosition, int]
+    ) -> dict[ReadPosition, int]:
         """Plans this subscription's part of a shared read. Returns how many records to read from each position that may have
         some, which is 0 once ``room`` records are planned. Also adds these numbers to ``backlogs`` if the partition is known to
         have records, and otherwise to ``recent``."""
@@ -318,10 +320,10 @@ class LogSubscription(OffsetSubscription):
                 left -= count
         return plan
 
-    def read_pages(self, wanted: Mapping[Place, int]) -> Mapping[Place, Page | None]:
-        return cast(ReadsTogether, self._shared).pages(wanted)
+    def read_pages(self, wanted: Mapping[ReadPosition, int]) -> Mapping[ReadPosition, RecordPage | None]:
+        return cast(SupportsSharedPolling, self._shared).pages(wanted)
 
-    def take_pages(self, plan: Mapping[Place, int], pages: Mapping[Place, Page | None]) -> list[Record]:
+    def take_pages(self, plan: Mapping[ReadPosition, int], pages: Mapping[ReadPosition, RecordPage | None]) -> list[Record]:
         """Hands out the records that were read for ``plan``, and calls ``on_news`` if more may be waiting."""
         if (quiet := self._quiet) is None:
             return []
@@ -354,7 +356,7 @@ class LogSubscription(OffsetSubscription):
             quiet.wake()
         return records
 
-    def _unread(self, quiet: Quiet) -> list[Place]:
+    def _unread(self, quiet: CaughtUpPartitions) -> list[ReadPosition]:
         """Returns the read positions of the unpaused partitions that may have records, in the order in which they are read
         next."""
         nexts, claims, ends, paused = self._offsets.nexts(), self._claims, quiet.ends, self._paused
@@ -462,8 +464,8 @@ class LogSubscription(OffsetSubscription):
             # Mark them only after ``store`` has returned. If it raises, they stay due, and the next poll tries again.
             self._offsets.stored(positions)
 
-    def _at(self, positions: dict[Partition, int]) -> dict[Partition, Claim]:
-        return {partition: Claim(*self._claims[partition][:2], offset) for partition, offset in positions.items()}
+    def _at(self, positions: dict[Partition, int]) -> dict[Partition, PartitionClaim]:
+        return {partition: PartitionClaim(*self._claims[partition][:2], offset) for partition, offset in positions.items()}
 
     def rewind(self, position: RecordPosition) -> None:
         self._caught_up_at = None

@@ -14,15 +14,15 @@ from typing import Any, cast
 from urllib.parse import parse_qsl, unquote
 
 from bothends.brokers.contract import DatabaseId, Subscription
-from bothends.brokers.log.memberships import Memberships
-from bothends.brokers.mqtt.connection import WINDOW, Address
+from bothends.brokers.log.memberships import GroupMembershipManager
+from bothends.brokers.mqtt.connection import WINDOW, MqttConnectionSettings
 from bothends.brokers.mqtt.messages import encode
 from bothends.brokers.mqtt.notes import PARTITIONS_MAX
 from bothends.brokers.mqtt.sender import MqttSender
-from bothends.brokers.mqtt.server import MqttServer
+from bothends.brokers.mqtt.server import MqttAdmin
 from bothends.brokers.mqtt.subscription import MqttSubscription
-from bothends.brokers.queue.broker import QueueBroker, ServerQueues
-from bothends.brokers.queue.contract import Place, Sending
+from bothends.brokers.queue.broker import ConsumerQueueManager, QueueBroker
+from bothends.brokers.queue.contract import ConsumerQueueId, SendBatchSettings
 from bothends.config.urls import addresses, mask, parts_of
 from bothends.errors import ConfigError
 from bothends.events import queue_of
@@ -53,7 +53,7 @@ def _number(url: str, name: str, given: object, least: int, most: int) -> int:
     return int(text)
 
 
-def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
+def _settings_of(url: str, options: dict[str, Any]) -> tuple[MqttConnectionSettings, int, int]:
     """Parses an MQTT URL into the connection settings, the number of messages that test the queue limit, and the lease in
     seconds. ``options`` override the URL's query."""
     login, hosts, path, query = parts_of(url)
@@ -69,7 +69,7 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
     user, colon, password = login.partition(":")
     number = _number(url, "the port", port or (8883 if secure else 1883), 1, 65_535)
     return (
-        Address(
+        MqttConnectionSettings(
             host,
             number,
             unquote(user) if login else None,
@@ -81,17 +81,17 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[Address, int, int]:
     )
 
 
-class _Sessions(ServerQueues):
-    def __init__(self, url: str, open_server: Callable[[], MqttServer], store: Store | None, lease_s: int) -> None:
+class _MqttSessionQueues(ConsumerQueueManager):
+    def __init__(self, url: str, open_server: Callable[[], MqttAdmin], store: Store | None, lease_s: int) -> None:
         super().__init__(url, open_server)
         self._open_mqtt, self._lease_s = open_server, lease_s
-        self._members = None if store is None else Memberships(store)
+        self._members = None if store is None else GroupMembershipManager(store)
 
     def create(self, group: str, topic: str) -> bool:
         """Creates the consumer's MQTT sessions for a topic, and returns False if they exist. Unlike other brokers, it also does
         so for ``queue:FILTER``, because the other programs only publish."""
         with self.server() as server:
-            return server.create(Place(group, topic)) if group else super().create(group, topic)
+            return server.create(ConsumerQueueId(group, topic)) if group else super().create(group, topic)
 
     def subscribe(self, group: str, topics: Sequence[str], **options: Any) -> Subscription:
         if self._members is None:
@@ -111,22 +111,22 @@ class MqttBroker(QueueBroker):
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         self._address, self._probe, self._lease_s = _settings_of(url, options)
-        self.queues = _Sessions(url, self.open_server, None, self._lease_s)
+        self.queues = _MqttSessionQueues(url, self.open_server, None, self._lease_s)
         self._grouped: dict[int, MqttBroker] = {}
 
-    def open_server(self) -> MqttServer:
-        return MqttServer(self._address, self._probe, self._lease_s)
+    def open_server(self) -> MqttAdmin:
+        return MqttAdmin(self._address, self._probe, self._lease_s)
 
     def open_sender(self) -> MqttSender:
         return MqttSender(self._address)
 
-    def sending(self) -> Sending:
-        return Sending(encode, records_max=2 * WINDOW, bytes_max=4 * 1024 * 1024, keys="once", threads=1)
+    def sending(self) -> SendBatchSettings:
+        return SendBatchSettings(encode, records_max=2 * WINDOW, bytes_max=4 * 1024 * 1024, keys="once", threads=1)
 
     def grouped(self, store: Store) -> MqttBroker:
         """Returns this broker with its memberships in ``store``. The same store gives the same object."""
         broker = copy.copy(self)
-        broker.queues, broker._grouped = _Sessions(self.url, self.open_server, store, self._lease_s), {}
+        broker.queues, broker._grouped = _MqttSessionQueues(self.url, self.open_server, store, self._lease_s), {}
         return self._grouped.setdefault(id(store), broker)
 
     def create_topic(self, name: str, partitions: int) -> bool:
@@ -135,17 +135,17 @@ class MqttBroker(QueueBroker):
         if not 1 <= partitions <= PARTITIONS_MAX:
             raise ConfigError(f"topic {name!r}: 1 to {PARTITIONS_MAX} partitions, not {partitions}: each is a connection")
         with self.queues.server() as server:
-            return cast(MqttServer, server).create_topic(name, partitions)
+            return cast(MqttAdmin, server).create_topic(name, partitions)
 
     def claim(self, group: str, database: DatabaseId, *, adopt: bool = False) -> None:
         with self.queues.server() as server:
             if adopt:
-                for place in cast(MqttServer, server).places(group, surely=True):
+                for place in cast(MqttAdmin, server).places(group, surely=True):
                     server.set_owner(place, database)
 
     def forget(self, group: str) -> None:
         with self.queues.server() as server:
-            for place in cast(MqttServer, server).places(group, surely=True):
+            for place in cast(MqttAdmin, server).places(group, surely=True):
                 server.delete(place)
 
     def close(self) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["Arrival", "arrival_of"]
+__all__ = ["IncomingMqttMessage", "arrival_of"]
 
 _EXPIRY, _CONTENT_TYPE, _SUBSCRIPTION, _USER = 0x02, 0x03, 0x0B, 0x26
 _FIXED = {0x01: 1, _EXPIRY: 4, 0x23: 2}
@@ -14,7 +14,7 @@ _SIZED = (_CONTENT_TYPE, 0x08, 0x09)
 """Properties that begin with their length; the others are response topic and correlation data."""
 
 
-class Arrival(NamedTuple):
+class IncomingMqttMessage(NamedTuple):
     topic: str
     payload: bytes
     mid: int
@@ -27,7 +27,7 @@ class Arrival(NamedTuple):
     """Seconds until the server drops the message, if the server reports that."""
 
 
-def arrival_of(flags: int, packet: bytes) -> Arrival:
+def arrival_of(flags: int, packet: bytes) -> IncomingMqttMessage:
     """Parses an MQTT PUBLISH packet. ``flags`` is its first byte, and ``packet`` what follows its length. Raises ValueError if
     it is malformed."""
     topic, at = _sized(packet, 0)
@@ -55,7 +55,7 @@ def arrival_of(flags: int, packet: bytes) -> Arrival:
             raise ValueError(f"a message has the unknown property {property_id}")
     if at != end:
         raise ValueError("a property of a message is longer than all of them")
-    return Arrival(topic.decode(), packet[end:], mid, bool(flags & 0x08), pairs, content_type.decode(), expiry_s)
+    return IncomingMqttMessage(topic.decode(), packet[end:], mid, bool(flags & 0x08), pairs, content_type.decode(), expiry_s)
 
 
 def _sized(packet: bytes, at: int) -> tuple[bytes, int]:

@@ -20,7 +20,7 @@ from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
-from bothends.brokers.mqtt.arrival import Arrival, arrival_of
+from bothends.brokers.mqtt.arrival import IncomingMqttMessage, arrival_of
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
@@ -29,9 +29,9 @@ __all__ = [
     "FOR_EVER",
     "NOT_AUTHORIZED",
     "WINDOW",
-    "Address",
-    "Connection",
-    "Publish",
+    "MqttConnectionSettings",
+    "MqttConnection",
+    "OutgoingMqttMessage",
     "properties_of",
     "wait_for_any",
 ]
@@ -49,7 +49,7 @@ _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
 @dataclass(frozen=True, slots=True)
-class Address:
+class MqttConnectionSettings:
     host: str
     port: int
     user: str | None = None
@@ -57,7 +57,7 @@ class Address:
     tls: Callable[[], ssl.SSLContext] | None = None
 
 
-class Publish(NamedTuple):
+class OutgoingMqttMessage(NamedTuple):
     topic: str
     payload: bytes
     properties: Properties | None = None
@@ -75,7 +75,7 @@ def _limit(timeout_s: float | None) -> float:
     return time_left(ANSWER_S if timeout_s is None else timeout_s)
 
 
-def wait_for_any(connections: Iterable[Connection], timeout_s: float, wakeup: socket.socket | None = None) -> bool:
+def wait_for_any(connections: Iterable[MqttConnection], timeout_s: float, wakeup: socket.socket | None = None) -> bool:
     """Returns True as soon as ``step`` has something to do on one of the connections, or ``wakeup`` can be read."""
     with _Selector() as selector:
         if wakeup is not None:
@@ -88,8 +88,8 @@ def wait_for_any(connections: Iterable[Connection], timeout_s: float, wakeup: so
         return bool(selector.select(timeout_s))
 
 
-class _Client(Client):
-    arrived: deque[Arrival]
+class _FastParsingPahoClient(Client):
+    arrived: deque[IncomingMqttMessage]
 
     def _handle_publish(self) -> MQTTErrorCode:
         """Parses an incoming PUBLISH packet and queues it, in place of paho's own handling. Subscriptions have at most QoS 1,
@@ -98,12 +98,14 @@ class _Client(Client):
         return MQTTErrorCode.MQTT_ERR_SUCCESS
 
 
-class Connection:
+class MqttConnection:
     """One connection to an MQTT 5 server. With ``session``, it takes over that persistent session or starts it, and
     ``keep_s=0`` ends the session. Methods raise PublishError. After an error with blame BROKER, the connection is closed."""
 
-    def __init__(self, address: Address, session: str = "", *, keep_s: int = FOR_EVER, timeout_s: float | None = None) -> None:
-        self.arrived: deque[Arrival] = deque()
+    def __init__(
+        self, address: MqttConnectionSettings, session: str = "", *, keep_s: int = FOR_EVER, timeout_s: float | None = None
+    ) -> None:
+        self.arrived: deque[IncomingMqttMessage] = deque()
         self.resumed = False
         """Whether the server had the session."""
         self.granted: Properties | None = None
@@ -112,7 +114,7 @@ class Connection:
         self._ended: ReasonCode | None = None
         self._used_at = time.monotonic()
         keep_s = keep_s if session else 0
-        self.client = client = _Client(
+        self.client = client = _FastParsingPahoClient(
             CallbackAPIVersion.VERSION2, session, protocol=MQTTv5, reconnect_on_failure=False, manual_ack=True
         )
         client.max_inflight_messages, client.connect_timeout = 0, _limit(timeout_s)
@@ -212,7 +214,7 @@ class Connection:
         self.until(lambda: mid in self._answers, timeout_s)
         return self._answers.pop(cast(int, mid))
 
-    def publish(self, messages: Sequence[Publish]) -> list[ReasonCode]:
+    def publish(self, messages: Sequence[OutgoingMqttMessage]) -> list[ReasonCode]:
         """Publishes the messages with QoS 1, and returns the reason code of each acknowledgement, which may be a refusal."""
         window = min(WINDOW, getattr(self.granted, "ReceiveMaximum", WINDOW))
         sent, reasons = deque[int](), []
@@ -222,7 +224,7 @@ class Connection:
             sent.append(self.client.publish(topic, payload, 1, retain, properties).mid)
         return reasons + [self._answer(mid) for mid in sent]
 
-    def tell(self, messages: Sequence[Publish]) -> None:
+    def tell(self, messages: Sequence[OutgoingMqttMessage]) -> None:
         """Publishes the messages, and raises PublishError for the first one that the server refuses."""
         for message, reason in zip(messages, self.publish(messages), strict=True):
             if reason.is_failure:

@@ -14,14 +14,14 @@ from paho.mqtt.properties import Properties
 
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.log.refusing import RECORD_BYTES_MAX
-from bothends.brokers.mqtt.arrival import Arrival
+from bothends.brokers.mqtt.arrival import IncomingMqttMessage
 from bothends.brokers.mqtt.connection import properties_of
-from bothends.brokers.queue.contract import Encoded, digest_of, offset_of
+from bothends.brokers.queue.contract import EncodedMessage, digest_of, offset_of
 from bothends.errors import Blame, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
-__all__ = ["Prepared", "encode", "record_of"]
+__all__ = ["EncodedMqttMessage", "encode", "record_of"]
 
 _KEY, _TIME, _TOMBSTONE = "bothends-key", "bothends-time", "bothends-tombstone"
 _KEY_64, _HEADER_64 = "bothends-key-base64", "bothends-header-base64"
@@ -32,7 +32,7 @@ _ATTRIBUTE = re.compile(r"[a-z0-9]+")
 _MILLISECONDS = re.compile(r"[0-9]{1,14}")
 
 
-class Prepared(NamedTuple):
+class EncodedMqttMessage(NamedTuple):
     spread: int
     """Modulo the number of partitions, this is the message's partition."""
     payload: bytes
@@ -49,7 +49,7 @@ def _raw(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def encode(record: Outgoing) -> Encoded:
+def encode(record: Outgoing) -> EncodedMessage:
     pairs, others, body = [(_TIME, str(time.time_ns() // 1_000_000))], {}, record.value or b""
     if record.key is not None:
         key = _text(record.key)
@@ -78,7 +78,9 @@ def encode(record: Outgoing) -> Encoded:
             reason="too_large",
         )
     spread = random.getrandbits(32) if record.key is None else zlib.crc32(record.key)
-    return Encoded(Prepared(spread, body, properties_of(PacketTypes.PUBLISH, UserProperty=pairs, **others), size), size)
+    return EncodedMessage(
+        EncodedMqttMessage(spread, body, properties_of(PacketTypes.PUBLISH, UserProperty=pairs, **others), size), size
+    )
 
 
 def _header(name: str, text: str) -> tuple[str, bytes]:
@@ -95,7 +97,7 @@ def _header(name: str, text: str) -> tuple[str, bytes]:
     return name, text.encode()
 
 
-def record_of(partition: Partition, message: Arrival) -> Record:
+def record_of(partition: Partition, message: IncomingMqttMessage) -> Record:
     pairs, properties = message.pairs, dict(message.pairs)
     headers = [_header(name, text) for name, text in pairs if name not in (_KEY, _KEY_64, _TIME, _TOMBSTONE)]
     key = next((_header(name, properties[name])[1] for name in (_KEY, _KEY_64) if name in properties), None)
@@ -119,7 +121,7 @@ def _hashable(pairs: list[tuple[str, str]]) -> list[tuple[str, bytes]]:
     return [(name, text.encode()) for name, text in pairs]
 
 
-def _of_another_program(topic: str, message: Arrival, headers: list[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
+def _of_another_program(topic: str, message: IncomingMqttMessage, headers: list[tuple[str, bytes]]) -> list[tuple[str, bytes]]:
     """Returns the headers of another program's message, plus the CloudEvents headers that consumers need. CloudEvents' MQTT
     binding sends attributes as user properties without a prefix."""
     existing = dict(headers)

@@ -19,13 +19,13 @@ from paho.mqtt.client import topic_matches_sub
 from paho.mqtt.packettypes import PacketTypes
 
 from bothends.brokers.contract import DatabaseId
-from bothends.brokers.mqtt.arrival import Arrival
-from bothends.brokers.mqtt.connection import Address, Connection, Publish, properties_of
+from bothends.brokers.mqtt.arrival import IncomingMqttMessage
+from bothends.brokers.mqtt.connection import MqttConnection, MqttConnectionSettings, OutgoingMqttMessage, properties_of
 from bothends.brokers.notes import NoteId, read_note
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.errors import PublishError
 
-__all__ = ["IDENTITY", "PARTITIONS_MAX", "Note", "Notes", "level", "queue_note", "topic_note"]
+__all__ = ["IDENTITY", "PARTITIONS_MAX", "RetainedMetadata", "RetainedMetadataStore", "level", "queue_note", "topic_note"]
 
 IDENTITY = "bothends/broker"
 PARTITIONS_MAX = 256
@@ -36,7 +36,7 @@ _END_KEEP_S = 60
 """Seconds after which the server removes the end marker of a read whose connection has failed."""
 
 
-class Note(msgspec.Struct, frozen=True, omit_defaults=True):
+class RetainedMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
     id: NoteId
     """The id of the broker, topic or queue. A queue's id changes when one of its sessions was lost."""
     partitions: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)] = 1
@@ -52,30 +52,30 @@ def topic_note(topic: str) -> str:
     return f"bothends/topics/{level(topic)}"
 
 
-def queue_note(place: Place) -> str:
+def queue_note(place: ConsumerQueueId) -> str:
     return f"bothends/queues/{level(place.group)}/{level(place.topic)}"
 
 
-class Notes:
+class RetainedMetadataStore:
     """Reads and writes the metadata notes that bothends stores in retained MQTT messages. It connects on demand, without a
     session."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: MqttConnectionSettings) -> None:
         self.address = address
-        self._connection: Connection | None = None
+        self._connection: MqttConnection | None = None
         self._echo = f"bothends/echo/{uuid.uuid4().hex}"
 
-    def connection(self, timeout_s: float | None = None) -> Connection:
+    def connection(self, timeout_s: float | None = None) -> MqttConnection:
         if self._connection is None or not self._connection.usable():
             self.close()
-            self._connection = Connection(self.address, timeout_s=timeout_s)
+            self._connection = MqttConnection(self.address, timeout_s=timeout_s)
         return self._connection
 
-    def retained(self, topics: str, *, surely: bool = False) -> dict[str, Arrival]:
+    def retained(self, topics: str, *, surely: bool = False) -> dict[str, IncomingMqttMessage]:
         """Returns the retained messages of a topic, or of a filter that ends in ``+``."""
         connection = self.connection()
 
-        def matching() -> dict[str, Arrival]:
+        def matching() -> dict[str, IncomingMqttMessage]:
             return {message.topic: message for message in connection.arrived if topic_matches_sub(topics, message.topic)}
 
         def has_all() -> bool:
@@ -96,10 +96,10 @@ class Notes:
             raise
         return {topic: message for topic, message in matching().items() if message.payload}
 
-    def _read_to_end(self, connection: Connection, has_all: Callable[[], bool]) -> None:
+    def _read_to_end(self, connection: MqttConnection, has_all: Callable[[], bool]) -> None:
         end = uuid.uuid4().bytes
         expiry = properties_of(PacketTypes.PUBLISH, MessageExpiryInterval=_END_KEEP_S)
-        connection.tell([Publish(self._echo, end, expiry, retain=True)])
+        connection.tell([OutgoingMqttMessage(self._echo, end, expiry, retain=True)])
         connection.subscribe(self._echo, retained=True)
         connection.until(
             lambda: has_all() or any(message.payload == end for message in connection.arrived),
@@ -107,24 +107,24 @@ class Notes:
             "limits for retained messages, and that this user may read bothends/#",
         )
         connection.unsubscribe(self._echo)
-        connection.tell([Publish(self._echo, b"", retain=True)])
+        connection.tell([OutgoingMqttMessage(self._echo, b"", retain=True)])
 
     def keeps_dots(self) -> bool:
         """Returns whether a topic with a dot in its name arrives under that name."""
         connection, topic, payload = self.connection(), f"{self._echo}.dot", uuid.uuid4().bytes
         connection.subscribe(topic, retained=True)
-        connection.tell([Publish(topic, payload)])
+        connection.tell([OutgoingMqttMessage(topic, payload)])
         connection.until(lambda: any(message.payload == payload for message in connection.arrived))
         connection.unsubscribe(topic)
         return any(message.topic == topic for message in connection.arrived)
 
-    def read(self, name: str, *, surely: bool = False) -> Note | None:
+    def read(self, name: str, *, surely: bool = False) -> RetainedMetadata | None:
         if (message := self.retained(name, surely=surely).get(name)) is None:
             return None
-        return read_note(f"the retained message {name!r}", message.payload, Note)
+        return read_note(f"the retained message {name!r}", message.payload, RetainedMetadata)
 
-    def write(self, name: str, note: Note | None) -> None:
-        self.connection().tell([Publish(name, b"" if note is None else msgspec.json.encode(note), retain=True)])
+    def write(self, name: str, note: RetainedMetadata | None) -> None:
+        self.connection().tell([OutgoingMqttMessage(name, b"" if note is None else msgspec.json.encode(note), retain=True)])
 
     def close(self) -> None:
         connection, self._connection = self._connection, None

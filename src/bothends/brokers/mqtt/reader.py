@@ -6,24 +6,24 @@ from collections import deque
 from collections.abc import Sequence
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.mqtt.connection import WINDOW, Connection
+from bothends.brokers.mqtt.connection import WINDOW, MqttConnection
 from bothends.brokers.mqtt.messages import record_of
-from bothends.brokers.queue.contract import QueueLost, Taken
+from bothends.brokers.queue.contract import QueueDelivery, QueueLost
 from bothends.errors import PublishError
 from bothends.telemetry import logs
 
-__all__ = ["SessionReader"]
+__all__ = ["MqttSessionReader"]
 
 _ARRIVED_MAX = 10 * WINDOW
 """No more messages are read while this many wait here. Only messages with QoS 0 can exceed the receive window."""
 _log = logs.get("brokers")
 
 
-class SessionReader:
-    """Reads one MQTT session. Implements ``QueueReader``. MQTT requires acknowledgements in the order of arrival. So a settled
+class MqttSessionReader:
+    """Reads one MQTT session. Implements ``Reader``. MQTT requires acknowledgements in the order of arrival. So a settled
     message is acknowledged only after all earlier ones, and until then would be redelivered with them."""
 
-    def __init__(self, connection: Connection, partition: Partition) -> None:
+    def __init__(self, connection: MqttConnection, partition: Partition) -> None:
         self.connection, self._partition = connection, partition
         self.problem: PublishError | None = None
         self._out: deque[tuple[int, int]] = deque()
@@ -33,7 +33,7 @@ class SessionReader:
     def has_room(self) -> bool:
         return len(self.connection.arrived) < _ARRIVED_MAX
 
-    def take(self, most: int) -> list[Taken]:
+    def take(self, most: int) -> list[QueueDelivery]:
         try:
             self.connection.step(WINDOW if self.has_room() else 0)
         except PublishError as error:
@@ -43,7 +43,7 @@ class SessionReader:
         for _ in range(min(most, len(arrived))):
             message = arrived.popleft()
             record = record_of(self._partition, message)
-            taken.append(Taken(record, message.mid, message.again))
+            taken.append(QueueDelivery(record, message.mid, message.again))
             if message.mid:
                 self._out.append((record.origin.offset, message.mid))
                 self._unsettled.add(record.origin.offset)

@@ -6,9 +6,17 @@ import uuid
 from collections.abc import Iterator
 from contextlib import closing
 
-from bothends.brokers.mqtt.connection import ANSWER_S, FOR_EVER, WINDOW, Address, Connection, Publish, wait_for_any
-from bothends.brokers.mqtt.notes import IDENTITY, Notes
-from bothends.core.risks import Risk
+from bothends.brokers.mqtt.connection import (
+    ANSWER_S,
+    FOR_EVER,
+    WINDOW,
+    MqttConnection,
+    MqttConnectionSettings,
+    OutgoingMqttMessage,
+    wait_for_any,
+)
+from bothends.brokers.mqtt.notes import IDENTITY, RetainedMetadataStore
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 
 __all__ = ["changed_names", "queue_limit", "server_risks"]
@@ -20,23 +28,23 @@ _NO_LIMIT = "remove the limit; for Mosquitto set max_queued_messages 0 and max_q
 _VERSION, _DROPPED = "$SYS/broker/version", "$SYS/broker/publish/messages/dropped"
 
 
-def queue_limit(address: Address, probe: int) -> Risk | None:
+def queue_limit(address: MqttConnectionSettings, probe: int) -> ConfigurationRisk | None:
     """Tests whether the server drops queued messages: publishes ``probe`` empty messages to a session without a client, and
     returns a risk if not all confirmed ones are kept."""
     if not probe:
         return None
     name = uuid.uuid4().hex
     session, topic = f"bothends:probe:{name}", f"bothends/probe/{name}"
-    with closing(Connection(address, session, keep_s=_PROBE_KEEP_S)) as connection:
+    with closing(MqttConnection(address, session, keep_s=_PROBE_KEEP_S)) as connection:
         connection.subscribe(topic)
     confirmed = kept = 0
-    with closing(Connection(address)) as connection:
+    with closing(MqttConnection(address)) as connection:
         # This raises on a denial, which would otherwise look like an empty queue.
-        connection.tell([Publish(topic, b"")])
+        connection.tell([OutgoingMqttMessage(topic, b"")])
         for start in range(1, probe, WINDOW):
-            reasons = connection.publish([Publish(topic, b"")] * min(WINDOW, probe - start))
+            reasons = connection.publish([OutgoingMqttMessage(topic, b"")] * min(WINDOW, probe - start))
             confirmed += sum(not reason.is_failure for reason in reasons)
-    with closing(Connection(address, session, keep_s=_PROBE_KEEP_S)) as connection:
+    with closing(MqttConnection(address, session, keep_s=_PROBE_KEEP_S)) as connection:
         while kept <= confirmed and (connection.arrived or wait_for_any([connection], ANSWER_S)):
             connection.step()
             while connection.arrived:
@@ -44,10 +52,10 @@ def queue_limit(address: Address, probe: int) -> Risk | None:
                 kept += 1
         # This raises in an outage, which would otherwise look like dropped messages.
         connection.ping()
-    Connection(address, session, keep_s=0).close()
+    MqttConnection(address, session, keep_s=0).close()
     if kept > confirmed:
         return None
-    return Risk(
+    return ConfigurationRisk(
         "error",
         "queue_limit",
         f"the MQTT server confirmed {confirmed + 1} messages for a session, and kept {kept}: "
@@ -56,10 +64,10 @@ def queue_limit(address: Address, probe: int) -> Risk | None:
     )
 
 
-def changed_names(notes: Notes) -> Risk | None:
+def changed_names(notes: RetainedMetadataStore) -> ConfigurationRisk | None:
     if notes.keeps_dots():
         return None
-    return Risk(
+    return ConfigurationRisk(
         "error",
         "topic_names",
         "the MQTT server changes the dots in a topic's name, as RabbitMQ's plug-in does, so bothends cannot find its topics",
@@ -67,12 +75,12 @@ def changed_names(notes: Notes) -> Risk | None:
     )
 
 
-def _expiries(notes: Notes) -> Iterator[Risk]:
-    connection = Connection(notes.address, f"bothends:probe:{uuid.uuid4().hex}")
+def _expiries(notes: RetainedMetadataStore) -> Iterator[ConfigurationRisk]:
+    connection = MqttConnection(notes.address, f"bothends:probe:{uuid.uuid4().hex}")
     keep_s = getattr(connection.granted, "SessionExpiryInterval", FOR_EVER)
     connection.end()
     if keep_s < _NEVER_S:
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "session_expiry",
             f"the MQTT server ends a session after {keep_s / 3600:g} h without a worker, so a longer outage loses its events",
@@ -80,7 +88,7 @@ def _expiries(notes: Notes) -> Iterator[Risk]:
         )
     identity = notes.retained(IDENTITY).get(IDENTITY)
     if identity is not None and identity.expiry_s is not None and identity.expiry_s < _NEVER_S:
-        yield Risk(
+        yield ConfigurationRisk(
             "error",
             "message_expiry",
             "the MQTT server lets messages expire, also the retained messages in which bothends notes its topics: "
@@ -89,12 +97,12 @@ def _expiries(notes: Notes) -> Iterator[Risk]:
         )
 
 
-def server_risks(notes: Notes, probe: int) -> list[Risk]:
+def server_risks(notes: RetainedMetadataStore, probe: int) -> list[ConfigurationRisk]:
     if unfit := changed_names(notes):
         return [unfit]
     risks = [
         queue_limit(notes.address, probe)
-        or Risk(
+        or ConfigurationRisk(
             "unknown", "queue_size", f"MQTT does not show how many messages a session keeps; {probe} were tried", _NO_LIMIT
         ),
         *_expiries(notes),
@@ -109,7 +117,7 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
         system_values = {}
     if (dropped := system_values.get(_DROPPED, b"")).isdigit() and int(dropped):
         risks.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "dropped",
                 f"the MQTT server has dropped {int(dropped)} messages of some clients since its start",
@@ -119,7 +127,7 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
     if system_values.get(_VERSION, b"").startswith(b"mosquitto"):
         return [
             *risks,
-            Risk(
+            ConfigurationRisk(
                 "error",
                 "durability",
                 "Mosquitto confirms from memory: its crash loses the events since its last save",
@@ -128,7 +136,7 @@ def server_risks(notes: Notes, probe: int) -> list[Risk]:
         ]
     return [
         *risks,
-        Risk(
+        ConfigurationRisk(
             "unknown",
             "durability",
             "MQTT does not show whether the server stores what it confirms",

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 
 from paho.mqtt.reasoncodes import ReasonCode
 
-from bothends.brokers.mqtt.connection import NOT_AUTHORIZED, Address, Connection, Publish
-from bothends.brokers.mqtt.messages import Prepared
-from bothends.brokers.mqtt.notes import Notes, topic_note
+from bothends.brokers.mqtt.connection import NOT_AUTHORIZED, MqttConnection, MqttConnectionSettings, OutgoingMqttMessage
+from bothends.brokers.mqtt.messages import EncodedMqttMessage
+from bothends.brokers.mqtt.notes import RetainedMetadataStore, topic_note
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
@@ -28,14 +28,14 @@ _log = logs.get("brokers")
 
 
 class MqttSender:
-    """Publishes messages to an MQTT server. Implements ``TopicSender``."""
+    """Publishes messages to an MQTT server. Implements ``Sender``."""
 
-    def __init__(self, address: Address) -> None:
-        self._notes = Notes(address)
-        self._topics: dict[str, tuple[Connection, float, int]] = {}
+    def __init__(self, address: MqttConnectionSettings) -> None:
+        self._notes = RetainedMetadataStore(address)
+        self._topics: dict[str, tuple[MqttConnection, float, int]] = {}
         self._unheard: set[str] = set()
 
-    def send(self, topic: str, messages: Sequence[Prepared]) -> Mapping[int, PublishError]:
+    def send(self, topic: str, messages: Sequence[EncodedMqttMessage]) -> Mapping[int, PublishError]:
         connection, partitions = self._route(topic)
         most = getattr(connection.granted, "MaximumPacketSize", None)
         errors = {
@@ -48,7 +48,7 @@ class MqttSender:
             if most is not None and message.packet_bytes > most
         }
         fitting = {
-            index: Publish(f"{topic}/{message.spread % partitions}", message.payload, message.properties)
+            index: OutgoingMqttMessage(f"{topic}/{message.spread % partitions}", message.payload, message.properties)
             for index, message in enumerate(messages)
             if index not in errors
         }
@@ -65,7 +65,7 @@ class MqttSender:
                 )
         return errors
 
-    def _route(self, topic: str) -> tuple[Connection, int]:
+    def _route(self, topic: str) -> tuple[MqttConnection, int]:
         """Returns the connection and the topic's partition count. The topic's metadata is read again on each new connection,
         because a server that has lost it has lost the consumers' sessions too."""
         connection = self._notes.connection()

@@ -12,17 +12,17 @@ from urllib.parse import unquote
 from msgspec.structs import replace
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
-from bothends.brokers.mqtt.connection import Address, Connection
-from bothends.brokers.mqtt.notes import IDENTITY, Note, Notes, level, queue_note, topic_note
-from bothends.brokers.mqtt.reader import SessionReader
+from bothends.brokers.mqtt.connection import MqttConnection, MqttConnectionSettings
+from bothends.brokers.mqtt.notes import IDENTITY, RetainedMetadata, RetainedMetadataStore, level, queue_note, topic_note
+from bothends.brokers.mqtt.reader import MqttSessionReader
 from bothends.brokers.mqtt.risks import changed_names, queue_limit, server_risks
-from bothends.brokers.queue.contract import Place
-from bothends.core.risks import Risk
+from bothends.brokers.queue.contract import ConsumerQueueId
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["MqttServer", "session_of"]
+__all__ = ["MqttAdmin", "session_of"]
 
 _DOUBTED_READS = 4
 """How many more times a missing broker identity is read if topics exist, before a new one is made. A new identity stops every
@@ -32,7 +32,7 @@ _FILTER_MAX = 1_000
 _log = logs.get("brokers")
 
 
-def session_of(place: Place, number: int | str) -> str:
+def session_of(place: ConsumerQueueId, number: int | str) -> str:
     return f"bothends:{level(place.group)}:{level(place.topic)}:{number}"
 
 
@@ -44,18 +44,18 @@ def _filter_of(topic: str, number: int | str) -> str:
     return topic_filter
 
 
-def _refuse(risk: Risk | None) -> None:
+def _refuse(risk: ConfigurationRisk | None) -> None:
     if risk is not None:
         raise ConfigError(f"{risk.what}; {risk.fix}")
 
 
-class MqttServer:
-    """Manages the topics and queues of an MQTT server. Implements ``QueueBrokerAdmin``. ``probe`` is the number of messages
+class MqttAdmin:
+    """Manages the topics and queues of an MQTT server. Implements ``Server``. ``probe`` is the number of messages
     that a session must keep in a test before a queue is created."""
 
-    def __init__(self, address: Address, probe: int, lease_s: int) -> None:
+    def __init__(self, address: MqttConnectionSettings, probe: int, lease_s: int) -> None:
         self._address, self._probe, self._probed = address, probe, False
-        self._notes = Notes(address)
+        self._notes = RetainedMetadataStore(address)
         self._lease_s = lease_s
         """MQTT has no leases, but a worker that hangs keeps its partitions for so long."""
 
@@ -78,7 +78,7 @@ class MqttServer:
 
     def _new_identity(self) -> str:
         _refuse(changed_names(self._notes))
-        self._notes.write(IDENTITY, Note(uuid.uuid4().hex))
+        self._notes.write(IDENTITY, RetainedMetadata(uuid.uuid4().hex))
         if (note := self._notes.read(IDENTITY, surely=True)) is None:
             raise PublishError(
                 f"the MQTT server does not return the retained message {IDENTITY!r}; let this user read it",
@@ -109,20 +109,20 @@ class MqttServer:
         if self._notes.read(topic_note(name), surely=True) is not None:
             return False
         _refuse(changed_names(self._notes))
-        self._notes.write(topic_note(name), Note(uuid.uuid4().hex, partitions))
+        self._notes.write(topic_note(name), RetainedMetadata(uuid.uuid4().hex, partitions))
         return True
 
     def delete_topic(self, name: str) -> None:
         self._notes.write(topic_note(name), None)
 
-    def partitions(self, place: Place, *, surely: bool = False) -> int:
+    def partitions(self, place: ConsumerQueueId, *, surely: bool = False) -> int:
         """Returns the number of a queue's sessions; 0 if there is no such queue."""
         return note.partitions if (note := self._notes.read(queue_note(place), surely=surely)) else 0
 
     def _needed(self, topic: str) -> int:
         return 1 if queue_of(topic) is not None else self.topic(topic).partitions
 
-    def state(self, place: Place) -> QueueState | None:
+    def state(self, place: ConsumerQueueId) -> QueueState | None:
         topics = _filter_of(place.topic, "+")
         if not place.group:
             return QueueState(topics, ordered=True)
@@ -137,48 +137,52 @@ class MqttServer:
             session_of(place, "*"), ordered=True, id=note.id, owner=note.owner, broken=broken, lease_s=self._lease_s
         )
 
-    def create(self, place: Place) -> bool:
+    def create(self, place: ConsumerQueueId) -> bool:
         """Creates the queue's missing sessions, and returns False if there were none. It connects only to sessions that the
         queue's metadata does not list yet, so that no worker is disconnected."""
         _filter_of(place.topic, 0)
-        topic = Note("") if queue_of(place.topic) is not None else self._notes.read(topic_note(place.topic), surely=True)
+        topic = (
+            RetainedMetadata("")
+            if queue_of(place.topic) is not None
+            else self._notes.read(topic_note(place.topic), surely=True)
+        )
         if topic is None:
             raise PublishError(f"topic {place.topic!r} does not exist", blame=Blame.TOPIC, reason="unknown_topic")
         needed = topic.partitions
-        note = self._notes.read(queue_note(place), surely=True) or Note(uuid.uuid4().hex, 0)
+        note = self._notes.read(queue_note(place), surely=True) or RetainedMetadata(uuid.uuid4().hex, 0)
         if note.partitions >= needed:
             return False
         if not self._probed:
             _refuse(changed_names(self._notes) or queue_limit(self._address, self._probe))
         self._probed = True
         for number in range(note.partitions, needed):
-            with closing(Connection(self._address, session_of(place, number))) as connection:
+            with closing(MqttConnection(self._address, session_of(place, number))) as connection:
                 connection.subscribe(_filter_of(place.topic, number))
         self._notes.write(queue_note(place), replace(note, partitions=needed))
         return True
 
-    def places(self, group: str, *, surely: bool = False) -> list[Place]:
-        names = self._notes.retained(queue_note(Place(group, "")) + "+", surely=surely)
-        return [Place(group, unquote(name.rpartition("/")[2])) for name in names]
+    def places(self, group: str, *, surely: bool = False) -> list[ConsumerQueueId]:
+        names = self._notes.retained(queue_note(ConsumerQueueId(group, "")) + "+", surely=surely)
+        return [ConsumerQueueId(group, unquote(name.rpartition("/")[2])) for name in names]
 
-    def delete(self, place: Place) -> None:
+    def delete(self, place: ConsumerQueueId) -> None:
         """Deletes the queue and ends its sessions. The metadata is removed first, so that no worker starts the sessions
         again."""
         count = self.partitions(place, surely=True)
         self._notes.write(queue_note(place), None)
         for number in range(count):
-            Connection(self._address, session_of(place, number), keep_s=0).close()
+            MqttConnection(self._address, session_of(place, number), keep_s=0).close()
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None:
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         if (note := self._notes.read(queue_note(place), surely=True)) is not None:
             self._notes.write(queue_note(place), replace(note, owner=database))
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> SessionReader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> MqttSessionReader:
         """Connects to a partition's session and returns its reader. It subscribes every time: connecting recreates a lost
         session without its subscription, and the next worker could not detect that."""
         if partition.number >= self.partitions(place):
             raise PublishError(f"the queue has no partition {partition.number}", blame=Blame.BROKER, reason="unknown_topic")
-        connection = Connection(self._address, session_of(place, partition.number))
+        connection = MqttConnection(self._address, session_of(place, partition.number))
         with ExitStack() as unless_opened:
             unless_opened.callback(connection.close)
             if not connection.resumed:
@@ -187,9 +191,9 @@ class MqttServer:
             if not connection.resumed:
                 raise PublishError(f"a session of {place.topic!r} was begun anew", blame=Blame.BROKER, reason="unavailable")
             unless_opened.pop_all()
-        return SessionReader(connection, partition)
+        return MqttSessionReader(connection, partition)
 
-    def _report_loss(self, place: Place, number: int, connection: Connection) -> None:
+    def _report_loss(self, place: ConsumerQueueId, number: int, connection: MqttConnection) -> None:
         """Reports a lost session by giving the queue a new id, for which ``health`` shows ``topic_lost``. If that fails, ends
         the session again, so that the next connection detects the loss."""
         try:
@@ -208,7 +212,7 @@ class MqttServer:
             connection.end()
             raise
 
-    def risks(self, topic: str | None) -> list[Risk]:
+    def risks(self, topic: str | None) -> list[ConfigurationRisk]:
         return [] if topic else server_risks(self._notes, self._probe)
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
@@ -216,9 +220,9 @@ class MqttServer:
         resources = [
             Resource(
                 "session",
-                session_of(Place(group, topic), "*"),
+                session_of(ConsumerQueueId(group, topic), "*"),
                 {
-                    "client id": session_of(Place(group, topic), "PARTITION"),
+                    "client id": session_of(ConsumerQueueId(group, topic), "PARTITION"),
                     "subscription": _filter_of(topic, "PARTITION"),
                     "QoS": "1",
                     "Session Expiry Interval": "4294967295",

@@ -12,13 +12,13 @@ from contextlib import suppress
 from typing import Any, cast
 
 from bothends.brokers.contract import Partition, QueueState, StartAt
-from bothends.brokers.log.log import Member, Records, Topic
-from bothends.brokers.log.memberships import Memberships
+from bothends.brokers.log.log import ConsumerGroupMember, Records, TopicMetadata
+from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.log.refusing import check_claim
 from bothends.brokers.mqtt.connection import wait_for_any
-from bothends.brokers.mqtt.reader import SessionReader
-from bothends.brokers.mqtt.server import MqttServer
-from bothends.brokers.queue.contract import Place, Reader
+from bothends.brokers.mqtt.reader import MqttSessionReader
+from bothends.brokers.mqtt.server import MqttAdmin
+from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, PublishError, StoreUnavailable
@@ -31,30 +31,30 @@ _AGAIN_S = 0.5
 _log = logs.get("brokers")
 
 
-class _Counts(dict[str, int]):
-    """The number of sessions for each topic. It implements the part of ``RecordLog`` that a group needs if it stores no
+class _TopicPartitionCounts(dict[str, int]):
+    """The number of sessions for each topic. It implements the part of ``Records`` that a group needs if it stores no
     positions. The poll thread fills it, so a member keeps its partitions while the broker is unreachable."""
 
     polled_until_s = 0.0
 
-    def topic(self, name: str) -> Topic | None:
+    def topic(self, name: str) -> TopicMetadata | None:
         """Returns the topic's metadata from the cached counts. Raises PublishError if the worker has stopped polling, which
         stops its heartbeats."""
         if time.monotonic() > self.polled_until_s:
             raise PublishError("the worker does not poll", blame=Blame.BROKER, reason="unavailable")
-        return Topic(f"mqtt:{name}", self[name]) if name in self else None
+        return TopicMetadata(f"mqtt:{name}", self[name]) if name in self else None
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
         return [(0, 0)] * self[topic]
 
 
-class _Arrival(threading.Event):
+class _SocketReadableEvent(threading.Event):
     """An event whose ``wait`` also returns when an MQTT session's socket is readable. MQTT readers have no threads that could
     set it."""
 
     def __init__(self, readers: dict[Partition, Reader]) -> None:
         super().__init__()
-        self._readers = cast(dict[Partition, SessionReader], readers)
+        self._readers = cast(dict[Partition, MqttSessionReader], readers)
         self._wakeup, self._waker = socket.socketpair()
         self._wakeup.setblocking(False)
         self._waker.setblocking(False)
@@ -81,13 +81,20 @@ class MqttSubscription(QueueSubscription):
     ``lease_s``, its membership expires."""
 
     def __init__(
-        self, server: MqttServer, members: Memberships, group: str, topics: Sequence[str], *, lease_s: float, **options: Any
+        self,
+        server: MqttAdmin,
+        members: GroupMembershipManager,
+        group: str,
+        topics: Sequence[str],
+        *,
+        lease_s: float,
+        **options: Any,
     ) -> None:
         super().__init__(server, group, topics, **options)
-        self._mqtt, self._counts = server, _Counts()
-        self._woken = self._arrival = _Arrival(self._readers)
+        self._mqtt, self._counts = server, _TopicPartitionCounts()
+        self._woken = self._arrival = _SocketReadableEvent(self._readers)
         self._count_at_s: dict[str, float] = {}
-        self._member = Member(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
+        self._member = ConsumerGroupMember(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
         self._groups = members.seat(at_most_once=False, records=cast(Records, self._counts))
         self._joined, self._lease_s = False, lease_s
 
@@ -124,7 +131,7 @@ class MqttSubscription(QueueSubscription):
     def _count(self, topic: str) -> None:
         """Looks up and caches how many sessions the topic's queue has. A worker of another database is refused here, before it
         takes over a session."""
-        place = Place(self._group, topic)
+        place = ConsumerQueueId(self._group, topic)
         try:
             if (state := self._mqtt.state(place)) is None or not (count := self._mqtt.partitions(place)):
                 raise PublishError(f"there is no queue for {topic!r}", blame=Blame.TOPIC, reason="unknown_topic")
@@ -136,7 +143,7 @@ class MqttSubscription(QueueSubscription):
         self._refusals.pop(Partition(topic, 0), None)
         self._counts[topic] = count
 
-    def _checked(self, place: Place, state: QueueState) -> QueueState:
+    def _checked(self, place: ConsumerQueueId, state: QueueState) -> QueueState:
         state = super()._checked(place, state)
         if self._database is not None and queue_of(place.topic) is not None:  # the session is this group's own
             check_claim(place.group, state.owner, self._database)

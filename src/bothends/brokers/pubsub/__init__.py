@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from bothends.brokers.pubsub.client import Client, Target
+from bothends.brokers.pubsub.client import PubSubClient, PubSubSettings
 from bothends.brokers.pubsub.messages import REQUEST_BYTES, encode
 from bothends.brokers.pubsub.sender import PubSubSender
-from bothends.brokers.pubsub.server import KEEP_S, PubSubServer
+from bothends.brokers.pubsub.server import KEEP_S, PubSubAdmin
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.brokers.queue.contract import Sending
+from bothends.brokers.queue.contract import SendBatchSettings
 
 __all__ = ["PubSubBroker"]
 
@@ -22,13 +22,13 @@ class PubSubBroker(QueueBroker):
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
-        self._target = Target(url, options)
+        self._target = PubSubSettings(url, options)
 
-    def open_server(self) -> PubSubServer:
-        return PubSubServer(self._target)
+    def open_server(self) -> PubSubAdmin:
+        return PubSubAdmin(self._target)
 
     def open_sender(self) -> PubSubSender:
-        return PubSubSender(Client(self._target))
+        return PubSubSender(PubSubClient(self._target))
 
-    def sending(self) -> Sending:
-        return Sending(encode, records_max=1_000, bytes_max=REQUEST_BYTES, keys="one", threads=16)
+    def sending(self) -> SendBatchSettings:
+        return SendBatchSettings(encode, records_max=1_000, bytes_max=REQUEST_BYTES, keys="one", threads=16)

@@ -22,13 +22,13 @@ from google.pubsub_v1 import PublisherClient, SubscriberClient
 from google.pubsub_v1.services.publisher.transports import PublisherGrpcTransport
 from google.pubsub_v1.services.subscriber.transports import SubscriberGrpcTransport
 
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask, parts_of
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 
-__all__ = ["CALL_S", "GLOBAL", "Client", "Target"]
+__all__ = ["CALL_S", "GLOBAL", "PubSubClient", "PubSubSettings"]
 
 GLOBAL = "pubsub.googleapis.com"
 CALL_S = 5.0
@@ -43,7 +43,7 @@ _CHANNEL = (
 )
 
 
-class Target:
+class PubSubSettings:
     """The validated settings of a ``pubsub://`` URL. It also builds the resource paths of topics and subscriptions."""
 
     def __init__(self, url: str, options: Mapping[str, Any]) -> None:
@@ -82,7 +82,7 @@ class Target:
         """Returns the path prefix that all subscriptions of this consumer group share, and no other group's."""
         return f"projects/{self.project}/subscriptions/{_legal(group, 120)}~"
 
-    def subscription(self, place: Place) -> str:
+    def subscription(self, place: ConsumerQueueId) -> str:
         if (name := queue_of(place.topic)) is None:
             return self.subscriptions(place.group) + _legal(place.topic, 134)
         if (match := _SUBSCRIPTION.fullmatch(name)) is None:
@@ -99,10 +99,10 @@ def _legal(name: str, most: int) -> str:
     return f"x{re.sub(r'[^A-Za-z0-9._-]', '-', name)[: most - 34]}+{digest}"
 
 
-class Client:
+class PubSubClient:
     """One gRPC connection to Pub/Sub, opened at the first request and again after a failure. The SDK's retries are off."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: PubSubSettings) -> None:
         self.target = target
         self._channel: grpc.Channel | None = None
         self._clients: tuple[Any, ...] = ()

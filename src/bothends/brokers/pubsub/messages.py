@@ -18,7 +18,7 @@ import msgspec
 from google.pubsub_v1 import PubsubMessage
 
 from bothends.brokers.contract import Outgoing, Partition
-from bothends.brokers.queue.contract import Encoded, offset_of
+from bothends.brokers.queue.contract import EncodedMessage, offset_of
 from bothends.codecs.cloudevents import STRUCTURED
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
@@ -37,7 +37,7 @@ _HASHED = "bothends-sha256-"
 _Message = PubsubMessage.pb()
 
 
-class _Layout(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
+class _PubSubHeaderLayout(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     headers: list[str | tuple[str, bytes]]
     """The name of an attribute, or a header's name with its value."""
     key: bytes | None = None
@@ -45,7 +45,7 @@ class _Layout(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
     tombstone: bool = False
 
 
-_layouts = msgspec.json.Decoder(_Layout)
+_layouts = msgspec.json.Decoder(_PubSubHeaderLayout)
 
 
 def _text(value: bytes) -> str:
@@ -56,8 +56,8 @@ def _text(value: bytes) -> str:
         return ""
 
 
-def encode(record: Outgoing) -> Encoded:
-    layout = _Layout([], tombstone=record.value is None)
+def encode(record: Outgoing) -> EncodedMessage:
+    layout = _PubSubHeaderLayout([], tombstone=record.value is None)
     attributes: dict[str, str] = {}
     for name, value in record.headers:
         attribute = f"ce-{name[3:]}" if name.startswith("ce_") else name
@@ -89,7 +89,7 @@ def encode(record: Outgoing) -> Encoded:
         raise PublishError(
             f"a message of {size} bytes, and Pub/Sub takes {REQUEST_BYTES}", blame=Blame.MESSAGE, reason="too_large"
         )
-    return Encoded(message, size)
+    return EncodedMessage(message, size)
 
 
 def record_of(message: Any, partition: Partition, log: str) -> Record:
@@ -99,7 +99,7 @@ def record_of(message: Any, partition: Partition, log: str) -> Record:
     try:
         layout = _layouts.decode("".join(attributes[part] for part in parts))
     except msgspec.DecodeError:  # the message comes from another program
-        layout = _Layout([])
+        layout = _PubSubHeaderLayout([])
         headers = _foreign(attributes, message.message_id, partition.topic)
         key = key or dict(headers).get("ce_partitionkey")
     else:

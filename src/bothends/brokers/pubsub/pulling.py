@@ -8,9 +8,9 @@ from typing import Any
 from google.pubsub_v1 import PullResponse
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.pubsub.client import Client
+from bothends.brokers.pubsub.client import PubSubClient
 from bothends.brokers.pubsub.messages import record_of
-from bothends.brokers.queue.contract import Taken, Ticket
+from bothends.brokers.queue.contract import QueueDelivery, Ticket
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
@@ -24,15 +24,15 @@ _log = logs.get("brokers")
 
 
 class PubSubQueue:
-    """Pulls and acknowledges the messages of one Pub/Sub subscription. Implements ``LeasedQueueClient``. ``subscription`` has
+    """Pulls and acknowledges the messages of one Pub/Sub subscription. Implements ``Queue``. ``subscription`` has
     the settings that were found when the reader was opened."""
 
-    def __init__(self, client: Client, subscription: Any, partition: Partition) -> None:
+    def __init__(self, client: PubSubClient, subscription: Any, partition: Partition) -> None:
         self._client, self._partition, self._lease_s = client, partition, client.target.lease_s
         self._path, self._id = subscription.name, subscription.labels.get(ID, "")
         self._first_lease_s = subscription.ack_deadline_seconds
 
-    def take(self, most: int, wait_s: float) -> list[Taken]:
+    def take(self, most: int, wait_s: float) -> list[QueueDelivery]:
         wait_s = wait_s or min(_SHORT_WAIT_S, self._client.target.wait_s)
         request = {"subscription": self._path, "max_messages": most}
         try:
@@ -48,7 +48,9 @@ class PubSubQueue:
             except PublishError as error:
                 _log.debug("lease_not_set", error=error, effect="the subscription's deadline holds until the next renewal")
         return [
-            Taken(record_of(delivery.message, self._partition, self._id), delivery.ack_id, delivery.delivery_attempt != 1)
+            QueueDelivery(
+                record_of(delivery.message, self._partition, self._id), delivery.ack_id, delivery.delivery_attempt != 1
+            )
             for delivery in received
         ]
 

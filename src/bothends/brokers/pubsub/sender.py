@@ -9,7 +9,7 @@ from typing import Any
 from google.pubsub_v1 import PublishRequest
 
 from bothends.brokers.log.refusing import not_sent
-from bothends.brokers.pubsub.client import CALL_S, Client
+from bothends.brokers.pubsub.client import CALL_S, PubSubClient
 from bothends.errors import Blame, PublishError
 
 __all__ = ["PubSubSender"]
@@ -19,9 +19,9 @@ _SLOWEST_BYTES_S = 500_000
 
 
 class PubSubSender:
-    """Publishes messages to Pub/Sub topics. Implements ``TopicSender``."""
+    """Publishes messages to Pub/Sub topics. Implements ``Sender``."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: PubSubClient) -> None:
         self._client = client
 
     def send(self, topic: str, messages: Sequence[Any]) -> Mapping[int, PublishError]:

@@ -8,17 +8,17 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
-from bothends.brokers.pubsub.client import CALL_S, GLOBAL, Client, Target
+from bothends.brokers.pubsub.client import CALL_S, GLOBAL, PubSubClient, PubSubSettings
 from bothends.brokers.pubsub.pulling import ID, PubSubQueue
 from bothends.brokers.pubsub.risks import exports, subscription_risks, topic_risks
-from bothends.brokers.queue.contract import Place, Reader, Taking
-from bothends.brokers.queue.leased import LeasedReader
-from bothends.core.risks import Risk
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueReceiveSettings, Reader
+from bothends.brokers.queue.leased import LeasedQueueReader
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["KEEP_S", "PubSubServer"]
+__all__ = ["KEEP_S", "PubSubAdmin"]
 
 KEEP_S = 31 * 86_400
 _EMULATOR_KEEP_S = 7 * 86_400
@@ -29,11 +29,11 @@ _CHANGE_S = 30.0
 _log = logs.get("brokers")
 
 
-class PubSubServer:
-    """Manages the topics and subscriptions of one Pub/Sub project. Implements ``QueueBrokerAdmin``."""
+class PubSubAdmin:
+    """Manages the topics and subscriptions of one Pub/Sub project. Implements ``Server``."""
 
-    def __init__(self, target: Target) -> None:
-        self._target, self._client = target, Client(target)
+    def __init__(self, target: PubSubSettings) -> None:
+        self._target, self._client = target, PubSubClient(target)
 
     def _unless(self, reason: str, method: str, path: str, request: Mapping[str, Any], timeout_s: float = CALL_S) -> Any:
         """Makes one API request and returns its answer, or None if it fails with a PublishError that has this ``reason``."""
@@ -80,11 +80,11 @@ class PubSubServer:
 
     # Subscriptions
 
-    def _subscription(self, place: Place) -> Any:
+    def _subscription(self, place: ConsumerQueueId) -> Any:
         path = self._target.subscription(place)
         return self._client.call("get_subscription", path, {"subscription": path})
 
-    def state(self, place: Place) -> QueueState | None:
+    def state(self, place: ConsumerQueueId) -> QueueState | None:
         path = self._target.subscription(place)
         if (subscription := self._unless("unknown_topic", "get_subscription", path, {"subscription": path})) is None:
             return None
@@ -107,7 +107,7 @@ class PubSubServer:
             lease_s=max(subscription.ack_deadline_seconds, self._target.lease_s),
         )
 
-    def _broken(self, place: Place, subscription: Any) -> str:
+    def _broken(self, place: ConsumerQueueId, subscription: Any) -> str:
         if subscription.detached:
             return "it is detached from its topic; delete it, and create it again"
         if exports(type(subscription).pb(subscription)):
@@ -122,7 +122,7 @@ class PubSubServer:
     def _first_lease_s(self) -> int:
         return max(10, self._target.lease_s)
 
-    def create(self, place: Place) -> bool:
+    def create(self, place: ConsumerQueueId) -> bool:
         path = self._target.subscription(place)
         if (state := self.state(place)) is not None:
             if state.broken:
@@ -147,24 +147,24 @@ class PubSubServer:
             is not None
         )
 
-    def places(self, group: str) -> list[Place]:
+    def places(self, group: str) -> list[ConsumerQueueId]:
         prefix, project = self._target.subscriptions(group), f"projects/{self._target.project}"
-        places, token = list[Place](), ""
+        places, token = list[ConsumerQueueId](), ""
         for _ in range(10_000):  # the most subscriptions that a project can have
             request = {"project": project, "page_size": 1_000, "page_token": token}
             page = self._client.call("list_subscriptions", project, request)
             for path in (subscription.name for subscription in page.subscriptions if subscription.name.startswith(prefix)):
-                place = Place(group, path.removeprefix(prefix))
-                places.append(place if self._target.subscription(place) == path else Place(group, f"queue:{path}"))
+                place = ConsumerQueueId(group, path.removeprefix(prefix))
+                places.append(place if self._target.subscription(place) == path else ConsumerQueueId(group, f"queue:{path}"))
             if not (token := page.next_page_token):
                 return places
         raise PublishError(f"the list of subscriptions of {project} does not end", blame=Blame.BROKER, reason="unavailable")
 
-    def delete(self, place: Place) -> None:
+    def delete(self, place: ConsumerQueueId) -> None:
         path = self._target.subscription(place)
         self._unless("unknown_topic", "delete_subscription", path, {"subscription": path}, _CHANGE_S)
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None:
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         subscription = self._subscription(place)
         labels = {name: value for name, value in subscription.labels.items() if name not in _OWNER} | _labels_of(database)
         labels.setdefault(ID, uuid.uuid4().hex)  # another tool has made it
@@ -172,18 +172,18 @@ class PubSubServer:
         if self._unless("invalid" if self._target.emulator else "", "update_subscription", subscription.name, request) is None:
             _log.debug("owner_not_recorded", subscription=subscription.name, reason="Google's emulator changes no labels")
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         target, subscription = self._target, self._subscription(place)
-        taking = Taking(target.lease_s, target.wait_s, take_max=1_000, tickets_max=1_000)
-        return LeasedReader(lambda: PubSubQueue(Client(target), subscription, partition), taking, wake)
+        taking = QueueReceiveSettings(target.lease_s, target.wait_s, take_max=1_000, tickets_max=1_000)
+        return LeasedQueueReader(lambda: PubSubQueue(PubSubClient(target), subscription, partition), taking, wake)
 
     # For operators
 
-    def risks(self, topic: str | None) -> list[Risk]:
+    def risks(self, topic: str | None) -> list[ConfigurationRisk]:
         if topic is None:
             return (
                 [
-                    Risk(
+                    ConfigurationRisk(
                         "warning",
                         "region",
                         "the global endpoint leads to the nearest region, and a key has order only within one",
@@ -198,7 +198,7 @@ class PubSubServer:
         return [] if settings is None else list(topic_risks(settings, self._target.endpoint))
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
-        paths = {group: self._target.subscription(Place(group, topic)) for group in groups}
+        paths = {group: self._target.subscription(ConsumerQueueId(group, topic)) for group in groups}
         actions = ("get", "consume") if queue_of(topic) is not None else ("get", "consume", "update")
         workers = [
             Resource(

@@ -21,23 +21,23 @@ from bothends.brokers.contract import (
     Subscription,
     TopicState,
 )
-from bothends.brokers.queue.contract import Place, Sender, Sending, Server
+from bothends.brokers.queue.contract import ConsumerQueueId, SendBatchSettings, Sender, Server
 from bothends.brokers.queue.publisher import QueuePublisher
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.config.urls import mask
-from bothends.core.retention import Window
-from bothends.core.risks import Risk
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 
-__all__ = ["QueueBroker", "ServerQueues"]
+__all__ = ["QueueBroker", "ConsumerQueueManager"]
 
 
-class ServerQueues:
+class ConsumerQueueManager:
     """Creates, inspects and subscribes to consumers' queues. Implements ``contract.Queues``. Any thread may use it: the threads
-    take turns on one ``QueueBrokerAdmin``."""
+    take turns on one ``Server``."""
 
     def __init__(self, url: str, open_server: Callable[[], Server]) -> None:
         self._url, self._open_server = url, open_server
@@ -53,12 +53,12 @@ class ServerQueues:
 
     def state(self, group: str, topic: str) -> QueueState | None:
         with self.server() as server:
-            return server.state(Place(group, topic))
+            return server.state(ConsumerQueueId(group, topic))
 
     def create(self, group: str, topic: str) -> bool:
         if queue_of(topic) is None:
             with self.server() as server:
-                return server.create(Place(group, topic))
+                return server.create(ConsumerQueueId(group, topic))
         if self.state(group, topic) is None:
             raise ConfigError(f"{topic!r}: there is no such queue; declare it in the program that fills it")
         return False
@@ -72,7 +72,9 @@ class ServerQueues:
                 if place.topic not in topics and (state := server.state(place)) is not None
             }
             # A broker that has shortened a topic's name lists its queue as ``queue:NAME``.
-            read = {state.name for topic in topics if others and (state := server.state(Place(group, topic))) is not None}
+            read = {
+                state.name for topic in topics if others and (state := server.state(ConsumerQueueId(group, topic))) is not None
+            }
         return {topic: state for topic, state in others.items() if state.name not in read}
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
@@ -118,7 +120,7 @@ class QueueBroker(ABC):
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self.queues = ServerQueues(url, self.open_server)
+        self.queues = ConsumerQueueManager(url, self.open_server)
 
     @abstractmethod
     def open_server(self) -> Server: ...
@@ -128,7 +130,7 @@ class QueueBroker(ABC):
         """Opens a sender for publishing. It is called on the thread that will use the sender."""
 
     @abstractmethod
-    def sending(self) -> Sending: ...
+    def sending(self) -> SendBatchSettings: ...
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({mask(self.url)!r})"
@@ -195,10 +197,10 @@ class QueueBroker(ABC):
         with self.queues.server() as server:
             server.delete_topic(name)
 
-    def window(self, topic: str) -> Window:
-        return Window(topic, self.keep_s)
+    def window(self, topic: str) -> TopicRetentionWindow:
+        return TopicRetentionWindow(topic, self.keep_s)
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         with self.queues.server() as server:
             return server.risks(topic)
 

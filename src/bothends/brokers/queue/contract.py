@@ -1,5 +1,5 @@
-"""Defines what the adapter of a broker with queues implements: ``QueueBrokerAdmin``, ``TopicSender``, and ``LeasedQueueClient``
-or ``QueueReader``.
+"""Defines what the adapter of a broker with queues implements: ``Server``, ``Sender``, and ``Queue``
+or ``Reader``.
 
 Ordering does not need an exclusive reader. It is enough that each reader hands out a key's messages without a gap, from the
 first one that is not settled. The inbox drops those that another reader has handled meanwhile.
@@ -16,23 +16,23 @@ from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueState, Resource, TopicState
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
 from bothends.message import Record
 
 __all__ = [
-    "Encoded",
-    "Place",
+    "EncodedMessage",
+    "ConsumerQueueId",
     "Queue",
     "QueueLost",
     "Reader",
-    "Releasing",
+    "SupportsMessageRelease",
     "Sender",
-    "Sending",
+    "SendBatchSettings",
     "Server",
-    "Stoppable",
-    "Taken",
-    "Taking",
+    "StoppableQueueReader",
+    "QueueDelivery",
+    "QueueReceiveSettings",
     "Ticket",
     "digest_of",
     "offset_of",
@@ -42,14 +42,14 @@ Ticket = Hashable
 """Names one delivery of a message to its broker, such as a receipt handle."""
 
 
-class Place(NamedTuple):
+class ConsumerQueueId(NamedTuple):
     """Names the queue from which a consumer group reads a topic. For ``queue:NAME`` that is another program's queue."""
 
     group: str
     topic: str
 
 
-class Taken(NamedTuple):
+class QueueDelivery(NamedTuple):
     """One delivery of a message from a queue. If the broker has message ids, ``record.origin`` and ``record.log`` must be the
     same at each delivery."""
 
@@ -78,18 +78,18 @@ def digest_of(record: Outgoing) -> str:
 # Publishing
 
 
-class Encoded(NamedTuple):
+class EncodedMessage(NamedTuple):
     """A record as the broker's client takes it, and the bytes that it counts for in a request."""
 
     message: Any
     size: int
 
 
-class Sending(NamedTuple):
+class SendBatchSettings(NamedTuple):
     """Describes how records are packed into publish requests. A request has one topic, and a key is in only one request at a
     time."""
 
-    encode: Callable[[Outgoing], Encoded]
+    encode: Callable[[Outgoing], EncodedMessage]
     """Encodes a record without any I/O. Raises PublishError (MESSAGE, with the reason ``too_large`` or another) if the broker
     cannot carry it."""
     records_max: int
@@ -98,7 +98,7 @@ class Sending(NamedTuple):
     """``once``: entries fail one by one, so a request has each key once. ``one``: a request is atomic, and has one key, or
     only records without one. ``any``: a request is atomic."""
     threads: int = 8
-    """The most concurrent requests. Each has a ``TopicSender`` of its own."""
+    """The most concurrent requests. Each has a ``Sender`` of its own."""
 
 
 class Sender(Protocol):
@@ -113,8 +113,8 @@ class Sender(Protocol):
 # Reading
 
 
-class Taking(NamedTuple):
-    """The lease duration, wait time and batch limits with which a ``LeasedQueueClient`` is called."""
+class QueueReceiveSettings(NamedTuple):
+    """The lease duration, wait time and batch limits with which a ``Queue`` is called."""
 
     lease_s: float
     """Seconds for which a message belongs to its reader, after ``take`` and after each ``extend``."""
@@ -131,7 +131,7 @@ class Queue(Protocol):
     """Receives and acknowledges the messages of one queue, with one request for each call. A ticket is valid on every client of
     that queue."""
 
-    def take(self, most: int, wait_s: float) -> list[Taken]:
+    def take(self, most: int, wait_s: float) -> list[QueueDelivery]:
         """Receives up to ``most`` messages, and waits up to ``wait_s`` for the first. A key's messages come in order, from the
         first one that is not settled."""
         ...
@@ -167,7 +167,7 @@ class Reader(Protocol):
         """The error with which requests currently fail, or None. The reader retries by itself."""
         ...
 
-    def take(self, most: int) -> list[Taken]:
+    def take(self, most: int) -> list[QueueDelivery]:
         """Returns up to ``most`` messages that have arrived. If the broker counts deliveries, requests no more than are still
         missing from ``most``. Every poll calls this, which keeps the leases alive. While the worker is paused or busy, ``most``
         is 0, and no messages may be requested. Raises QueueLost."""
@@ -183,7 +183,7 @@ class Reader(Protocol):
 
 
 @runtime_checkable
-class Stoppable(Protocol):
+class StoppableQueueReader(Protocol):
     """A queue reader that can stop requesting messages, for a broker that counts deliveries. A stopping worker still handles
     the messages that have arrived."""
 
@@ -193,7 +193,7 @@ class Stoppable(Protocol):
 
 
 @runtime_checkable
-class Releasing(Protocol):
+class SupportsMessageRelease(Protocol):
     """A queue reader that can give back individual messages. With other readers, unhandled messages wait until the stopping
     worker's last run has ended."""
 
@@ -223,26 +223,26 @@ class Server(Protocol):
         """Deletes the topic. A missing topic is not an error."""
         ...
 
-    def state(self, place: Place) -> QueueState | None: ...
+    def state(self, place: ConsumerQueueId) -> QueueState | None: ...
 
-    def create(self, place: Place) -> bool:
+    def create(self, place: ConsumerQueueId) -> bool:
         """Creates a queue with order, the longest retention and no delivery limit or the largest, and subscribes it to its
         topic. Completes one that was left half made. Returns False if there was nothing to do."""
         ...
 
-    def places(self, group: str) -> list[Place]:
+    def places(self, group: str) -> list[ConsumerQueueId]:
         """Returns the queues of a group. Only operators call this."""
         ...
 
-    def delete(self, place: Place) -> None: ...
+    def delete(self, place: ConsumerQueueId) -> None: ...
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None: ...
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None: ...
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         """Opens a reader with connections of its own. It calls ``wake``, from any thread, when ``take`` has something to do."""
         ...
 
-    def risks(self, topic: str | None) -> list[Risk]: ...
+    def risks(self, topic: str | None) -> list[ConfigurationRisk]: ...
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]: ...
 

@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
-from bothends.brokers.client_thread import ClientThreads
-from bothends.brokers.queue.contract import Queue, QueueLost, Taken, Taking, Ticket
+from bothends.brokers.client_thread import ClientThreadPool
+from bothends.brokers.queue.contract import Queue, QueueDelivery, QueueLost, QueueReceiveSettings, Ticket
 from bothends.core.backoff import Backoff
 from bothends.errors import PublishError
 from bothends.telemetry import logs
 
-__all__ = ["AHEAD_MAX", "AHEAD_MIN", "LeasedReader"]
+__all__ = ["AHEAD_MAX", "AHEAD_MIN", "LeasedQueueReader"]
 
 T = TypeVar("T")
 
@@ -41,7 +41,7 @@ _log = logs.get("brokers")
 
 
 @dataclass(slots=True)
-class _Lease:
+class _MessageLease:
     ticket: Ticket
     since_s: float
     """When the lease began, or was last renewed."""
@@ -49,29 +49,29 @@ class _Lease:
     renewing: bool = False
 
 
-class LeasedReader:
-    """Reads a queue whose messages are leased, as in SQS and Pub/Sub. Implements ``QueueReader``. ``now`` is a monotonic clock.
+class LeasedQueueReader:
+    """Reads a queue whose messages are leased, as in SQS and Pub/Sub. Implements ``Reader``. ``now`` is a monotonic clock.
     Correctness does not depend on it: if a lease ends unnoticed, two workers get the message, and the inbox drops the
     duplicate."""
 
     def __init__(
         self,
         connect: Callable[[], Queue],
-        taking: Taking,
+        taking: QueueReceiveSettings,
         wake: Callable[[], None],
         *,
         now: Callable[[], float] = time.monotonic,
-        threads: Callable[..., ClientThreads[Queue]] = ClientThreads,
+        threads: Callable[..., ClientThreadPool[Queue]] = ClientThreadPool,
     ) -> None:
         self._taking, self._now = taking, now
         self._takers = threads(connect, taking.threads, "take", wake)
         self._keepers = threads(connect, taking.threads, "settle", wake)
         self._requests: list[tuple[Future[Any], str, Callable[[Any], None], Callable[[], None]]] = []
         """The running requests, each with its kind and its callbacks for success and failure."""
-        self._takes: dict[Future[list[Taken]], int] = {}
+        self._takes: dict[Future[list[QueueDelivery]], int] = {}
         """Requests for messages in the order in which they were made, with how many each has asked for."""
-        self._leases: dict[int, _Lease] = {}
-        self._arrived: deque[Taken] = deque()
+        self._leases: dict[int, _MessageLease] = {}
+        self._arrived: deque[QueueDelivery] = deque()
         self._arrived_bytes = 0
         self._done: list[tuple[Ticket, int]] = []
         """The tickets that wait to be settled, each with its number of tries so far."""
@@ -88,7 +88,7 @@ class LeasedReader:
     def problem(self) -> PublishError | None:
         return next(iter(self._problems.values()), None)
 
-    def take(self, most: int) -> list[Taken]:
+    def take(self, most: int) -> list[QueueDelivery]:
         self._collect()
         self._renew()
         if self._lost is not None:
@@ -187,7 +187,7 @@ class LeasedReader:
             self._takes[future] = most
             self._requests.append((future, "take", partial(self._took, most, now_s), _nothing))
 
-    def _take(self, most: int, wait_s: float, queue: Queue) -> list[Taken]:
+    def _take(self, most: int, wait_s: float, queue: Queue) -> list[QueueDelivery]:
         """Receives messages on a client thread, which may outlive this reader. If the reader was closed meanwhile, gives them
         back."""
         taken = queue.take(most, wait_s)
@@ -197,7 +197,7 @@ class LeasedReader:
             _release(tickets, queue)
         return []
 
-    def _took(self, most: int, asked_s: float, taken: list[Taken]) -> None:
+    def _took(self, most: int, asked_s: float, taken: list[QueueDelivery]) -> None:
         self._empties = 0 if taken else self._empties + 1
         self._ask_at_s = 0.0 if taken else asked_s + _EMPTY.after(self._empties)
         self._backlog, self._answered = 2 * len(taken) >= most, True
@@ -208,7 +208,7 @@ class LeasedReader:
             if offset not in self._leases:
                 self._arrived.append(delivery)
                 self._arrived_bytes += _size([delivery])
-            self._leases[offset] = _Lease(delivery.ticket, now_s, delivery.record.key)
+            self._leases[offset] = _MessageLease(delivery.ticket, now_s, delivery.record.key)
 
     # Leases
 
@@ -234,7 +234,7 @@ class LeasedReader:
             future = self._keepers.submit(partial(_extend, [lease.ticket for _, lease in chunk]))
             self._requests.append((future, "extend", partial(self._renewed, chunk, now_s), partial(_not_renewed, chunk)))
 
-    def _renewed(self, leases: Sequence[tuple[int, _Lease]], asked_s: float, lost: Sequence[Ticket]) -> None:
+    def _renewed(self, leases: Sequence[tuple[int, _MessageLease]], asked_s: float, lost: Sequence[Ticket]) -> None:
         gone = set(lost)
         for offset, lease in leases:
             lease.since_s, lease.renewing = asked_s, False
@@ -277,7 +277,7 @@ def _release(tickets: Sequence[Ticket], queue: Queue) -> None:
         _log.debug("messages_not_released", error=error, effect="they come again when their leases end")
 
 
-def _not_renewed(leases: Sequence[tuple[int, _Lease]]) -> None:
+def _not_renewed(leases: Sequence[tuple[int, _MessageLease]]) -> None:
     for _, lease in leases:
         lease.renewing = False
 
@@ -286,7 +286,7 @@ def _nothing() -> None:
     pass
 
 
-def _size(taken: Sequence[Taken]) -> int:
+def _size(taken: Sequence[QueueDelivery]) -> int:
     return sum(len(delivery.record.value or b"") for delivery in taken)
 
 

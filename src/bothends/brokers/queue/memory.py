@@ -18,20 +18,28 @@ from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueStat
 from bothends.brokers.log.refusing import refusals
 from bothends.brokers.memory import RECORDS_MAX
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.brokers.queue.contract import Encoded, Place, Reader, Sending, Taken, Taking, Ticket
-from bothends.brokers.queue.leased import LeasedReader
-from bothends.core.risks import Risk
+from bothends.brokers.queue.contract import (
+    ConsumerQueueId,
+    EncodedMessage,
+    QueueDelivery,
+    QueueReceiveSettings,
+    Reader,
+    SendBatchSettings,
+    Ticket,
+)
+from bothends.brokers.queue.leased import LeasedQueueReader
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
-__all__ = ["MemoryQueue", "MemoryQueueBroker", "MemoryServer"]
+__all__ = ["MemoryQueue", "MemoryQueueBroker", "MemoryQueueServer"]
 
 _WAIT_S = 0.05
 
 
 @dataclass(slots=True)
-class _Message:
+class _MemoryQueueMessage:
     sent: Outgoing
     at_ms: int
     deliveries: int = 0
@@ -39,13 +47,13 @@ class _Message:
 
 
 @dataclass(slots=True)
-class _Stored:
+class _MemoryQueueContents:
     state: QueueState
-    messages: dict[int, _Message] = field(default_factory=dict)
+    messages: dict[int, _MemoryQueueMessage] = field(default_factory=dict)
 
 
-class MemoryServer:
-    """Keeps topics and queues in memory, with one lock around everything. Implements ``QueueBrokerAdmin`` and ``TopicSender``.
+class MemoryQueueServer:
+    """Keeps topics and queues in memory, with one lock around everything. Implements ``Server`` and ``Sender``.
     Leases end by the clock ``now``."""
 
     def __init__(self, now: Callable[[], float] = time.monotonic, lease_s: float = 60.0) -> None:
@@ -53,7 +61,7 @@ class MemoryServer:
         self.changed = threading.Condition()
         self._id, self._offsets = uuid.uuid4().hex, itertools.count()
         self._topics: set[str] = set()
-        self._queues: dict[Place, _Stored] = {}
+        self._queues: dict[ConsumerQueueId, _MemoryQueueContents] = {}
 
     def identity(self) -> str:
         return self._id
@@ -73,17 +81,17 @@ class MemoryServer:
     def delete_topic(self, name: str) -> None:
         self._topics.discard(name)
 
-    def stored(self, place: Place) -> _Stored | None:
-        return self._queues.get(place if queue_of(place.topic) is None else Place("", place.topic))
+    def stored(self, place: ConsumerQueueId) -> _MemoryQueueContents | None:
+        return self._queues.get(place if queue_of(place.topic) is None else ConsumerQueueId("", place.topic))
 
-    def state(self, place: Place) -> QueueState | None:
+    def state(self, place: ConsumerQueueId) -> QueueState | None:
         with self.changed:
             if (queue := self.stored(place)) is None:
                 return None
             oldest_s = next((time.time() - message.at_ms / 1000 for message in queue.messages.values()), None)
             return queue.state._replace(waiting=len(queue.messages), oldest_s=oldest_s)
 
-    def create(self, place: Place) -> bool:
+    def create(self, place: ConsumerQueueId) -> bool:
         with self.changed:
             if place.topic not in self._topics:
                 raise _missing(place.topic)
@@ -92,23 +100,23 @@ class MemoryServer:
             self.declare(place)
             return True
 
-    def declare(self, place: Place, **settings: Any) -> None:
+    def declare(self, place: ConsumerQueueId, **settings: Any) -> None:
         """Makes a queue as another program would, or changes its ``settings``, which are fields of ``QueueState``."""
         with self.changed:
-            new = _Stored(QueueState(f"{place.group} {place.topic}".strip(), ordered=True, id=uuid.uuid4().hex))
+            new = _MemoryQueueContents(QueueState(f"{place.group} {place.topic}".strip(), ordered=True, id=uuid.uuid4().hex))
             queue = self._queues.setdefault(place, new)
             queue.state = queue.state._replace(**settings)
 
-    def places(self, group: str) -> list[Place]:
+    def places(self, group: str) -> list[ConsumerQueueId]:
         with self.changed:
             return [place for place in self._queues if place.group == group]
 
-    def delete(self, place: Place) -> None:
+    def delete(self, place: ConsumerQueueId) -> None:
         with self.changed:
             self._queues.pop(place, None)
             self.changed.notify_all()
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None:
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         self.declare(place, owner=database)
 
     def send(self, topic: str, messages: Sequence[Outgoing]) -> Mapping[int, PublishError]:
@@ -123,16 +131,22 @@ class MemoryServer:
             for sent in messages:
                 offset = next(self._offsets)
                 for queue in queues:
-                    queue.messages[offset] = _Message(sent, time.time_ns() // 1_000_000)
+                    queue.messages[offset] = _MemoryQueueMessage(sent, time.time_ns() // 1_000_000)
             self.changed.notify_all()
             return {}
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         queue = MemoryQueue(self, place)
-        return LeasedReader(lambda: queue, Taking(self.lease_s, _WAIT_S, 100, 100, threads=2), wake, now=self.now)
+        return LeasedQueueReader(
+            lambda: queue, QueueReceiveSettings(self.lease_s, _WAIT_S, 100, 100, threads=2), wake, now=self.now
+        )
 
-    def risks(self, topic: str | None) -> list[Risk]:
-        return [] if topic else [Risk("error", "persistence", "its events end with the process", "use it in tests only")]
+    def risks(self, topic: str | None) -> list[ConfigurationRisk]:
+        return (
+            []
+            if topic
+            else [ConfigurationRisk("error", "persistence", "its events end with the process", "use it in tests only")]
+        )
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         return [Resource("topic", topic, {}), *(Resource("queue", f"{group} {topic}", {"topic": topic}) for group in groups)]
@@ -142,22 +156,22 @@ class MemoryServer:
 
 
 class MemoryQueue:
-    """A client of one in-memory queue. Implements ``LeasedQueueClient``. A ticket is a message's offset with its delivery
+    """A client of one in-memory queue. Implements ``Queue``. A ticket is a message's offset with its delivery
     count."""
 
-    def __init__(self, server: MemoryServer, place: Place) -> None:
+    def __init__(self, server: MemoryQueueServer, place: ConsumerQueueId) -> None:
         self._server, self._place, self._stored = server, place, server.stored(place)
 
-    def _messages(self) -> dict[int, _Message]:
+    def _messages(self) -> dict[int, _MemoryQueueMessage]:
         if self._stored is None or self._server.stored(self._place) is not self._stored:
             raise _missing(self._place.topic)
         return self._stored.messages
 
-    def take(self, most: int, wait_s: float) -> list[Taken]:
+    def take(self, most: int, wait_s: float) -> list[QueueDelivery]:
         with self._server.changed:
             return self._server.changed.wait_for(lambda: self._take(most), wait_s)
 
-    def _take(self, most: int) -> list[Taken]:
+    def _take(self, most: int) -> list[QueueDelivery]:
         messages, now_s = self._messages(), self._server.now()
         busy = {message.sent.key for message in messages.values() if message.until_s > now_s} - {None}
         free = (
@@ -172,10 +186,10 @@ class MemoryQueue:
             record = Record(
                 RecordPosition(topic, 0, offset), key, value, tuple(headers), message.at_ms, self._server.identity()
             )
-            taken.append(Taken(record, (offset, message.deliveries), message.deliveries > 1))
+            taken.append(QueueDelivery(record, (offset, message.deliveries), message.deliveries > 1))
         return taken
 
-    def _leased(self, tickets: Sequence[Any]) -> dict[Ticket, _Message]:
+    def _leased(self, tickets: Sequence[Any]) -> dict[Ticket, _MemoryQueueMessage]:
         messages, now_s = self._messages(), self._server.now()
         return {
             (offset, delivery): message
@@ -217,13 +231,13 @@ def _missing(topic: str) -> PublishError:
     )
 
 
-def _encode(record: Outgoing) -> Encoded:
+def _encode(record: Outgoing) -> EncodedMessage:
     if refused := refusals([record], bool):
         raise refused[0]
-    return Encoded(record, 0)
+    return EncodedMessage(record, 0)
 
 
-_SERVERS: dict[str, MemoryServer] = {}
+_SERVERS: dict[str, MemoryQueueServer] = {}
 
 
 class MemoryQueueBroker(QueueBroker):
@@ -234,13 +248,13 @@ class MemoryQueueBroker(QueueBroker):
         parts = urlsplit(url)
         if options or parse_qsl(parts.query):
             raise ConfigError(f"memqueue://name takes no options: {url!r}")
-        self.server = _SERVERS.setdefault(parts.netloc + parts.path, MemoryServer())
+        self.server = _SERVERS.setdefault(parts.netloc + parts.path, MemoryQueueServer())
 
-    def open_server(self) -> MemoryServer:
+    def open_server(self) -> MemoryQueueServer:
         return self.server
 
-    def open_sender(self) -> MemoryServer:
+    def open_sender(self) -> MemoryQueueServer:
         return self.server
 
-    def sending(self) -> Sending:
-        return Sending(_encode, 1_000, 1, "any", threads=1)
+    def sending(self) -> SendBatchSettings:
+        return SendBatchSettings(_encode, 1_000, 1, "any", threads=1)

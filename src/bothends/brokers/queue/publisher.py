@@ -17,10 +17,10 @@ from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
 
-from bothends.brokers.client_thread import ClientThreads
+from bothends.brokers.client_thread import ClientThreadPool
 from bothends.brokers.contract import BatchReport, Outgoing
-from bothends.brokers.log.refusing import Failures, not_sent
-from bothends.brokers.queue.contract import Sender, Sending
+from bothends.brokers.log.refusing import PublishFailureLogger, not_sent
+from bothends.brokers.queue.contract import SendBatchSettings, Sender
 from bothends.core.backoff import Backoff
 from bothends.errors import Blame, PublishError
 
@@ -34,17 +34,17 @@ _Key = bytes | int
 
 
 @dataclass(slots=True)
-class _Batch:
+class _PublishBatchProgress:
     number: int
     size: int
     open: int
     failures: dict[int, PublishError] = field(default_factory=dict)
 
 
-class _Entry(NamedTuple):
+class _UnconfirmedRecord(NamedTuple):
     number: int
     """The record's sequence number within this publisher."""
-    batch: _Batch
+    batch: _PublishBatchProgress
     place: int
     key: _Key
     message: Any
@@ -52,8 +52,8 @@ class _Entry(NamedTuple):
 
 
 @dataclass(slots=True)
-class _Topic:
-    waiting: dict[_Key, deque[_Entry]] = field(default_factory=dict)
+class _TopicSendQueue:
+    waiting: dict[_Key, deque[_UnconfirmedRecord]] = field(default_factory=dict)
     """The unsent records of each key. A key stays listed while one of its records is in a request."""
     ready: deque[_Key] = field(default_factory=deque)
     """Keys whose next record may be sent now."""
@@ -65,15 +65,15 @@ class QueuePublisher:
     """Publishes batches to a broker with queues. Implements ``contract.Publisher``. Requests are started only in ``poll``, so
     that they are as full as possible."""
 
-    def __init__(self, connect: Callable[[], Sender], sending: Sending) -> None:
+    def __init__(self, connect: Callable[[], Sender], sending: SendBatchSettings) -> None:
         self._sending, self._woken = sending, threading.Event()
-        self._threads: ClientThreads[Sender] | None = ClientThreads(connect, sending.threads, "send", self._woken.set)
-        self._topics: dict[str, _Topic] = {}
-        self._requests: dict[Future[Mapping[int, PublishError]], tuple[str, list[_Entry]]] = {}
-        self._ended: list[_Batch] = []
+        self._threads: ClientThreadPool[Sender] | None = ClientThreadPool(connect, sending.threads, "send", self._woken.set)
+        self._topics: dict[str, _TopicSendQueue] = {}
+        self._requests: dict[Future[Mapping[int, PublishError]], tuple[str, list[_UnconfirmedRecord]]] = {}
+        self._ended: list[_PublishBatchProgress] = []
         self._numbers = count()
         self._unreported = self._failures = 0
-        self._logged = Failures()
+        self._logged = PublishFailureLogger()
         self._not_before_s = 0.0
         self._culprit: PublishError | None = None
         self._stop_at = math.inf
@@ -89,7 +89,7 @@ class QueuePublisher:
                 blame=Blame.BROKER,
                 reason="full",
             )
-        progress = _Batch(batch, len(records), len(records))
+        progress = _PublishBatchProgress(batch, len(records), len(records))
         self._unreported += len(records)
         if not records:
             self._ended.append(progress)
@@ -105,11 +105,11 @@ class QueuePublisher:
                 self._end(progress, index, error)
                 continue
             key = number if record.key is None else record.key
-            topic = self._topics.get(record.topic) or self._topics.setdefault(record.topic, _Topic())
+            topic = self._topics.get(record.topic) or self._topics.setdefault(record.topic, _TopicSendQueue())
             if key not in topic.waiting:
                 topic.waiting[key] = deque()
                 self._line(topic, key).append(key)
-            topic.waiting[key].append(_Entry(number, progress, index, key, *encoded))
+            topic.waiting[key].append(_UnconfirmedRecord(number, progress, index, key, *encoded))
 
     def poll(self, timeout_s: float) -> list[BatchReport]:
         threads, deadline = self._open(), time.monotonic() + timeout_s
@@ -127,10 +127,10 @@ class QueuePublisher:
 
     # Requests
 
-    def _line(self, topic: _Topic, key: _Key) -> deque[_Key]:
+    def _line(self, topic: _TopicSendQueue, key: _Key) -> deque[_Key]:
         return topic.keyless if self._sending.keys == "one" and isinstance(key, int) else topic.ready
 
-    def _begin_requests(self, threads: ClientThreads[Sender]) -> None:
+    def _begin_requests(self, threads: ClientThreadPool[Sender]) -> None:
         most = 1 if self._failures else self._sending.threads  # a broker that is away or throttles gets one at a time
         while len(self._requests) < most and self._broken is None and time.monotonic() >= self._not_before_s:
             name = next((name for name, topic in self._topics.items() if topic.ready or topic.keyless), None)
@@ -140,9 +140,9 @@ class QueuePublisher:
             if entries := self._pack(topic):
                 self._requests[threads.submit(partial(_send, name, [entry.message for entry in entries]))] = name, entries
 
-    def _pack(self, topic: _Topic) -> list[_Entry]:
+    def _pack(self, topic: _TopicSendQueue) -> list[_UnconfirmedRecord]:
         """Takes the records of the next request. Fails those that come after a refused one."""
-        sending, entries, size = self._sending, list[_Entry](), 0
+        sending, entries, size = self._sending, list[_UnconfirmedRecord](), 0
         ready_queues = [keys for keys in (topic.ready, topic.keyless) if keys]
         keys = min(ready_queues, key=lambda keys: topic.waiting[keys[0]][0].number)
         while keys:
@@ -167,7 +167,7 @@ class QueuePublisher:
                 break
         return entries
 
-    def _give_up(self, topic: _Topic, key: _Key) -> None:
+    def _give_up(self, topic: _TopicSendQueue, key: _Key) -> None:
         assert self._culprit is not None
         for entry in topic.waiting.pop(key):
             self._end(entry.batch, entry.place, not_sent(self._culprit))
@@ -181,8 +181,10 @@ class QueuePublisher:
                 errors = dict.fromkeys(range(len(entries)), error)
             self._answered(self._topics[name], entries, errors)
 
-    def _answered(self, topic: _Topic, entries: Sequence[_Entry], errors: Mapping[int, PublishError]) -> None:
-        retries: list[_Entry] = []
+    def _answered(
+        self, topic: _TopicSendQueue, entries: Sequence[_UnconfirmedRecord], errors: Mapping[int, PublishError]
+    ) -> None:
+        retries: list[_UnconfirmedRecord] = []
         broker_error: PublishError | None = None
         for index, entry in enumerate(entries):
             error = errors.get(index)
@@ -208,7 +210,7 @@ class QueuePublisher:
             self._not_before_s = time.monotonic() + _AGAIN.after(self._failures, random.random())
             self._broken = self._broken or (broker_error if broker_error.lasts else None)
 
-    def _end(self, batch: _Batch, index: int, error: PublishError | None) -> None:
+    def _end(self, batch: _PublishBatchProgress, index: int, error: PublishError | None) -> None:
         if error is not None:
             batch.failures[index] = error
         batch.open -= 1
@@ -237,7 +239,7 @@ class QueuePublisher:
                 self.abandon()
         return reports
 
-    def _open(self) -> ClientThreads[Sender]:
+    def _open(self) -> ClientThreadPool[Sender]:
         if self._threads is None:
             raise PublishError("this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed")
         return self._threads

@@ -18,7 +18,7 @@ DELIVERIES_MIN = 100
 """The lowest delivery limit for an ordered consumer: each kill of a worker counts for all messages that it had taken."""
 
 
-class _Consumer(Protocol):
+class _ConsumerRequirements(Protocol):
     @property
     def name(self) -> str: ...
     @property
@@ -33,7 +33,7 @@ class _Consumer(Protocol):
     built_in: bool
 
 
-def check_consumer(consumer: _Consumer, broker: Broker) -> None:
+def check_consumer(consumer: _ConsumerRequirements, broker: Broker) -> None:
     """Raises ConfigError if the consumer needs a feature that this broker lacks. Makes no request to the broker."""
     name, url, format = consumer.name, mask(broker.url), consumer.format
     foreign = [topic for topic in consumer.topics if queue_of(topic) is not None]

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState
 from bothends.brokers.log.refusing import check_claim
-from bothends.brokers.queue.contract import Place, QueueLost, Reader, Releasing, Stoppable
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost, Reader, StoppableQueueReader, SupportsMessageRelease
 from bothends.brokers.queue.refusing import check_order, has_low_limit
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
@@ -22,7 +22,7 @@ from bothends.events import QUEUE_DELETED, queue_of
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import logs, outages
 
-__all__ = ["QueueSubscription", "Readable"]
+__all__ = ["QueueSubscription", "QueueReaderFactory"]
 
 _AGAIN_S, _AGAIN_MAX_S = 0.5, 10.0
 """Seconds until a queue that cannot be opened is tried again: at first, and at most. Requests are billed."""
@@ -32,14 +32,14 @@ _CLOSE_S = 3.0
 _log = logs.get("brokers")
 
 
-class Readable(Protocol):
-    """The part of ``QueueBrokerAdmin`` that a subscription needs: it inspects a queue, claims it, and opens its reader."""
+class QueueReaderFactory(Protocol):
+    """The part of ``Server`` that a subscription needs: it inspects a queue, claims it, and opens its reader."""
 
-    def state(self, place: Place) -> QueueState | None: ...
+    def state(self, place: ConsumerQueueId) -> QueueState | None: ...
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None: ...
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None: ...
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader: ...
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader: ...
 
     def close(self) -> None: ...
 
@@ -51,7 +51,7 @@ class QueueSubscription:
 
     def __init__(
         self,
-        server: Readable,
+        server: QueueReaderFactory,
         group: str,
         topics: Sequence[str],
         *,
@@ -105,7 +105,7 @@ class QueueSubscription:
         at_s, pause_s = self._tries.get(partition, (0.0, _AGAIN_S / 2))
         if time.monotonic() < at_s:
             return
-        place = Place(self._group, partition.topic)
+        place = ConsumerQueueId(self._group, partition.topic)
         try:
             if (state := self._server.state(place)) is None:
                 raise PublishError(f"there is no queue for {partition.topic!r}", blame=Blame.TOPIC, reason="unknown_topic")
@@ -123,7 +123,7 @@ class QueueSubscription:
             self._ids[partition.topic] = state.id
         self._assigned([partition])
 
-    def _checked(self, place: Place, state: QueueState) -> QueueState:
+    def _checked(self, place: ConsumerQueueId, state: QueueState) -> QueueState:
         """Validates a queue and returns its state. Raises ConfigError if it is broken, cannot keep a required order, or belongs
         to another database. Claims a queue that has no owner, which may give it an id."""
         if state.broken:
@@ -158,7 +158,7 @@ class QueueSubscription:
         records: list[Record] = []
         again, left = False, dict(self._limits)
         for partition, reader in list(self._readers.items()):
-            paused = partition in self._paused or (self._stopping and not isinstance(reader, Stoppable))
+            paused = partition in self._paused or (self._stopping and not isinstance(reader, StoppableQueueReader))
             most = min(max_records - len(records), left.get(partition.topic, max_records))
             try:
                 deliveries = reader.take(0 if paused else most)
@@ -226,14 +226,14 @@ class QueueSubscription:
         """Stops requesting messages. Later polls return only those that were requested before."""
         self._stopping = True
         for reader in self._readers.values():
-            if isinstance(reader, Stoppable):
+            if isinstance(reader, StoppableQueueReader):
                 reader.stop_taking()
 
     def keep_only(self, positions: Sequence[RecordPosition]) -> None:
         """Gives unsettled messages back to their queues, where the broker supports it, so that other workers handle them. Keeps
         those at ``positions`` and others with the same keys. Call it after ``stop_taking``."""
         for partition, reader in self._readers.items():
-            if isinstance(reader, Releasing):
+            if isinstance(reader, SupportsMessageRelease):
                 reader.keep_only([position.offset for position in positions if position[:2] == partition])
 
     def ack(self, positions: Sequence[RecordPosition]) -> None:

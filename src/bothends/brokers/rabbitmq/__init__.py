@@ -17,15 +17,15 @@ import pika
 
 from bothends.brokers.contract import Features, Lag, Partition, StartAt, Subscription, TopicState
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
-from bothends.brokers.rabbitmq.connection import Nodes
+from bothends.brokers.rabbitmq.connection import RabbitClusterConnector
 from bothends.brokers.rabbitmq.identity import has_had
 from bothends.brokers.rabbitmq.queues import RabbitQueues
-from bothends.brokers.rabbitmq.records import RabbitRecords
-from bothends.brokers.rabbitmq.topics import Retention
+from bothends.brokers.rabbitmq.records import RabbitRecordLog
+from bothends.brokers.rabbitmq.topics import StreamRetentionSettings
 from bothends.codecs.requests import TO_QUEUES
 from bothends.config.urls import mask, parts_of
-from bothends.core.retention import Window
-from bothends.core.risks import Risk
+from bothends.core.retention import TopicRetentionWindow
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
@@ -35,21 +35,23 @@ __all__ = ["RabbitBroker"]
 _HEARTBEAT_S = 15
 
 
-def settings_of(url: str, options: dict[str, Any]) -> tuple[Nodes, Retention]:
+def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnector, StreamRetentionSettings]:
     """Parses an AMQP URL into a connector for its nodes and the retention of new topics. ``options`` override the URL's
     query."""
     address, _, query = url.partition("?")
     settings = {"heartbeat": _HEARTBEAT_S} | dict(parse_qsl(query)) | options
     keep_s = keep_s_of(settings, url)
     try:
-        retention = Retention(keep_s, float(settings.pop("segment_mb", 100)))
+        retention = StreamRetentionSettings(keep_s, float(settings.pop("segment_mb", 100)))
         if not 0 < retention.segment_mb < math.inf:
             raise ValueError("segment_mb is more than 0")
         _, hosts, path, _ = parts_of(address)
         login, nodes = address.removesuffix(hosts + path), hosts.split(",")
         if len(nodes) > 1 and not all(nodes):
             raise ValueError("a host is empty")
-        return Nodes([pika.URLParameters(f"{login}{node}{path}?{urlencode(settings)}") for node in nodes]), retention
+        return RabbitClusterConnector(
+            [pika.URLParameters(f"{login}{node}{path}?{urlencode(settings)}") for node in nodes]
+        ), retention
     except (ValueError, TypeError) as error:
         why = (
             str(error)
@@ -73,12 +75,12 @@ class RabbitBroker(RecordsBroker):
         """Checks that the server answers, and for relays that it also accepts messages. Consumers can go on with a server that
         does not."""
         if self._store is None:
-            RabbitRecords(self._nodes, self._retention).check_publishing(timeout_s)
+            RabbitRecordLog(self._nodes, self._retention).check_publishing(timeout_s)
         else:
             super().ping(timeout_s)
 
-    def open_records(self) -> RabbitRecords:
-        return RabbitRecords(self._nodes, self._retention)
+    def open_records(self) -> RabbitRecordLog:
+        return RabbitRecordLog(self._nodes, self._retention)
 
     def had_cluster_id(self, earlier: str) -> bool:
         """Returns whether ``earlier`` is an id that an earlier release used for this broker. Those releases took the id from
@@ -86,21 +88,23 @@ class RabbitBroker(RecordsBroker):
         with closing(self._nodes.connect()) as connection:
             return has_had(connection, self.cluster_id(), earlier)
 
-    def window(self, topic: str) -> Window:
+    def window(self, topic: str) -> TopicRetentionWindow:
         """Returns how long the topic can still deliver a record. There is no upper limit, because a stream keeps its last
         segment for ever. If the topic's metadata has no retention, the URL's is assumed as the minimum."""
         with self._using:
             metadata = None if queue_of(topic) is not None else self._records.topic(topic)
         if metadata is None:
-            return Window(topic, None)
-        return Window(topic, None, (self._retention.keep_s or 0.0) if metadata.least_s is None else metadata.least_s)
+            return TopicRetentionWindow(topic, None)
+        return TopicRetentionWindow(
+            topic, None, (self._retention.keep_s or 0.0) if metadata.least_s is None else metadata.least_s
+        )
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         return (
             []
             if topic
             else [
-                Risk(
+                ConfigurationRisk(
                     "unknown",
                     "replicas",
                     "AMQP shows neither replicas nor policies; with one node, a power failure can lose events",

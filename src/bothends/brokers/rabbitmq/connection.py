@@ -26,13 +26,13 @@ from pika.exceptions import (
     ProbableAuthenticationError,
 )
 
-from bothends.brokers.rabbitmq.shortcuts import Shortcut, ShortcutConnection
+from bothends.brokers.rabbitmq.shortcuts import FastDeliveryPikaConnection, Shortcut
 from bothends.brokers.time_limit import may_begin, time_left
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["ANSWER_S", "Nodes", "RabbitConnection", "unavailable"]
+__all__ = ["ANSWER_S", "RabbitClusterConnector", "RabbitConnection", "unavailable"]
 
 T = TypeVar("T")
 
@@ -82,7 +82,7 @@ class RabbitConnection:
         """Requests without an answer, each with its channel."""
         opened: Future[object] = Future()
         self._waiting[opened] = None
-        self._pika = ShortcutConnection(
+        self._pika = FastDeliveryPikaConnection(
             parameters,
             on_open_callback=partial(_settle, opened),
             on_open_error_callback=lambda _, error: self._end(error),
@@ -232,7 +232,7 @@ class RabbitConnection:
             self._thread.join(_CLOSE_S)
 
 
-class Nodes:
+class RabbitClusterConnector:
     """Connects to a RabbitMQ cluster. It tries the node that answered last, and then the others in turn."""
 
     def __init__(self, parameters: Sequence[pika.URLParameters]) -> None:

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 
 from bothends.brokers.notes import identity_in
 from bothends.brokers.rabbitmq.connection import RabbitConnection
-from bothends.brokers.rabbitmq.topics import Notes, unless_denied
+from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, unless_denied
 
 __all__ = ["GROUP", "has_had", "identity_of"]
 
@@ -29,12 +29,12 @@ def identity_of(
     name, if that differs. ``patiently`` opens a connection with a long timeout for writing the id."""
     identity = node_identity = f"{connection.cluster_name}/{virtual_host}"
     with unless_denied():
-        if (note := Notes(connection).read(_NOTE)) is None:
+        if (note := RabbitMetadataStore(connection).read(_NOTE)) is None:
             with patiently() as other:
-                note = Notes(other).settle(_NOTE, node_identity.encode())
+                note = RabbitMetadataStore(other).settle(_NOTE, node_identity.encode())
         identity = identity_in(note)
         if node_identity != identity:
-            with Notes(connection).asking(_NOTE) as ask:
+            with RabbitMetadataStore(connection).asking(_NOTE) as ask:
                 ask("exchange_declare", _mark(identity, node_identity), "fanout", durable=True, internal=True)
     return identity
 
@@ -43,7 +43,7 @@ def has_had(connection: RabbitConnection, identity: str, earlier: str) -> bool:
     """Returns whether ``earlier`` is the name of a node through which ``identity`` was read."""
     marked = False
     with unless_denied():
-        marked = Notes(connection).exists(_mark(identity, earlier), "exchange_declare")
+        marked = RabbitMetadataStore(connection).exists(_mark(identity, earlier), "exchange_declare")
     return marked
 
 

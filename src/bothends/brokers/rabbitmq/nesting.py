@@ -8,13 +8,13 @@ import pika
 from pika import data
 from pika.spec import BasicProperties
 
-__all__ = ["LenientConnection"]
+__all__ = ["DeepHeaderTolerantConnection"]
 
 _PROPERTIES_AT = 19
 """Bytes of a header frame before the properties: type, channel, size, class, weight and the size of the body."""
 
 
-class LenientConnection(pika.SelectConnection):
+class DeepHeaderTolerantConnection(pika.SelectConnection):
     """A pika connection that also delivers messages whose headers nest too deeply for pika. Their tables and arrays arrive as
     bytes. It relies on how pika walks through its buffer."""
 

@@ -15,28 +15,30 @@ import pika
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import Outgoing
-from bothends.brokers.log.log import Topic
+from bothends.brokers.log.log import TopicMetadata
 from bothends.brokers.log.refusing import not_sent, refused_topics
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
-from bothends.brokers.rabbitmq.seals import Seals
-from bothends.brokers.rabbitmq.wire import Publication, frames_of
+from bothends.brokers.rabbitmq.seals import ExchangeDeletionDetector
+from bothends.brokers.rabbitmq.wire import EncodedAmqpMessage, frames_of
 from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["ConfirmedChannel"]
+__all__ = ["PublisherConfirmChannel"]
 
 _log = logs.get("brokers")
 _AT_ONCE = 200
 """Messages that are written before the loop reads from the server again."""
 
 
-class ConfirmedChannel:
+class PublisherConfirmChannel:
     """Publishes on one RabbitMQ channel and waits for publisher confirms. It remembers records that were sent and are not
     confirmed yet. If they are published again, it only waits for their confirmation, so a slow server gets no record twice. A
     confirmation counts only if the topic's sentinel exchanges (see ``seals.py``) still exist afterwards."""
 
-    def __init__(self, connection: RabbitConnection, topic_of: Callable[[str], Topic | None], seals: Seals) -> None:
+    def __init__(
+        self, connection: RabbitConnection, topic_of: Callable[[str], TopicMetadata | None], seals: ExchangeDeletionDetector
+    ) -> None:
         self._connection, self._topic_of, self._seals = connection, topic_of, seals
         self._sealed: dict[str, tuple[str, ...]] = {TO_QUEUES: ()}
         """For each topic, the exchanges that are checked after its messages."""
@@ -132,7 +134,7 @@ class ConfirmedChannel:
         record; then this object cannot be used any more.
         """
         known = self._sent_before(records)
-        messages: list[Publication] = []
+        messages: list[EncodedAmqpMessage] = []
         counts = {topic: self._count_partitions(topic) for topic in {record.topic for record in records[known:]}}
         channel, frame_max = self._channel.channel_number, self._connection.frame_max
         for index, record in enumerate(records[known:], known):
@@ -227,7 +229,7 @@ class ConfirmedChannel:
         self._turn += 1
         return self._turn % count
 
-    def _write(self, messages: Sequence[Publication]) -> None:
+    def _write(self, messages: Sequence[EncodedAmqpMessage]) -> None:
         self._replies.update(tag for tag, message in enumerate(messages, self._written + 1) if message.is_reply)
         self._written += len(messages)
         try:

@@ -17,11 +17,11 @@ from typing import Any
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, Subscription
-from bothends.brokers.queue.contract import Place, QueueLost, Reader, Taken
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueDelivery, QueueLost, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
-from bothends.brokers.rabbitmq.connection import Nodes, RabbitConnection
+from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection
 from bothends.brokers.rabbitmq.messages import record_of
-from bothends.brokers.rabbitmq.reading import Receiver
+from bothends.brokers.rabbitmq.reading import RabbitChannelReceiver
 from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
@@ -39,14 +39,14 @@ class RabbitQueues:
     """Inspects and subscribes to RabbitMQ queues that other programs fill (``queue:NAME``). Implements ``contract.Queues``.
     Each call has a connection of its own."""
 
-    def __init__(self, url: str, nodes: Nodes) -> None:
+    def __init__(self, url: str, nodes: RabbitClusterConnector) -> None:
         self._url, self._nodes = url, nodes
 
     def state(self, group: str, topic: str) -> QueueState | None:
         """Returns the queue's state, or None if it does not exist. Its ``waiting`` counts only messages that no worker has
         taken."""
-        with closing(_Queues(self._nodes)) as queues:
-            return queues.state(Place(group, topic))
+        with closing(_RabbitQueueReaderFactory(self._nodes)) as queues:
+            return queues.state(ConsumerQueueId(group, topic))
 
     def create(self, group: str, topic: str) -> bool:
         if self.state(group, topic) is None:
@@ -67,7 +67,7 @@ class RabbitQueues:
         revoked: Callable[[Sequence[Partition], bool], None],
     ) -> Subscription:
         return QueueSubscription(
-            _Queues(self._nodes),
+            _RabbitQueueReaderFactory(self._nodes),
             group,
             topics,
             url=self._url,
@@ -114,24 +114,24 @@ def _is_stream(connection: RabbitConnection, queue: str) -> bool:
     return not refusal(1, **{"x-stream-offset": "next"}) and "prefetch count is not set" in refusal(0)
 
 
-class _Queues:
+class _RabbitQueueReaderFactory:
     """Opens the readers of one subscription to RabbitMQ queues, on a connection that they share. Implements
     ``QueueReaderFactory``."""
 
-    def __init__(self, nodes: Nodes) -> None:
+    def __init__(self, nodes: RabbitClusterConnector) -> None:
         self._nodes = nodes
         self._connection: RabbitConnection | None = None
         self._offsets: dict[str, Iterator[int]] = defaultdict(itertools.count)
         """An offset counter for each queue. It continues when the queue is reopened, so that a late acknowledgement cannot
         settle a different message."""
-        self._last: dict[str, _Reader] = {}
+        self._last: dict[str, _RabbitQueueReader] = {}
 
     def _connected(self) -> RabbitConnection:
         if self._connection is None or not self._connection.is_open:
             self._connection = self._nodes.connect()
         return self._connection
 
-    def state(self, place: Place) -> QueueState | None:
+    def state(self, place: ConsumerQueueId) -> QueueState | None:
         name, connection = _name(place.topic), self._connected()
         channel = connection.channel()
         try:
@@ -144,10 +144,10 @@ class _Queues:
             connection.close_channel(channel)
         return QueueState(name, ordered=False, waiting=int(declared.method.message_count))
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None:
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         raise ConfigError(f"{place.topic!r} belongs to the program that fills it")
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         topic, connection = place.topic, self._connected()
         if _is_stream(connection, _name(topic)):
             raise ConfigError(
@@ -155,7 +155,7 @@ class _Queues:
                 f"exchange that fills the stream and read that, or read the exchange as a topic"
             )
         before = self._last[topic].problem if topic in self._last else None
-        reader = self._last[topic] = _Reader(connection, partition, self._offsets[topic], wake)
+        reader = self._last[topic] = _RabbitQueueReader(connection, partition, self._offsets[topic], wake)
         # Access was denied last time, so test it now. Otherwise the new assignment would count as the end of the outage.
         if before is not None and before.reason == "denied":
             reader.consume(1)
@@ -166,8 +166,8 @@ class _Queues:
             self._connection.close()
 
 
-class _Reader(Receiver):
-    """Reads one RabbitMQ queue. Implements ``QueueReader``. ``take`` waits for the server only when reading starts or ends, and
+class _RabbitQueueReader(RabbitChannelReceiver):
+    """Reads one RabbitMQ queue. Implements ``Reader``. ``take`` waits for the server only when reading starts or ends, and
     when it changes the prefetch count. That count follows what the worker wants, because a quorum queue counts deliveries."""
 
     def __init__(
@@ -221,7 +221,7 @@ class _Reader(Receiver):
             return False
         return True
 
-    def take(self, most: int) -> list[Taken]:
+    def take(self, most: int) -> list[QueueDelivery]:
         if not (self.is_open and self._connection.is_open):
             if self.timed_out:
                 self.problem = PublishError(
@@ -236,13 +236,13 @@ class _Reader(Receiver):
                 self.consume(prefetch)
             except PublishError as error:
                 raise QueueLost(str(error)) from error
-        taken: list[Taken] = []
+        taken: list[QueueDelivery] = []
         while self._arrived and len(taken) < most:
             method, properties, body, _ = self._arrived.popleft()
             offset = next(self._offsets)
             self._unsettled[offset] = method
             record = record_of(self._partition, offset, properties, method.routing_key, body, self._log)
-            taken.append(Taken(record, method.delivery_tag, method.redelivered))
+            taken.append(QueueDelivery(record, method.delivery_tag, method.redelivered))
         return taken
 
     def _better_prefetch(self, wanted: int) -> int:

@@ -21,7 +21,7 @@ from bothends.brokers.time_limit import time_left
 from bothends.errors import PositionLost
 from bothends.message import Record, RecordPosition
 
-__all__ = ["Arrivals", "Receiver", "StreamReader", "ends_of"]
+__all__ = ["MessageArrivalCounter", "RabbitChannelReceiver", "RabbitStreamReader", "ends_of"]
 
 AHEAD = 400
 """Messages of one stream that the server may send before they are read. At most this many wait here."""
@@ -33,7 +33,7 @@ _SHIFT = 1
 """The difference between a stream's offsets and a partition's. The first message of a stream only describes the stream."""
 
 
-class Arrivals:
+class MessageArrivalCounter:
     """Counts messages as they arrive, and wakes up the one thread that waits for more. Counting takes no lock until enough
     have arrived."""
 
@@ -82,7 +82,7 @@ def ends_of(connection: RabbitConnection, topic: str, numbers: Sequence[int]) ->
     """Returns the first offset and the next offset of each of these partitions. AMQP has no request for that, so this reads the
     first message of each stream and all messages of its last chunk. The server sends a chunk as a whole, so it arrives before
     the answer to the next request."""
-    firsts, lasts, arrivals = dict[int, int](), dict[int, int](), Arrivals()
+    firsts, lasts, arrivals = dict[int, int](), dict[int, int](), MessageArrivalCounter()
     channels: list[Channel] = []
 
     def begin(at: str, credit: int, note: Callable[[int, int], object]) -> Channel:
@@ -112,7 +112,7 @@ def ends_of(connection: RabbitConnection, topic: str, numbers: Sequence[int]) ->
     return [(max(0, firsts[number] - _SHIFT), lasts[number] + 1 - _SHIFT) for number in numbers]
 
 
-class Receiver:
+class RabbitChannelReceiver:
     """Receives the messages of one stream or queue on a channel of its own."""
 
     def __init__(self, connection: RabbitConnection, wake: Callable[[], None], ahead: int) -> None:
@@ -151,14 +151,16 @@ class Receiver:
         self._connection.close_channel(self._channel)
 
 
-class StreamReader(Receiver):
+class RabbitStreamReader(RabbitChannelReceiver):
     """Reads the RabbitMQ stream of one partition from ``offset`` on. Raises PositionLost if the stream does not have that
     offset.
 
     Offsets have gaps: the server begins each segment with internal entries, which take an offset and are never delivered.
     """
 
-    def __init__(self, connection: RabbitConnection, partition: Partition, offset: int, log: str, arrivals: Arrivals) -> None:
+    def __init__(
+        self, connection: RabbitConnection, partition: Partition, offset: int, log: str, arrivals: MessageArrivalCounter
+    ) -> None:
         self.next, self.log, self._partition, self._unpaid = offset, log, partition, 0
         self.read_at_s = self._paid_at_s = time.monotonic()
         self._last_tag = 0

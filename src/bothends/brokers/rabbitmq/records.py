@@ -12,20 +12,27 @@ import msgspec
 from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.log.log import Topic
+from bothends.brokers.log.log import TopicMetadata
 from bothends.brokers.log.refusing import not_sent, refusals, refused_topics
-from bothends.brokers.rabbitmq.connection import Nodes, RabbitConnection, unavailable
+from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.identity import GROUP, identity_of
-from bothends.brokers.rabbitmq.publishing import ConfirmedChannel
-from bothends.brokers.rabbitmq.reading import Arrivals, StreamReader, ends_of
-from bothends.brokers.rabbitmq.seals import Seals
-from bothends.brokers.rabbitmq.topics import Notes, Retention, Topics, decoded, refusal_of, unless_denied
+from bothends.brokers.rabbitmq.publishing import PublisherConfirmChannel
+from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
+from bothends.brokers.rabbitmq.seals import ExchangeDeletionDetector
+from bothends.brokers.rabbitmq.topics import (
+    RabbitMetadataStore,
+    RabbitTopicManager,
+    StreamRetentionSettings,
+    decoded,
+    refusal_of,
+    unless_denied,
+)
 from bothends.brokers.time_limit import is_polling
 from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
 
-__all__ = ["RabbitRecords"]
+__all__ = ["RabbitRecordLog"]
 
 _DECLARE_S = 30.0
 _PING = f"{GROUP}.ping"
@@ -37,14 +44,14 @@ _TOO_LARGE = re.compile(r"message size \d+ is larger than (?:configured )?max si
 
 
 @dataclass(slots=True)
-class _Session:
+class _RabbitConnectionState:
     """A RabbitMQ connection, with the caches, readers and publishing channel that are valid only while it is open."""
 
     connection: RabbitConnection
-    topics: Topics
-    seals: Seals
-    readers: dict[Partition, StreamReader] = field(default_factory=dict)
-    publishing: ConfirmedChannel | None = None
+    topics: RabbitTopicManager
+    seals: ExchangeDeletionDetector
+    readers: dict[Partition, RabbitStreamReader] = field(default_factory=dict)
+    publishing: PublisherConfirmChannel | None = None
 
     def close_unused_readers(self) -> None:
         unused_s = time.monotonic() - _UNUSED_S
@@ -52,22 +59,22 @@ class _Session:
             self.readers.pop(partition).close()
 
 
-class RabbitRecords:
-    """Reads and writes topics as RabbitMQ streams. Implements ``RecordLog`` and ``SupportsIdleWait``. Each user (publisher,
+class RabbitRecordLog:
+    """Reads and writes topics as RabbitMQ streams. Implements ``Records`` and ``Wakes``. Each user (publisher,
     member, broker) has its own instance and connection: while RabbitMQ is short of memory or disk, it stops reading from
     connections that publish, and consumers must go on."""
 
-    def __init__(self, nodes: Nodes, retention: Retention) -> None:
+    def __init__(self, nodes: RabbitClusterConnector, retention: StreamRetentionSettings) -> None:
         self._nodes, self._retention = nodes, retention
-        self._arrivals = Arrivals()
-        self._last: _Session | None = None
+        self._arrivals = MessageArrivalCounter()
+        self._last: _RabbitConnectionState | None = None
 
-    def _session(self) -> _Session:
+    def _session(self) -> _RabbitConnectionState:
         """Returns the current session, or a new one if the connection was lost."""
         if self._last is None or not self._last.connection.is_open:
             connection = self._nodes.connect()
-            topics = Topics(connection, self._retention)
-            self._last = _Session(connection, topics, Seals(connection, topics.bind))
+            topics = RabbitTopicManager(connection, self._retention)
+            self._last = _RabbitConnectionState(connection, topics, ExchangeDeletionDetector(connection, topics.bind))
         return self._last
 
     def _patiently(self) -> closing[RabbitConnection]:
@@ -85,23 +92,23 @@ class RabbitRecords:
         short of memory or disk accepts a connection's first message, and notifies only connections that publish. If the user
         may publish only to its topics, this shows just that the server answers."""
         with closing(self._nodes.connect(timeout_s)) as connection, unless_denied():
-            notes = Notes(connection)
+            notes = RabbitMetadataStore(connection)
             with notes.asking(_PING) as ask:
                 ask("exchange_declare", _PING, "fanout", durable=True)
             notes.send(_PING, b"", b"")
 
     # Topics
 
-    def topic(self, name: str) -> Topic | None:
-        return Topic("", 1) if name == TO_QUEUES else self._session().topics.find(name)
+    def topic(self, name: str) -> TopicMetadata | None:
+        return TopicMetadata("", 1) if name == TO_QUEUES else self._session().topics.find(name)
 
     def create(self, topic: str, partitions: int) -> bool:
         with self._patiently() as connection:
-            return Topics(connection, self._retention).create(topic, partitions)
+            return RabbitTopicManager(connection, self._retention).create(topic, partitions)
 
     def delete(self, topic: str) -> None:
         with self._patiently() as connection:
-            Topics(connection, self._retention).delete(topic)
+            RabbitTopicManager(connection, self._retention).delete(topic)
         self._session().topics.forget(topic)
 
     # The database of each group
@@ -109,16 +116,16 @@ class RabbitRecords:
     def owner(self, group: str, database: DatabaseId, *, adopt: bool = False) -> DatabaseId:
         name, encoded_owner = GROUP + group, msgspec.json.encode(database)
         if adopt:
-            with self._patiently() as connection, Notes(connection).alone(name):
-                Notes(connection).write(name, encoded_owner)
+            with self._patiently() as connection, RabbitMetadataStore(connection).alone(name):
+                RabbitMetadataStore(connection).write(name, encoded_owner)
             return database
-        if (note := Notes(self._session().connection).read(name)) is None:
+        if (note := RabbitMetadataStore(self._session().connection).read(name)) is None:
             with self._patiently() as connection:
-                note = Notes(connection).settle(name, encoded_owner)
+                note = RabbitMetadataStore(connection).settle(name, encoded_owner)
         return decoded(name, note, DatabaseId)
 
     def disown(self, group: str) -> None:
-        Notes(self._session().connection).remove(GROUP + group)
+        RabbitMetadataStore(self._session().connection).remove(GROUP + group)
 
     # Records
 
@@ -145,7 +152,7 @@ class RabbitRecords:
         if session.publishing is None or session.publishing.refused:
             if session.publishing is not None:
                 session.publishing.close()
-            session.publishing = ConfirmedChannel(session.connection, self.topic, session.seals)
+            session.publishing = PublisherConfirmChannel(session.connection, self.topic, session.seals)
         try:
             return session.publishing.publish(records, timeout_s)
         except ChannelClosedByBroker as error:
@@ -171,7 +178,9 @@ class RabbitRecords:
                 session.close_unused_readers()
             raise
 
-    def _read(self, session: _Session, partition: Partition, offset: int, max_records: int, log: str | None) -> list[Record]:
+    def _read(
+        self, session: _RabbitConnectionState, partition: Partition, offset: int, max_records: int, log: str | None
+    ) -> list[Record]:
         topic = session.topics.find(partition.topic)
         if topic is None or log not in (None, topic.id):
             return []
@@ -181,7 +190,7 @@ class RabbitRecords:
                 session.readers.pop(partition).close()
             if not is_polling():
                 session.close_unused_readers()
-            reader = StreamReader(session.connection, partition, offset, topic.id, self._arrivals)
+            reader = RabbitStreamReader(session.connection, partition, offset, topic.id, self._arrivals)
             session.readers[partition] = reader
         return reader.read(max_records)
 

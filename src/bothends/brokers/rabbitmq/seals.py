@@ -20,7 +20,7 @@ from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 
-__all__ = ["Seals", "seal_of"]
+__all__ = ["ExchangeDeletionDetector", "seal_of"]
 
 _LOCKED = 405
 _PUBLISHERS_MAX = 1_000
@@ -32,7 +32,7 @@ def seal_of(queue: str) -> str:
     return f"{queue}.seal"
 
 
-class Seals:
+class ExchangeDeletionDetector:
     """Creates one connection's sentinel exchanges (seals), which the server deletes together with a topic's exchange.
 
     No other publisher may declare the same seal again, so an exclusive queue of that name reserves it until the connection

@@ -8,9 +8,9 @@ from typing import Any
 
 from pika.channel import Channel
 
-from bothends.brokers.rabbitmq.nesting import LenientConnection
+from bothends.brokers.rabbitmq.nesting import DeepHeaderTolerantConnection
 
-__all__ = ["Shortcut", "ShortcutConnection"]
+__all__ = ["Shortcut", "FastDeliveryPikaConnection"]
 
 Shortcut = Callable[[int, bytes, bytes], bool]
 """A callback that gets a delivery's tag, its encoded properties and its body. It returns False to leave that delivery to
@@ -25,7 +25,7 @@ _BODY = struct.Struct(">BBHI")
 _DELIVER, _END, _HEAD = 0x003C003C, 0xCE, 7
 
 
-class ShortcutConnection(LenientConnection):
+class FastDeliveryPikaConnection(DeepHeaderTolerantConnection):
     """A pika connection that passes complete deliveries straight to a callback, without pika's slower frame decoding. It relies
     on pika's buffer holding only the start of an incomplete frame."""
 

@@ -24,14 +24,22 @@ import msgspec
 import pika
 from pika.exceptions import ChannelClosedByBroker
 
-from bothends.brokers.log.log import Topic
+from bothends.brokers.log.log import TopicMetadata
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.messages import PARTITION, stream
 from bothends.brokers.rabbitmq.seals import seal_of
 from bothends.brokers.time_limit import is_polling, time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = ["Notes", "Retention", "Topics", "decoded", "refusal_of", "stream", "unless_denied"]
+__all__ = [
+    "RabbitMetadataStore",
+    "StreamRetentionSettings",
+    "RabbitTopicManager",
+    "decoded",
+    "refusal_of",
+    "stream",
+    "unless_denied",
+]
 
 T = TypeVar("T")
 
@@ -97,7 +105,7 @@ def decoded(name: str, note: bytes, kind: type[T]) -> T:
         ) from error
 
 
-class Notes:
+class RabbitMetadataStore:
     """Stores short metadata notes in RabbitMQ. Each note is the first message of its own stream, where it stays when it is
     read."""
 
@@ -253,7 +261,7 @@ class Notes:
                 self._connection.close_channel(channel)
 
 
-class Retention(NamedTuple):
+class StreamRetentionSettings(NamedTuple):
     """Says how long new topics keep their messages. RabbitMQ removes whole segments of a stream, and never the last one."""
 
     keep_s: float | None
@@ -273,20 +281,20 @@ def _bind(ask: Callable[..., Any], name: str, partitions: int) -> None:
     ask("exchange_bind", f"{name}.partitions", name, "#")
 
 
-class Topics:
+class RabbitTopicManager:
     """Creates, deletes and looks up RabbitMQ topics, and caches them for one connection. A deleted topic leaves the cache at
     once, because the server notifies the readers of its metadata note. A topic that has lost a stream or an exchange leaves it
     within ``_CHECK_S``."""
 
-    def __init__(self, connection: RabbitConnection, retention: Retention) -> None:
-        self._connection, self._notes, self._retention = connection, Notes(connection), retention
-        self._known: dict[str, Topic] = {}
+    def __init__(self, connection: RabbitConnection, retention: StreamRetentionSettings) -> None:
+        self._connection, self._notes, self._retention = connection, RabbitMetadataStore(connection), retention
+        self._known: dict[str, TopicMetadata] = {}
         self._check_at: dict[str, float] = {}
         self._sealed: dict[str, bool] = {}
         """For each topic id, whether its streams have seals. This is asked once, because the server logs each request for a
         missing exchange."""
 
-    def find(self, name: str) -> Topic | None:
+    def find(self, name: str) -> TopicMetadata | None:
         """Returns the topic's metadata, or None if it is missing. An incomplete topic counts as missing: if another program has
         bound a queue, the server would confirm messages that reach none of the topic's streams.
 
@@ -319,7 +327,7 @@ class Topics:
         _bind(ask, name, topic.partitions if topic else 1)
         return [seal_of(stream(name, 0))] if topic is not None and self._sealed.get(topic.id) else []
 
-    def _unsealed(self, name: str, topic: Topic) -> set[str]:
+    def _unsealed(self, name: str, topic: TopicMetadata) -> set[str]:
         """Returns the topic's streams whose sentinel exchange is gone, which means that they were deleted."""
         if topic.id not in self._sealed:
             self._sealed[topic.id] = self._notes.exists(seal_of(f"{name}.about"), "exchange_declare")
@@ -333,26 +341,30 @@ class Topics:
                 ask("exchange_declare", seal_of(queue), "fanout", durable=True, auto_delete=True, internal=True)
                 ask("queue_bind", queue, seal_of(queue), "")
 
-    def _read(self, name: str, gone: Callable[[], object] | None = None) -> Topic | None:
+    def _read(self, name: str, gone: Callable[[], object] | None = None) -> TopicMetadata | None:
         note = self._notes.read(f"{name}.about", gone)
-        return None if note is None else decoded(f"{name}.about", note, Topic)
+        return None if note is None else decoded(f"{name}.about", note, TopicMetadata)
 
-    def _read_or_repair(self, name: str, expected: int) -> Topic | None:
+    def _read_or_repair(self, name: str, expected: int) -> TopicMetadata | None:
         """Reads the topic's metadata. If its note exists but is empty, writes it again with a new id. The note's stream is
         created only after all the others, so they may have events and must be kept. The caller must hold the lock of
         ``alone``."""
         about = f"{name}.about"
         if (note := self._notes.read(about)) is not None:
-            return decoded(about, note, Topic)
+            return decoded(about, note, TopicMetadata)
         if not self._notes.exists(about):
             return None
         count = self._count(name, expected)
         missing = self._missing(name, count)
         if not (existing := [number for number in range(count) if stream(name, number) not in missing]):
             return None
-        return decoded(about, self._notes.fill(about, msgspec.json.encode(Topic(uuid.uuid4().hex, existing[-1] + 1))), Topic)
+        return decoded(
+            about,
+            self._notes.fill(about, msgspec.json.encode(TopicMetadata(uuid.uuid4().hex, existing[-1] + 1))),
+            TopicMetadata,
+        )
 
-    def _watch(self, name: str) -> Topic | None:
+    def _watch(self, name: str) -> TopicMetadata | None:
         gone: list[str] = []
 
         def forget() -> None:
@@ -437,7 +449,9 @@ class Topics:
                 _bind(ask, name, partitions)
             if missing & streams:
                 least_s = topic.least_s if topic else self._retention.keep_s or 0.0
-                self._notes.write(f"{name}.about", msgspec.json.encode(Topic(uuid.uuid4().hex, partitions, least_s=least_s)))
+                self._notes.write(
+                    f"{name}.about", msgspec.json.encode(TopicMetadata(uuid.uuid4().hex, partitions, least_s=least_s))
+                )
             self._seal(name, partitions)
             return True
 

@@ -18,7 +18,7 @@ from bothends.codecs.requests import REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.message import Headers
 
-__all__ = ["Publication", "frames_of", "usual_fields"]
+__all__ = ["EncodedAmqpMessage", "frames_of", "usual_fields"]
 
 _SHORT_MAX = 255
 """The length of a short string is one byte."""
@@ -53,13 +53,13 @@ _PARTITION_IS, _STAMP_IS, _KEY_IS = (
 )
 
 
-class Publication(NamedTuple):
+class EncodedAmqpMessage(NamedTuple):
     frames: bytes
     is_reply: bool
     """Whether the message goes straight to another program's queue."""
 
 
-class _Layout(NamedTuple):
+class _AmqpHeaderLayout(NamedTuple):
     """The encoded parts that all AMQP messages with the same header names share."""
 
     fields: list[bytes]
@@ -70,12 +70,12 @@ class _Layout(NamedTuple):
 
 
 @lru_cache(_LAYOUTS_MAX)
-def _layout(names: tuple[str, ...]) -> _Layout | None:
+def _layout(names: tuple[str, ...]) -> _AmqpHeaderLayout | None:
     if len(set(names)) < len(names) or not all(map(_is_plain, names)) or REPLY_TO in names or REQUEST_ID in names:
         return None
     present: dict[str, Any] = {field: "" for field, name in ATTRIBUTES if name in names}
     flags = BasicProperties(headers={}, delivery_mode=2, timestamp=0, **present).encode()[0]
-    return _Layout(
+    return _AmqpHeaderLayout(
         [_short(name.encode()) + b"S" for name in names],
         flags,
         [names.index(name) if name in names else None for _, name in ATTRIBUTES],
@@ -117,7 +117,7 @@ def _encoded(record: Outgoing, partition: int) -> tuple[bytes, bytes] | None:
     )
 
 
-def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) -> Publication:
+def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) -> EncodedAmqpMessage:
     """Encodes a record as the AMQP frames that publish it. The message and the errors are those of ``message_of``. Also raises
     PublishError if the properties do not fit into one frame."""
     exchange, body, mandatory = record.topic, record.value or b"", True
@@ -145,7 +145,7 @@ def frames_of(record: Outgoing, partition: int, channel: int, frame_max: int) ->
     for start in range(0, len(body), most):
         part = body[start : start + most]
         parts += (_BODY.pack(3, channel, len(part)), part, _END)
-    return Publication(b"".join(parts), not exchange)
+    return EncodedAmqpMessage(b"".join(parts), not exchange)
 
 
 # Reading

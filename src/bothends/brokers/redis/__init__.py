@@ -15,13 +15,13 @@ from urllib.parse import parse_qsl, urlencode
 
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.redis.client import connect, errors
-from bothends.brokers.redis.records import RedisRecords
+from bothends.brokers.redis.records import RedisRecordLog
 from bothends.brokers.redis.risks import errors_of, info_of, warnings_of
 from bothends.config.urls import mask
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 
-__all__ = ["RedisBroker", "RedisRecords"]
+__all__ = ["RedisBroker", "RedisRecordLog"]
 
 _FORM_OF_ANSWERS = {"protocol", "decode_responses", "legacy_responses"}
 """Options of redis-py that a URL may have for the application's own client. They are ignored, because bothends reads raw
@@ -46,12 +46,12 @@ class RedisBroker(RecordsBroker):
         except (ValueError, TypeError) as error:
             raise ConfigError(f"{mask(url)} is no URL that redis-py can use: {error}") from error
 
-    def open_records(self) -> RedisRecords:
-        return RedisRecords(
+    def open_records(self) -> RedisRecordLog:
+        return RedisRecordLog(
             self._address, self._keep_s, persistent=self._persistent, writes=self._store is None, written=self._written
         )
 
-    def risks(self, topic: str | None = None) -> list[Risk]:
+    def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         if topic:
             return []
         with errors(self.url), connect(self._address) as client:

@@ -12,12 +12,12 @@ import redis
 
 from bothends.brokers.redis import client
 
-__all__ = ["Blocking"]
+__all__ = ["InterruptibleBlockingCommand"]
 
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 
-class Blocking:
+class InterruptibleBlockingCommand:
     """Runs a blocking Redis command that another thread can interrupt. An interruption drops the connection, and the next
     command opens another. CLIENT UNBLOCK would need a second connection and an administrator's permission."""
 

@@ -55,7 +55,7 @@ def fields_of(answer: list[Any]) -> dict[bytes, Any]:
     return dict(zip(answer[::2], answer[1::2], strict=True))
 
 
-class _InTime:
+class _RedisTimeoutMixin:
     """A mixin for redis-py connections that limits connecting and each answer to the timeout from ``time_left``."""
 
     _sock: Any
@@ -81,5 +81,5 @@ def connect(url: str, timeout_s: float | None = None) -> Any:
     )
     client.response_callbacks.clear()
     pool = client.connection_pool
-    pool.connection_class = type("InTime", (_InTime, pool.connection_class), {})
+    pool.connection_class = type("InTime", (_RedisTimeoutMixin, pool.connection_class), {})
     return client

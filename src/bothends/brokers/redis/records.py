@@ -13,22 +13,22 @@ import redis
 from redis.exceptions import NoPermissionError
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.log.log import Partitions, Seconds, Topic
+from bothends.brokers.log.log import Partitions, Seconds, TopicMetadata
 from bothends.brokers.log.refusing import refusals, refused_topics
 from bothends.brokers.notes import NoteId, identity_in, read_note
-from bothends.brokers.redis.blocking import Blocking
+from bothends.brokers.redis.blocking import InterruptibleBlockingCommand
 from bothends.brokers.redis.client import connect, errors
 from bothends.brokers.redis.entries import FOREIGN, added_ms, entry_of, has_offset, id_of, own_records, record_of, stream_of
-from bothends.brokers.redis.removals import Extent, Removals
+from bothends.brokers.redis.removals import RedisStreamInfo, RedisStreamTrimmer
 from bothends.brokers.redis.risks import errors_of, info_of, server_ms
-from bothends.brokers.redis.tails import Tails
+from bothends.brokers.redis.tails import StreamChangeDetector
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.config.urls import mask
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record
 from bothends.telemetry import logs
 
-__all__ = ["RedisRecords"]
+__all__ = ["RedisRecordLog"]
 
 _log = logs.get("brokers")
 
@@ -47,17 +47,20 @@ _BLOCK_S = 1.0
 """The longest that ``wait`` blocks at the server, in seconds. It is shorter than the timeout for an answer."""
 
 
-class RedisRecords:
-    """Reads and writes topics as Redis streams, for one thread at a time. Implements ``RecordLog``, ``SupportsBulkLookup`` and
-    ``SupportsIdleWait``. ``written`` has the topics that were appended to, and is shared by all instances of one broker. With
+class RedisRecordLog:
+    """Reads and writes topics as Redis streams, for one thread at a time. Implements ``Records``, ``LooksUpMany`` and
+    ``Wakes``. ``written`` has the topics that were appended to, and is shared by all instances of one broker. With
     ``writes``, ``ping`` also checks that the server accepts events."""
 
     def __init__(self, url: str, keep_s: float | None, *, persistent: bool, writes: bool, written: set[str]) -> None:
         self._url, self._keep_s, self._persistent = url, keep_s, persistent
         self._writes, self._topics_written = writes, written
         self._client = connect(url)
-        self._removals, self._blocking = Removals(self._client), Blocking(self._client.connection_pool)
-        self._tails = Tails(self._client)
+        self._removals, self._blocking = (
+            RedisStreamTrimmer(self._client),
+            InterruptibleBlockingCommand(self._client.connection_pool),
+        )
+        self._tails = StreamChangeDetector(self._client)
         self._counts: dict[Partition, tuple[str, int, int]] = {}
         """The topic's id, an offset, and how many entries the stream has ever had below it."""
         self._checked = False
@@ -123,17 +126,17 @@ class RedisRecords:
 
     # Topics
 
-    def topic(self, name: str) -> Topic | None:
+    def topic(self, name: str) -> TopicMetadata | None:
         return _read_topic(name, self._ask("GET", _TOPIC + name))
 
-    def topics(self, names: Collection[str]) -> dict[str, Topic]:
+    def topics(self, names: Collection[str]) -> dict[str, TopicMetadata]:
         texts = self._ask("MGET", *(_TOPIC + name for name in names)) if names else []
         return {name: topic for name, text in zip(names, texts, strict=True) if (topic := _read_topic(name, text))}
 
     def create(self, topic: str, partitions: int) -> bool:
         return self._make(topic, None, partitions, self._keep_s)
 
-    def _make(self, name: str, instead_of: Topic | None, partitions: int, keep_s: float | None) -> bool:
+    def _make(self, name: str, instead_of: TopicMetadata | None, partitions: int, keep_s: float | None) -> bool:
         """Records the topic under a new id, and creates the streams that are missing. Returns False if another client was
         faster."""
         with errors(self._url), self._client.pipeline() as pipe:
@@ -158,7 +161,7 @@ class RedisRecords:
                 return False
             return True
 
-    def _recreate_topic(self, name: str, lost: Topic) -> None:
+    def _recreate_topic(self, name: str, lost: TopicMetadata) -> None:
         """Gives the topic a new id after one of its streams was deleted by hand. Consumers then read it from its start and
         report the loss, instead of waiting for offsets that will belong to other records."""
         self._make(name, lost, lost.partitions, lost.keep_s)
@@ -251,7 +254,7 @@ class RedisRecords:
         return {}
 
     def _check_answers(
-        self, answers: Sequence[Any], streams: Sequence[str], records: Sequence[Outgoing], topics: dict[str, Topic]
+        self, answers: Sequence[Any], streams: Sequence[str], records: Sequence[Outgoing], topics: dict[str, TopicMetadata]
     ) -> None:
         """Raises if a stream refused its entries. It took none of them, so the caller may append all again."""
         refusal: Exception | None = None
@@ -268,7 +271,7 @@ class RedisRecords:
             raise refusal
 
     def _denied(
-        self, records: Sequence[Outgoing], names: list[str], topics: dict[str, Topic], error: Exception
+        self, records: Sequence[Outgoing], names: list[str], topics: dict[str, TopicMetadata], error: Exception
     ) -> dict[int, PublishError]:
         """Finds out which topics this user may not write to, after the whole transaction was refused."""
         denied = set()
@@ -298,7 +301,7 @@ class RedisRecords:
                 for stream in streams
             ]
 
-    def _range(self, partition: Partition, offset: int, most: int) -> tuple[Topic | None, list[Record], bytes | None]:
+    def _range(self, partition: Partition, offset: int, most: int) -> tuple[TopicMetadata | None, list[Record], bytes | None]:
         """Reads up to ``most`` entries from ``offset`` on. Returns the topic, the records, and the id of the entry that ended
         the read because it is too large for an offset, if any.
 
@@ -354,7 +357,7 @@ class RedisRecords:
         return records
 
     def _across_gaps(
-        self, partition: Partition, topic: Topic, offset: int, records: list[Record], *, follows: bool, member: bool
+        self, partition: Partition, topic: TopicMetadata, offset: int, records: list[Record], *, follows: bool, member: bool
     ) -> list[Record]:
         """Checks whether a gap in the offsets means that entries were removed. Returns the records that are safe to deliver, or
         raises PositionLost. ``follows`` says that the record before ``offset`` is still there. Only a ``member`` of a group
@@ -383,7 +386,7 @@ class RedisRecords:
             self._counts[partition] = (topic.id, offset, extent.added - len(records))
         return records
 
-    def _count_below(self, partition: Partition, topic: Topic, offset: int) -> int | None:
+    def _count_below(self, partition: Partition, topic: TopicMetadata, offset: int) -> int | None:
         """Returns how many entries the stream has ever had below ``offset``, if that is known."""
         if (known := self._counts.get(partition)) and known[:2] == (topic.id, offset):
             return known[2]
@@ -458,7 +461,7 @@ class RedisRecords:
             if added_ms(oldest[0]) < until_ms and (extent := self._removals.extent(stream_of(partition))):
                 self.trim(partition, self._behind_expired(partition, extent, until_ms))
 
-    def _behind_expired(self, partition: Partition, extent: Extent, until_ms: int) -> int:
+    def _behind_expired(self, partition: Partition, extent: RedisStreamInfo, until_ms: int) -> int:
         """Returns the offset after the last record that was added before ``until_ms``, by binary search. A record without a
         time expires only together with a later record."""
         low, high = extent.first, extent.high
@@ -514,7 +517,7 @@ def _too_large(partition: Partition, id: bytes) -> PublishError:
     )
 
 
-def _deleted(partition: Partition, offset: int, extent: Extent) -> PositionLost:
+def _deleted(partition: Partition, offset: int, extent: RedisStreamInfo) -> PositionLost:
     topic, number = partition
     return PositionLost(
         topic,
@@ -534,8 +537,8 @@ def _read_owner(group: str, text: bytes) -> DatabaseId:
     return read_note(f"the field {group!r} of the hash {_OWNERS!r}", text, DatabaseId)
 
 
-def _read_topic(name: str, text: bytes | None) -> Topic | None:
+def _read_topic(name: str, text: bytes | None) -> TopicMetadata | None:
     if not text:
         return None
     id, partitions, keep_s = read_note(f"the key {_TOPIC + name!r}", text, tuple[NoteId, Partitions, Seconds])
-    return Topic(id, partitions, keep_s or None)
+    return TopicMetadata(id, partitions, keep_s or None)

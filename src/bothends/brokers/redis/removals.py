@@ -15,14 +15,14 @@ import redis
 from bothends.brokers.redis.client import fields_of
 from bothends.brokers.redis.entries import FOREIGN, id_of, offset_of
 
-__all__ = ["Extent", "Removals"]
+__all__ = ["RedisStreamInfo", "RedisStreamTrimmer"]
 
 _TRIMMED = "bothends:trimmed"
 """The hash that has each stream's trim offset under the stream's name, and that offset with the count of removed entries under
 ``_counted(stream)``. An offset without a count is trusted: a trim is under way, or an earlier release wrote it."""
 
 
-class Extent(NamedTuple):
+class RedisStreamInfo(NamedTuple):
     """A snapshot of a Redis stream's offsets and entry counts."""
 
     first: int
@@ -38,14 +38,14 @@ def _counted(stream: str) -> str:
     return f"{stream} counted"
 
 
-class Removals:
+class RedisStreamTrimmer:
     """Trims Redis streams, and records how far each was trimmed. The methods raise the errors of redis-py, and all work on a
     server that is out of memory."""
 
     def __init__(self, client: Any) -> None:
         self._ask = client.execute_command
 
-    def extent(self, stream: str) -> Extent | None:
+    def extent(self, stream: str) -> RedisStreamInfo | None:
         """Returns the stream's current offsets and entry counts, or None if it does not exist."""
         try:
             info = fields_of(self._ask("XINFO", "STREAM", stream))
@@ -54,7 +54,7 @@ class Removals:
                 return None
             raise
         high, first, added = offset_of(info[b"last-generated-id"]) + 1, info[b"first-entry"], info[b"entries-added"]
-        return Extent(
+        return RedisStreamInfo(
             offset_of(first[0]) if first else high,
             high,
             added,
@@ -62,7 +62,7 @@ class Removals:
             offset_of(info[b"max-deleted-entry-id"]),
         )
 
-    def low(self, stream: str, extent: Extent) -> int:
+    def low(self, stream: str, extent: RedisStreamInfo) -> int:
         """Returns the lowest offset from which on no entry is known or suspected to be trimmed."""
         if not extent.removed:
             return 0

@@ -9,7 +9,7 @@ import redis
 from redis.exceptions import NoPermissionError
 
 from bothends.brokers.redis.client import fields_of
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 
 __all__ = ["errors_of", "info_of", "server_ms", "warnings_of"]
 
@@ -43,12 +43,12 @@ def _is_withheld(error: redis.ResponseError) -> bool:
     return isinstance(error, NoPermissionError) or "unknown command" in str(error)
 
 
-def errors_of(info: dict[str, str], persistent: bool) -> Iterator[Risk]:
+def errors_of(info: dict[str, str], persistent: bool) -> Iterator[ConfigurationRisk]:
     """Yields the reasons for which the server cannot carry events."""
     if int(info["redis_version"].partition(".")[0]) < 7:
-        yield Risk("error", "version", f"it is version {info['redis_version']}", "version 7 is needed")
+        yield ConfigurationRisk("error", "version", f"it is version {info['redis_version']}", "version 7 is needed")
     if info.get("cluster_enabled") == "1":
-        yield Risk(
+        yield ConfigurationRisk(
             "error",
             "cluster",
             "it is a cluster, whose transactions cannot span a topic's partitions",
@@ -56,14 +56,14 @@ def errors_of(info: dict[str, str], persistent: bool) -> Iterator[Risk]:
         )
     policy = info.get("maxmemory_policy", "noeviction")
     if policy != "noeviction" and not policy.startswith("volatile-"):  # those evict only keys that expire
-        yield Risk(
+        yield ConfigurationRisk(
             "error",
             "eviction",
             f"it deletes streams when memory is short (maxmemory-policy is {policy})",
             "run CONFIG SET maxmemory-policy noeviction, and write it into redis.conf",
         )
     if persistent and info.get("aof_enabled") == "0":
-        yield Risk(
+        yield ConfigurationRisk(
             "error",
             "persistence",
             "a restart would lose events (appendonly is no)",
@@ -72,25 +72,25 @@ def errors_of(info: dict[str, str], persistent: bool) -> Iterator[Risk]:
         )
 
 
-def warnings_of(client: Any, info: dict[str, str]) -> Iterator[Risk]:
+def warnings_of(client: Any, info: dict[str, str]) -> Iterator[ConfigurationRisk]:
     if "used_memory" not in info:
-        yield Risk(
+        yield ConfigurationRisk(
             "unknown",
             "eviction",
             "INFO is denied, so a server that evicts or forgets streams is not refused",
             "grant +info, or see that appendonly is yes and that maxmemory-policy is not allkeys-*",
         )
     if server_ms(client) is None:
-        yield Risk("warning", "clock", "TIME is denied, so this user removes no expired records", "grant +time")
+        yield ConfigurationRisk("warning", "clock", "TIME is denied, so this user removes no expired records", "grant +time")
     if 0 < 0.8 * int(info.get("maxmemory", 0)) < int(info.get("used_memory", 0)):
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "memory",
             "more than 80 % of maxmemory is used, and a full server takes no events",
             "raise maxmemory, or keep records for a shorter time",
         )
     if int(info.get("connected_slaves", 0)):
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "asynchronous-standby",
             "writes wait for no replica, so a failover can lose the latest events",
@@ -101,9 +101,11 @@ def warnings_of(client: Any, info: dict[str, str]) -> Iterator[Risk]:
     except redis.ResponseError:  # providers often forbid CONFIG
         syncs = []
     if not syncs or info.get("aof_enabled") != "1":
-        yield Risk("unknown", "fsync", "it does not show when events reach the disk", "ask what a power failure can lose")
+        yield ConfigurationRisk(
+            "unknown", "fsync", "it does not show when events reach the disk", "ask what a power failure can lose"
+        )
     elif syncs != [b"always"]:
-        yield Risk(
+        yield ConfigurationRisk(
             "warning",
             "fsync",
             f"appendfsync is {syncs[0].decode()}, so a power failure can lose the latest events",

@@ -10,13 +10,13 @@ from bothends.brokers.contract import Partition
 from bothends.brokers.redis.entries import id_of, stream_of
 from bothends.message import Record
 
-__all__ = ["Tails"]
+__all__ = ["StreamChangeDetector"]
 
 _STREAMS_MAX, _RECORD_BYTES_MAX = 128, 8 * 1024
 """These limits keep the answer near 1 MB. Streams beyond them never count as unchanged."""
 
 
-class Tails:
+class StreamChangeDetector:
     def __init__(self, client: Any) -> None:
         self._client = client
         self._questions: dict[Partition, tuple[str | int | bytes, ...]] = {}

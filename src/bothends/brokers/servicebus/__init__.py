@@ -6,9 +6,9 @@ from functools import partial
 
 from bothends.brokers.contract import Features
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.brokers.queue.contract import Sender, Sending, Server
-from bothends.brokers.servicebus.entities import Entities
-from bothends.brokers.servicebus.messages import BatchSender, encode
+from bothends.brokers.queue.contract import SendBatchSettings, Sender, Server
+from bothends.brokers.servicebus.entities import ServiceBusAdmin
+from bothends.brokers.servicebus.messages import ServiceBusBatchSender, encode
 from bothends.brokers.servicebus.namespace import Namespace
 
 __all__ = ["ServiceBusBroker"]
@@ -25,13 +25,15 @@ class ServiceBusBroker(QueueBroker):
         self._namespace = Namespace(url, **options)
 
     def open_server(self) -> Server:
-        return Entities(self._namespace)
+        return ServiceBusAdmin(self._namespace)
 
     def open_sender(self) -> Sender:
-        return BatchSender(self._namespace)
+        return ServiceBusBatchSender(self._namespace)
 
-    def sending(self) -> Sending:
-        return Sending(partial(encode, self._namespace.message_bytes), records_max=1_000, bytes_max=250_000, keys="any")
+    def sending(self) -> SendBatchSettings:
+        return SendBatchSettings(
+            partial(encode, self._namespace.message_bytes), records_max=1_000, bytes_max=250_000, keys="any"
+        )
 
     def close(self) -> None:
         super().close()

@@ -9,16 +9,16 @@ from functools import partial
 from typing import Any, TypeVar
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
-from bothends.brokers.queue.contract import Place, Reader
+from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.servicebus import changes
-from bothends.brokers.servicebus.namespace import Address, Namespace, address_of, topic_name, translated
-from bothends.brokers.servicebus.reader import SessionReader, Source
+from bothends.brokers.servicebus.namespace import Namespace, ServiceBusEntityPath, address_of, topic_name, translated
+from bothends.brokers.servicebus.reader import ServiceBusQueueInfo, ServiceBusSessionReader
 from bothends.brokers.servicebus.risks import DUPLICATE_WINDOW, FOREVER, disorder_of, queue_risks, topic_risks
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 from bothends.events import queue_of
 
-__all__ = ["Entities"]
+__all__ = ["ServiceBusAdmin"]
 
 T = TypeVar("T")
 
@@ -65,13 +65,13 @@ def _notes(metadata: str | None) -> dict[str, str]:
     return {"note": metadata or ""}
 
 
-class Entities:
-    """Manages Service Bus topics and subscriptions through the management API. Implements ``QueueBrokerAdmin``."""
+class ServiceBusAdmin:
+    """Manages Service Bus topics and subscriptions through the management API. Implements ``Server``."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._namespace, self._admin = namespace, namespace.management()
         self._changer = namespace.management(changes.CHANGE_S)
-        self._sources: dict[Place, Source] = {}
+        self._sources: dict[ConsumerQueueId, ServiceBusQueueInfo] = {}
         """Each queue's details from the latest call of ``state``."""
 
     def identity(self) -> str:
@@ -121,7 +121,7 @@ class Entities:
     def delete_topic(self, name: str) -> None:
         changes.delete(name, partial(self._get_topic, topic_name(name)), partial(self._changer.delete_topic, topic_name(name)))
 
-    def _read(self, address: Address) -> tuple[Any, Any, list[Any]]:
+    def _read(self, address: ServiceBusEntityPath) -> tuple[Any, Any, list[Any]]:
         """Returns settings and counts of a queue or subscription, and the settings of its topic if it has one."""
         admin = self._admin
         if not address.subscription:
@@ -130,7 +130,7 @@ class Entities:
         settings, counts = admin.get_subscription(*address), admin.get_subscription_runtime_properties(*address)
         return settings, counts, [admin.get_topic(address.name)]
 
-    def state(self, place: Place) -> QueueState | None:
+    def state(self, place: ConsumerQueueId) -> QueueState | None:
         address = address_of(place)
         if (description := _unless("unknown_topic", address, lambda: self._read(address))) is None:
             return None
@@ -138,7 +138,7 @@ class Entities:
         keep = min(entity.default_message_time_to_live or FOREVER for entity in (settings, *topics))
         notes, created = _notes(settings.user_metadata), counts.created_at_utc
         is_own_queue = queue_of(place.topic) is None
-        source = self._sources[place] = Source(
+        source = self._sources[place] = ServiceBusQueueInfo(
             address, bool(settings.requires_session), settings.lock_duration.total_seconds(), str(created or "")
         )
         with translated(address):
@@ -159,7 +159,7 @@ class Entities:
             else None,
         )
 
-    def create(self, place: Place) -> bool:
+    def create(self, place: ConsumerQueueId) -> bool:
         address = address_of(place)
         make = partial(
             self._changer.create_subscription,
@@ -172,23 +172,23 @@ class Entities:
         )
         return changes.create(address, partial(self._admin.get_subscription, *address), make)
 
-    def places(self, group: str) -> list[Place]:
+    def places(self, group: str) -> list[ConsumerQueueId]:
         with translated(self._namespace.host):
             topics = [
                 (entity.name, _notes(entity.user_metadata).get("topic", entity.name)) for entity in self._admin.list_topics()
             ]
-        candidates = [Place(group, topic) for name, topic in topics if topic_name(topic) == name.lower()]
+        candidates = [ConsumerQueueId(group, topic) for name, topic in topics if topic_name(topic) == name.lower()]
         return [place for place in candidates if self._subscription(address_of(place)) is not None]
 
-    def _subscription(self, address: Address) -> Any:
+    def _subscription(self, address: ServiceBusEntityPath) -> Any:
         return _unless("unknown_topic", address, lambda: self._admin.get_subscription(*address))
 
-    def delete(self, place: Place) -> None:
+    def delete(self, place: ConsumerQueueId) -> None:
         address = address_of(place)
         look = partial(self._admin.get_subscription, *address)
         changes.delete(address, look, partial(self._changer.delete_subscription, *address))
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None:
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         address = address_of(place)
         with translated(address):
             settings = self._admin.get_subscription(*address)
@@ -196,18 +196,18 @@ class Entities:
             settings.user_metadata = json.dumps(notes, ensure_ascii=False)
             self._admin.update_subscription(address.name, settings)
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         if place not in self._sources and self.state(place) is None:
             raise PublishError(f"there is no {address_of(place)}", blame=Blame.TOPIC, reason="unknown_topic")
-        return SessionReader(self._namespace, self._sources[place], partition, wake)
+        return ServiceBusSessionReader(self._namespace, self._sources[place], partition, wake)
 
-    def risks(self, topic: str | None) -> list[Risk]:
+    def risks(self, topic: str | None) -> list[ConfigurationRisk]:
         if topic is None or queue_of(topic) is not None or (settings := self._topic(topic_name(topic))) is None:
             return []
         return list(topic_risks(topic, settings, self._namespace.message_bytes))
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
-        addresses = dict.fromkeys(str(address_of(Place(group, topic))) for group in groups)
+        addresses = dict.fromkeys(str(address_of(ConsumerQueueId(group, topic))) for group in groups)
         if (queue := queue_of(topic)) is not None:
             return [Resource("rights", "worker", {"Azure Service Bus Data Owner": queue.partition("/subscriptions/")[0]})]
         name = topic_name(topic)

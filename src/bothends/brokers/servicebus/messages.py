@@ -19,13 +19,13 @@ from azure.servicebus import ServiceBusMessage, ServiceBusReceivedMessage, Servi
 from azure.servicebus.amqp import AmqpMessageBodyType
 
 from bothends.brokers.contract import Outgoing, Partition
-from bothends.brokers.queue.contract import Encoded, digest_of
+from bothends.brokers.queue.contract import EncodedMessage, digest_of
 from bothends.brokers.servicebus.namespace import Namespace, topic_name, translated
 from bothends.brokers.servicebus.sdk import ANSWER_S, allow_slow_writes, open_within
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
-__all__ = ["BatchSender", "encode", "record_of"]
+__all__ = ["ServiceBusBatchSender", "encode", "record_of"]
 
 _PREFIX = "bothends-"
 _LAYOUT, _KEY, _TOMBSTONE = "bothends-layout", "bothends-key", "bothends-tombstone"
@@ -44,7 +44,7 @@ _IDLE_S = 120.0
 """The service ends a connection after 240 silent seconds."""
 
 
-def encode(message_bytes: int, record: Outgoing) -> Encoded:
+def encode(message_bytes: int, record: Outgoing) -> EncodedMessage:
     digest, key = digest_of(record), record.key
     values: dict[str, bytes] = {_LAYOUT: b"1"} | ({_TOMBSTONE: b"true"} if record.value is None else {})
     if key is None:
@@ -70,7 +70,7 @@ def encode(message_bytes: int, record: Outgoing) -> Encoded:
             reason="too_large",
         )
     known |= {"session_id": session, "message_id": digest}
-    return Encoded(ServiceBusMessage(record.value or b"", application_properties=properties, **known), size)
+    return EncodedMessage(ServiceBusMessage(record.value or b"", application_properties=properties, **known), size)
 
 
 def _text(name: str, value: bytes) -> tuple[str, str]:
@@ -144,8 +144,8 @@ def _envelope(topic: str, message: ServiceBusReceivedMessage, properties: Mappin
     return {name: _bytes(value) for name, value in headers.items() if value}
 
 
-class BatchSender:
-    """Publishes messages to Service Bus topics. Implements ``TopicSender``. The service stores a batch completely or not at
+class ServiceBusBatchSender:
+    """Publishes messages to Service Bus topics. Implements ``Sender``. The service stores a batch completely or not at
     all."""
 
     def __init__(self, namespace: Namespace) -> None:

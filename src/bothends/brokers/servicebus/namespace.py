@@ -16,14 +16,14 @@ from azure.identity import DefaultAzureCredential
 from azure.servicebus import ServiceBusClient, exceptions
 from azure.servicebus.management import ServiceBusAdministrationClient
 
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.servicebus.sdk import tls_context
-from bothends.brokers.servicebus.tokens import SharedToken
+from bothends.brokers.servicebus.tokens import CachingTokenCredential
 from bothends.config.urls import addresses, mask, parts_of
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 
-__all__ = ["Address", "Namespace", "address_of", "topic_name", "translated"]
+__all__ = ["ServiceBusEntityPath", "Namespace", "address_of", "topic_name", "translated"]
 
 _MANAGEMENT_S = 2.5
 """Seconds for a request that a poll may make."""
@@ -39,7 +39,7 @@ _MAPPED_NAME = re.compile(r".*--[0-9a-f]{16}")
 _WRONG_KEY = re.compile(r"InvalidSignature|invalid signature|InvalidIssuer|InvalidAudience|ExpiredToken|MalformedToken", re.I)
 
 
-class Address(NamedTuple):
+class ServiceBusEntityPath(NamedTuple):
     name: str
     """The name of a queue, or of the subscription's topic."""
     subscription: str = ""
@@ -61,10 +61,10 @@ def topic_name(topic: str) -> str:
     return _allowed(topic, 260)
 
 
-def address_of(place: Place) -> Address:
+def address_of(place: ConsumerQueueId) -> ServiceBusEntityPath:
     if (queue := queue_of(place.topic)) is None:
-        return Address(topic_name(place.topic), _allowed(place.group, 50))
-    return Address(*re.split("/subscriptions/", queue, maxsplit=1, flags=re.I))
+        return ServiceBusEntityPath(topic_name(place.topic), _allowed(place.group, 50))
+    return ServiceBusEntityPath(*re.split("/subscriptions/", queue, maxsplit=1, flags=re.I))
 
 
 @contextmanager
@@ -95,7 +95,7 @@ def _blame(error: Exception) -> tuple[Blame, str]:
     return Blame.BROKER, "unavailable"
 
 
-class _WithoutTls(RequestsTransport):  # type: ignore[misc, unused-ignore]
+class _PlainHttpTransport(RequestsTransport):  # type: ignore[misc, unused-ignore]
     """An HTTP transport that sends requests without TLS. The SDK's management client would use TLS even for an emulator."""
 
     def send(self, request: Any, **options: Any) -> Any:
@@ -138,14 +138,14 @@ class Namespace:
             f"SharedAccessKey={key};UseDevelopmentEmulator={str(not self._tls).lower()}"
         )
         self._credential: DefaultAzureCredential | None = None
-        self._token: SharedToken | None = None
+        self._token: CachingTokenCredential | None = None
         self._making = threading.Lock()
 
-    def _shared_token(self) -> SharedToken:
+    def _shared_token(self) -> CachingTokenCredential:
         with self._making:
             if self._token is None:
                 self._credential = DefaultAzureCredential()
-                self._token = SharedToken(self._credential)
+                self._token = CachingTokenCredential(self._credential)
             return self._token
 
     def client(self, opening_s: float) -> ServiceBusClient:
@@ -162,7 +162,7 @@ class Namespace:
     def management(self, answer_s: float | None = None) -> ServiceBusAdministrationClient:
         """``answer_s`` is for a client whose requests take longer than a poll may."""
         limits: dict[str, Any] = dict.fromkeys(("connection_timeout", "read_timeout"), answer_s or _MANAGEMENT_S)
-        transport = RequestsTransport(**limits) if self._tls else _WithoutTls(use_env_settings=False, **limits)
+        transport = RequestsTransport(**limits) if self._tls else _PlainHttpTransport(use_env_settings=False, **limits)
         if self._secret:
             return ServiceBusAdministrationClient.from_connection_string(self._secret, retry_total=0, transport=transport)
         return ServiceBusAdministrationClient(self.host, self._shared_token(), retry_total=0, transport=transport)

@@ -17,15 +17,15 @@ from azure.servicebus import NEXT_AVAILABLE_SESSION, ServiceBusClient, ServiceBu
 from azure.servicebus.exceptions import MessageLockLostError, OperationTimeoutError, SessionLockLostError
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.queue.contract import QueueLost, Taken
+from bothends.brokers.queue.contract import QueueDelivery, QueueLost
 from bothends.brokers.servicebus.messages import record_of
-from bothends.brokers.servicebus.namespace import Address, Namespace, translated
+from bothends.brokers.servicebus.namespace import Namespace, ServiceBusEntityPath, translated
 from bothends.brokers.servicebus.sdk import ANSWER_S, ignore_lock_time, keep_to_one_thread, open_within
 from bothends.core.backoff import Backoff
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 
-__all__ = ["SessionReader", "Source"]
+__all__ = ["ServiceBusSessionReader", "ServiceBusQueueInfo"]
 
 _AHEAD = 50
 """Unsettled messages of one receiver. The SDK may hold as many more of a session."""
@@ -42,49 +42,51 @@ _ASKING_S = 1.0
 _AGAIN = Backoff(0.1, 2.0)
 
 
-class Source(NamedTuple):
-    address: Address
+class ServiceBusQueueInfo(NamedTuple):
+    address: ServiceBusEntityPath
     has_sessions: bool
     lock_s: float
     id: str
 
 
 @dataclass(slots=True)
-class _Held:
+class _LockedMessage:
     message: ServiceBusReceivedMessage
     since_s: float
     """When the message's own lock began or was renewed. A session has one lock for all its messages."""
 
 
 @dataclass(slots=True, eq=False)
-class _Hand:
+class _ServiceBusReceiverState:
     """The locked messages and pending acknowledgements of one Service Bus receiver. Only the receiver's thread uses
     ``held``."""
 
     since_s: float
     """When the session's lock, or else the oldest one, began or was renewed."""
-    held: dict[int, _Held] = field(default_factory=dict)
+    held: dict[int, _LockedMessage] = field(default_factory=dict)
     done: deque[int] = field(default_factory=deque)
     stirred: threading.Event = field(default_factory=threading.Event)
 
 
-class SessionReader:
-    """Reads a Service Bus subscription or queue. Implements ``QueueReader``.
+class ServiceBusSessionReader:
+    """Reads a Service Bus subscription or queue. Implements ``Reader``.
 
     One thread waits for a session. Each thread that gets one starts another, up to the URL's ``sessions``. A thread ends when
     its wait times out while another thread is waiting too. A queue without sessions has one thread.
     """
 
-    def __init__(self, namespace: Namespace, source: Source, partition: Partition, wake: Callable[[], None]) -> None:
+    def __init__(
+        self, namespace: Namespace, source: ServiceBusQueueInfo, partition: Partition, wake: Callable[[], None]
+    ) -> None:
         self.problem: PublishError | None = None
         self._namespace, self._source, self._partition, self._wake = namespace, source, partition, wake
         self._lock = threading.Lock()
         self._threads: list[threading.Thread] = []
         self._working: set[threading.Thread] = set()
         self._waiting: set[threading.Thread] = set()
-        self._hands: set[_Hand] = set()
-        self._unsettled: dict[int, _Hand] = {}
-        self._arrived: deque[Taken] = deque()
+        self._hands: set[_ServiceBusReceiverState] = set()
+        self._unsettled: dict[int, _ServiceBusReceiverState] = {}
+        self._arrived: deque[QueueDelivery] = deque()
         self._arrived_bytes = self._failures = 0
         self._room = 0
         """How many more messages the worker wants than have arrived."""
@@ -98,7 +100,7 @@ class SessionReader:
 
     # The poll thread
 
-    def take(self, most: int) -> list[Taken]:
+    def take(self, most: int) -> list[QueueDelivery]:
         now_s = time.monotonic()
         with self._lock:
             if self._failure is not None:
@@ -255,7 +257,7 @@ class SessionReader:
     # One receiver
 
     def _serve(self, receiver: ServiceBusReceiver) -> None:
-        state, why = _Hand(time.monotonic()), "its connection has failed"
+        state, why = _ServiceBusReceiverState(time.monotonic()), "its connection has failed"
         with self._lock:
             self._hands.add(state)
         try:
@@ -268,7 +270,7 @@ class SessionReader:
                 if state in self._unsettled.values():
                     self._lost = self._lost or QueueLost(f"a receiver has lost its messages: {why}")
 
-    def _read(self, receiver: ServiceBusReceiver, state: _Hand) -> None:
+    def _read(self, receiver: ServiceBusReceiver, state: _ServiceBusReceiverState) -> None:
         started_s, has_sessions, got_any = time.monotonic(), self._source.has_sessions, False
         while True:
             closed = self._closed
@@ -299,7 +301,7 @@ class SessionReader:
             if state.held:
                 state.stirred.wait(_LOOK_S if messages else 5 * _LOOK_S)
 
-    def _receive(self, receiver: ServiceBusReceiver, state: _Hand) -> list[ServiceBusReceivedMessage]:
+    def _receive(self, receiver: ServiceBusReceiver, state: _ServiceBusReceiverState) -> list[ServiceBusReceivedMessage]:
         """Receives the next messages. Without sessions it takes only as many as the worker wants, because giving a message back
         counts as a delivery, while closing a session does not."""
         most = _AHEAD - len(state.held)
@@ -314,10 +316,10 @@ class SessionReader:
             self._waiting.discard(threading.current_thread())
         return messages
 
-    def _hand_over(self, state: _Hand, messages: Sequence[ServiceBusReceivedMessage]) -> None:
+    def _hand_over(self, state: _ServiceBusReceiverState, messages: Sequence[ServiceBusReceivedMessage]) -> None:
         now_s = time.monotonic()
         taken = [
-            Taken(record_of(self._partition, self._source.id, message), None, bool(message.delivery_count))
+            QueueDelivery(record_of(self._partition, self._source.id, message), None, bool(message.delivery_count))
             for message in messages
         ]
         with self._lock:
@@ -330,13 +332,13 @@ class SessionReader:
                     self._lost = self._lost or QueueLost("a message has come again, so its lock had ended")
                     break
                 ignore_lock_time(message)
-                state.held[offset], self._unsettled[offset] = _Held(message, now_s), state
+                state.held[offset], self._unsettled[offset] = _LockedMessage(message, now_s), state
                 self._arrived.append(delivery)
                 self._room -= 1
                 self._arrived_bytes += len(delivery.record.value or b"")
         self._wake()
 
-    def _renew(self, receiver: ServiceBusReceiver, state: _Hand) -> None:
+    def _renew(self, receiver: ServiceBusReceiver, state: _ServiceBusReceiverState) -> None:
         """Renews locks of which a third has passed, if the worker has polled since."""
         now_s, lock_s = time.monotonic(), self._source.lock_s
         if state.held and state.since_s + lock_s <= now_s:

@@ -23,7 +23,7 @@ _NEVER = datetime.max.replace(tzinfo=UTC)
 _socket_of = attrgetter("_handler._connection._transport.sock")
 
 
-class _LimitedHandshake(ssl.SSLContext):
+class _HandshakeTimeoutSslContext(ssl.SSLContext):
     def wrap_socket(self, sock: socket.socket, *given: Any, **options: Any) -> ssl.SSLSocket:
         sock.settimeout(ANSWER_S)  # the SDK sets its own limit after the handshake
         return super().wrap_socket(sock, *given, **options)
@@ -33,7 +33,7 @@ class _LimitedHandshake(ssl.SSLContext):
 def tls_context() -> ssl.SSLContext:
     """Returns a TLS context that trusts the same certificates as the SDK, but limits the handshake. The SDK's own context would
     wait for ever."""
-    context = _LimitedHandshake(ssl.PROTOCOL_TLS_CLIENT)
+    context = _HandshakeTimeoutSslContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(certifi.where())
     return context
 

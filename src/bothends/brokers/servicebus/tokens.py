@@ -14,7 +14,7 @@ from typing import Any
 from azure.core.credentials import AccessToken, TokenCredential
 from azure.core.exceptions import AzureError, ClientAuthenticationError
 
-__all__ = ["SharedToken"]
+__all__ = ["CachingTokenCredential"]
 
 _BEFORE_S = 300.0
 """Seconds before a token's end from which a new one is asked for. Until then, credentials that keep one return the same."""
@@ -24,7 +24,7 @@ _WAIT_S = 30.0
 """Seconds for which a connection without a token waits for the request of another one."""
 
 
-class SharedToken:
+class CachingTokenCredential:
     """An Azure credential that caches one access token for all threads and connections. The SDK asks it for only one scope."""
 
     def __init__(self, credential: TokenCredential) -> None:

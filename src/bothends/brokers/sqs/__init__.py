@@ -9,12 +9,12 @@ from __future__ import annotations
 from typing import Any
 
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.brokers.queue.contract import Sending
-from bothends.brokers.sqs.client import Account, Clients
+from bothends.brokers.queue.contract import SendBatchSettings
+from bothends.brokers.sqs.client import AwsClientCache, AwsClientFactory
 from bothends.brokers.sqs.layout import KEEP_S
 from bothends.brokers.sqs.messages import BYTES_MAX, encode
 from bothends.brokers.sqs.options import options_of
-from bothends.brokers.sqs.server import SqsServer
+from bothends.brokers.sqs.server import SqsAdmin
 from bothends.brokers.sqs.traffic import BATCH_MAX, SnsSender
 
 __all__ = ["SqsBroker"]
@@ -27,13 +27,13 @@ class SqsBroker(QueueBroker):
 
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
-        self.account = Account(options_of(url, options))
+        self.account = AwsClientFactory(options_of(url, options))
 
-    def open_server(self) -> SqsServer:
-        return SqsServer(Clients(self.account))
+    def open_server(self) -> SqsAdmin:
+        return SqsAdmin(AwsClientCache(self.account))
 
     def open_sender(self) -> SnsSender:
-        return SnsSender(Clients(self.account))
+        return SnsSender(AwsClientCache(self.account))
 
-    def sending(self) -> Sending:
-        return Sending(encode, BATCH_MAX, BYTES_MAX, "once")
+    def sending(self) -> SendBatchSettings:
+        return SendBatchSettings(encode, BATCH_MAX, BYTES_MAX, "once")

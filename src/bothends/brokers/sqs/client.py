@@ -17,11 +17,11 @@ from botocore.exceptions import (
 )
 from botocore.parsers import ResponseParserError
 
-from bothends.brokers.sqs.options import Options
+from bothends.brokers.sqs.options import SqsUrlOptions
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = ["PATIENT_S", "Account", "Clients", "error_of", "unavailable"]
+__all__ = ["PATIENT_S", "AwsClientFactory", "AwsClientCache", "error_of", "unavailable"]
 
 QUICK_S, PATIENT_S = 2.0, 10.0
 """Seconds to wait for an answer: on the poll thread, and elsewhere."""
@@ -69,11 +69,11 @@ def error_of(about: str, code: str, message: str) -> PublishError:
     return unavailable(text)
 
 
-class Account:
+class AwsClientFactory:
     """Creates boto3 clients from one session for each broker, so that credentials are fetched and renewed once. Any thread may
     use it."""
 
-    def __init__(self, options: Options) -> None:
+    def __init__(self, options: SqsUrlOptions) -> None:
         self.options = options
         self.id = options.account
         self._session: Any = None
@@ -108,11 +108,11 @@ class Account:
             self._using.release()
 
 
-class Clients:
+class AwsClientCache:
     """Makes AWS requests for one thread at a time. It caches a boto3 client for each service and timeout, created at first
     use."""
 
-    def __init__(self, account: Account) -> None:
+    def __init__(self, account: AwsClientFactory) -> None:
         self.account = account
         self._clients: dict[tuple[str, float], Any] = {}
 

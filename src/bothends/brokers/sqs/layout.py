@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from bothends.brokers.contract import Resource
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.events import queue_of
 
 __all__ = ["KEEP_S", "RAW", "TOPIC", "group_prefix", "queue_attributes", "queue_name", "resources", "statement", "topic_name"]
@@ -46,7 +46,7 @@ def group_prefix(group: str) -> str:
     return f"{_part(group, _GROUP_PART_MAX)}--"
 
 
-def queue_name(place: Place) -> str:
+def queue_name(place: ConsumerQueueId) -> str:
     foreign = queue_of(place.topic)
     return f"{group_prefix(place.group)}{_part(place.topic, _TOPIC_PART_MAX)}.fifo" if foreign is None else foreign
 
@@ -84,7 +84,7 @@ def resources(topic: str, groups: Sequence[str], arn: Callable[[str, str], str])
         Resource("rights", "relay", dict.fromkeys(("sns:Publish", "sns:GetTopicAttributes"), topic_arn)),
     ]
     for group in groups:
-        name = queue_name(Place(group, topic))
+        name = queue_name(ConsumerQueueId(group, topic))
         queue_arn = arn("sqs", name)
         inspect_actions = ("sns:GetTopicAttributes", "sns:ListSubscriptionsByTopic", "sns:GetSubscriptionAttributes")
         required += [

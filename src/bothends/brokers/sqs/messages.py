@@ -16,7 +16,7 @@ from typing import Any, Literal
 import msgspec
 
 from bothends.brokers.contract import Outgoing, Partition
-from bothends.brokers.queue.contract import Encoded, digest_of, offset_of
+from bothends.brokers.queue.contract import EncodedMessage, digest_of, offset_of
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
@@ -37,32 +37,32 @@ _PLAIN = {"type": "ce_type", "contentType": "content-type"}
 """Attributes of other programs that stand in for missing headers."""
 
 
-class _Binary(msgspec.Struct):
+class _Base64Value(msgspec.Struct):
     base64: bytes
 
 
-class _Packed(msgspec.Struct):
-    headers: list[tuple[str, str | _Binary]]
-    key: str | _Binary | None = None
+class _PackedKeyAndHeaders(msgspec.Struct):
+    headers: list[tuple[str, str | _Base64Value]]
+    key: str | _Base64Value | None = None
     body: Literal["text", "base64", "empty", "none"] = "text"
 
 
-class _Attribute(msgspec.Struct, rename="pascal"):
+class _SnsMessageAttribute(msgspec.Struct, rename="pascal"):
     type: str
     value: str
 
 
-class _Notification(msgspec.Struct, rename="pascal"):
+class _SnsNotificationEnvelope(msgspec.Struct, rename="pascal"):
     """The JSON envelope that SNS puts around a message if the subscription has no raw delivery."""
 
     type: Literal["Notification"]
     topic_arn: str
     message_id: str
     message: str
-    message_attributes: dict[str, _Attribute] = {}
+    message_attributes: dict[str, _SnsMessageAttribute] = {}
 
 
-class _Structured(msgspec.Struct):
+class _StructuredCloudEvent(msgspec.Struct):
     specversion: str
     id: str
     source: str
@@ -88,7 +88,7 @@ def _packed(value: bytes) -> str | dict[str, str]:
     return text
 
 
-def encode(record: Outgoing) -> Encoded:
+def encode(record: Outgoing) -> EncodedMessage:
     """Returns an entry of PublishBatch without its id. Raises PublishError (MESSAGE) if SNS cannot carry the record."""
     try:
         digest = digest_of(record)
@@ -119,7 +119,7 @@ def encode(record: Outgoing) -> Encoded:
             blame=Blame.MESSAGE,
             reason="too_large",
         )
-    return Encoded(
+    return EncodedMessage(
         {
             "Message": body,
             "MessageGroupId": digest if record.key is None else _group_id(record.key),
@@ -134,8 +134,8 @@ def _group_id(key: bytes) -> str:
     return key.decode() if _GROUP_ID.fullmatch(key) else hashlib.sha256(key).hexdigest()
 
 
-def _bytes(value: str | bytes | _Binary) -> bytes:
-    if isinstance(value, _Binary):
+def _bytes(value: str | bytes | _Base64Value) -> bytes:
+    if isinstance(value, _Base64Value):
         return value.base64
     return value if isinstance(value, bytes) else value.encode("utf-8", "surrogatepass")
 
@@ -166,7 +166,7 @@ def record_of(partition: Partition, message: Mapping[str, Any]) -> Record:
 def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
     """Returns id, body and attributes if ``body`` is a notification of SNS."""
     try:
-        notification = msgspec.json.decode(body, type=_Notification)
+        notification = msgspec.json.decode(body, type=_SnsNotificationEnvelope)
         return (
             notification.message_id,
             _bytes(notification.message),
@@ -182,7 +182,7 @@ def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
 def _unpacked(attribute: bytes, body: bytes) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes]]] | None:
     """Returns key, value and headers, or None if bothends has not written the attribute."""
     try:
-        packed = msgspec.json.decode(attribute, type=_Packed)
+        packed = msgspec.json.decode(attribute, type=_PackedKeyAndHeaders)
         value = _from_base64(body) if packed.body == "base64" else {"text": body, "empty": b"", "none": None}[packed.body]
     except _UNREADABLE:
         return None
@@ -207,7 +207,7 @@ def _foreign_headers(attributes: Mapping[str, bytes], body: bytes, message_id: s
 
 def _is_structured(body: bytes) -> bool:
     try:
-        msgspec.json.decode(body, type=_Structured)
+        msgspec.json.decode(body, type=_StructuredCloudEvent)
     except _UNREADABLE:
         return False
     return True

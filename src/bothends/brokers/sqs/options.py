@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, unquote
 from bothends.config.urls import mask, parts_of
 from bothends.errors import ConfigError
 
-__all__ = ["Options", "options_of"]
+__all__ = ["SqsUrlOptions", "options_of"]
 
 _FORMS = {
     "region": (r"[a-z0-9]+(-[a-z0-9]+)+", "a name like eu-west-1"),
@@ -25,7 +25,7 @@ _HOST = re.compile(r"([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?
 
 
 @dataclass(frozen=True, slots=True)
-class Options:
+class SqsUrlOptions:
     """The options of an ``sqs://`` URL. None leaves a value to boto3's defaults."""
 
     endpoint: str | None
@@ -37,7 +37,7 @@ class Options:
     secret: str | None = field(repr=False)
 
 
-def options_of(url: str, more: Mapping[str, Any]) -> Options:
+def options_of(url: str, more: Mapping[str, Any]) -> SqsUrlOptions:
     """Parses an ``sqs://`` URL, whose query ``more`` overrides. Raises ConfigError for an unknown or invalid option."""
     user, host, path, query = parts_of(url)
     settings = dict(parse_qsl(query, keep_blank_values=True)) | {name: str(value).lower() for name, value in more.items()}
@@ -52,7 +52,7 @@ def options_of(url: str, more: Mapping[str, Any]) -> Options:
     plain = settings.get("tls") == "false"
     if plain and not host:
         raise ConfigError(f"{mask(url)}: tls=false is for an emulator; name its host and port, or leave the option out")
-    return Options(
+    return SqsUrlOptions(
         f"{'http' if plain else 'https'}://{host}" if host else None,
         settings.get("region"),
         settings.get("account"),

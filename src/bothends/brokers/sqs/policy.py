@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-__all__ = ["Verdict", "judge", "with_statement"]
+__all__ = ["QueuePolicyVerdict", "judge", "with_statement"]
 
 _SNS = "sns.amazonaws.com"
 _ARN_COLONS = 5
@@ -18,14 +18,14 @@ _ARN_COLONS = 5
 _Applies = bool | None
 
 
-class Verdict(NamedTuple):
+class QueuePolicyVerdict(NamedTuple):
     """Whether a queue's policy allows a topic to send, and whether it denies that. None means that only AWS can tell."""
 
     allowed: _Applies
     denied: _Applies
 
 
-def judge(policy: str, topic_arn: str, queue_arn: str) -> Verdict:
+def judge(policy: str, topic_arn: str, queue_arn: str) -> QueuePolicyVerdict:
     """Evaluates whether a queue's JSON policy lets the SNS topic send to it. Never raises: for a policy that it cannot parse,
     both results are None."""
     try:
@@ -35,8 +35,8 @@ def judge(policy: str, topic_arn: str, queue_arn: str) -> Verdict:
             for effect in ("Allow", "Deny")
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
-        return Verdict(None, None)
-    return Verdict(allowed, denied)
+        return QueuePolicyVerdict(None, None)
+    return QueuePolicyVerdict(allowed, denied)
 
 
 def with_statement(policy: str, statement: Mapping[str, Any]) -> str:

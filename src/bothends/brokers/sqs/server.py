@@ -11,21 +11,21 @@ from urllib.parse import quote, unquote
 
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.log.refusing import size_risk
-from bothends.brokers.queue.contract import Place, Reader, Taking
-from bothends.brokers.queue.leased import LeasedReader
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueReceiveSettings, Reader
+from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.brokers.sqs import layout
-from bothends.brokers.sqs.client import PATIENT_S, Clients, unavailable
+from bothends.brokers.sqs.client import PATIENT_S, AwsClientCache, unavailable
 from bothends.brokers.sqs.layout import queue_name, topic_name
 from bothends.brokers.sqs.messages import BYTES_MAX
 from bothends.brokers.sqs.policy import judge, with_statement
 from bothends.brokers.sqs.traffic import BATCH_MAX, SqsQueue
 from bothends.brokers.time_limit import is_polling
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["SqsServer"]
+__all__ = ["SqsAdmin"]
 
 _TOPIC, _OWNER, _OWNER_NAME = "bothends-topic", "bothends-database-id", "bothends-database"
 _UNFINISHED = "bothends-unfinished"
@@ -38,10 +38,10 @@ _RECEIVES_DEFAULT = 10
 _log = logs.get("brokers")
 
 
-class SqsServer:
-    """Manages SNS topics, SQS queues and the subscriptions between them. Implements ``QueueBrokerAdmin``."""
+class SqsAdmin:
+    """Manages SNS topics, SQS queues and the subscriptions between them. Implements ``Server``."""
 
-    def __init__(self, clients: Clients) -> None:
+    def __init__(self, clients: AwsClientCache) -> None:
         self._clients, self._call = clients, clients.call
         self._urls: dict[str, str] = {}
 
@@ -127,7 +127,7 @@ class SqsServer:
                 raise
             return None
 
-    def _subscription(self, place: Place) -> str | None:
+    def _subscription(self, place: ConsumerQueueId) -> str | None:
         queue_arn = self._clients.arn("sqs", queue_name(place))
         return next(
             (
@@ -146,12 +146,12 @@ class SqsServer:
     def _settings_of(self, subscription: str) -> dict[str, str]:
         return dict(self._call("sns.get_subscription_attributes", subscription, SubscriptionArn=subscription)["Attributes"])
 
-    def state(self, place: Place) -> QueueState | None:
+    def state(self, place: ConsumerQueueId) -> QueueState | None:
         name, is_own_queue = queue_name(place), queue_of(place.topic) is None
         if (description := self._describe(name, tagged=is_own_queue)) is None or _UNFINISHED in description[1]:
             return None
         attributes, tags = description
-        risks = list[Risk]()
+        risks = list[ConfigurationRisk]()
         waiting = sum(
             int(attributes.get(f"ApproximateNumberOfMessages{suffix}", 0)) for suffix in ("", "NotVisible", "Delayed")
         )
@@ -159,7 +159,7 @@ class SqsServer:
         limit = redrive.get("maxReceiveCount", _RECEIVES_DEFAULT) if redrive else None
         if limit is not None:
             risks.append(
-                Risk(
+                ConfigurationRisk(
                     "warning",
                     "sqs-redrive-policy",
                     f"SQS moves a message out of {name!r} after {limit} deliveries, and later ones of its key overtake it",
@@ -183,14 +183,14 @@ class SqsServer:
             lease_s=self._clients.account.options.lease_s,
         )
 
-    def _broken(self, place: Place, attributes: Mapping[str, str], risks: list[Risk]) -> str:
+    def _broken(self, place: ConsumerQueueId, attributes: Mapping[str, str], risks: list[ConfigurationRisk]) -> str:
         """Returns why SNS would confirm events that never reach the queue. Adds what is only suspect to ``risks``."""
         name, topic_arn = queue_name(place), self._topic_arn(place.topic)
         if why := _why_topic_cannot_send(attributes, topic_arn, self._clients.arn("sqs", name), risks):
             return why
         if (size := int(attributes.get("MaximumMessageSize", BYTES_MAX))) < BYTES_MAX:
             risks.append(
-                Risk(
+                ConfigurationRisk(
                     "error",
                     "sqs-message-size",
                     f"SNS confirms events of more than {size} bytes, and {name!r} drops them",
@@ -203,7 +203,7 @@ class SqsServer:
             settings = self._settings_of(subscription)
             if settings.get("FilterPolicy", "{}") not in ("", "{}"):
                 risks.append(
-                    Risk(
+                    ConfigurationRisk(
                         "warning",
                         "sqs-filter",
                         f"SNS drops events that the filter of {name!r} does not match",
@@ -215,7 +215,7 @@ class SqsServer:
             if error.blame is Blame.BROKER:
                 raise
             risks.append(
-                Risk(
+                ConfigurationRisk(
                     "unknown",
                     "sqs-subscription",
                     f"whether {name!r} is subscribed is not known: {error}",
@@ -224,7 +224,7 @@ class SqsServer:
             )
             return ""
 
-    def _oldest_s(self, name: str, risks: list[Risk]) -> float | None:
+    def _oldest_s(self, name: str, risks: list[ConfigurationRisk]) -> float | None:
         """Returns the age in seconds of the queue's oldest message, from CloudWatch, which is some minutes late. If the request
         fails, adds a risk and returns None. A poll skips the request, since it has a time limit and does not need the age."""
         if is_polling():
@@ -244,7 +244,7 @@ class SqsServer:
             ).get("Datapoints")
         except PublishError as error:
             risks.append(
-                Risk(
+                ConfigurationRisk(
                     "unknown",
                     "sqs-oldest-age",
                     f"health cannot warn before messages of {name!r} expire: {error}",
@@ -254,7 +254,7 @@ class SqsServer:
             return None
         return float(max(points, key=lambda point: point["Timestamp"])["Maximum"]) if points else None
 
-    def create(self, place: Place) -> bool:
+    def create(self, place: ConsumerQueueId) -> bool:
         name, topic_arn = queue_name(place), self._topic_arn(place.topic)
         queue_arn, about = self._clients.arn("sqs", name), f"queue {name!r}"
         self._call("sns.get_topic_attributes", f"topic {place.topic!r}", TopicArn=topic_arn)
@@ -298,38 +298,38 @@ class SqsServer:
             self._ask("untag_queue", name, TagKeys=[_UNFINISHED])
         return no_policy or not delivers or _UNFINISHED in tags
 
-    def places(self, group: str) -> list[Place]:
+    def places(self, group: str) -> list[ConsumerQueueId]:
         urls = self._pages(
             "sqs.list_queues", f"group {group!r}", "QueueUrls", QueueNamePrefix=layout.group_prefix(group), MaxResults=1000
         )
         descriptions = {name: self._describe(name) for name in sorted(url.rpartition("/")[2] for url in urls)}
         tagged = {
-            name: Place(group, description[1][_TOPIC])
+            name: ConsumerQueueId(group, description[1][_TOPIC])
             for name, description in descriptions.items()
             if description is not None and _TOPIC in description[1]
         }
         return [place for name, place in tagged.items() if queue_name(place) == name]
 
-    def delete(self, place: Place) -> None:
+    def delete(self, place: ConsumerQueueId) -> None:
         name = queue_name(place)
         if (subscription := self._subscription(place)) is not None:
             self._if_there("sns.unsubscribe", f"queue {name!r}", SubscriptionArn=subscription)
         if self._describe(name, tagged=False) is not None:
             self._ask("delete_queue", name)
 
-    def set_owner(self, place: Place, database: DatabaseId) -> None:
+    def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         self._ask(
             "tag_queue",
             queue_name(place),
             Tags={_TOPIC: place.topic, _OWNER: _tagged(database.id), _OWNER_NAME: _tagged(database.name)},
         )
 
-    def reader(self, place: Place, partition: Partition, wake: Callable[[], None]) -> Reader:
+    def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         account, url = self._clients.account, self._url(queue_name(place))
-        taking = Taking(account.options.lease_s, account.options.wait_s, BATCH_MAX, BATCH_MAX)
-        return LeasedReader(lambda: SqsQueue(Clients(account), url, partition), taking, wake)
+        taking = QueueReceiveSettings(account.options.lease_s, account.options.wait_s, BATCH_MAX, BATCH_MAX)
+        return LeasedQueueReader(lambda: SqsQueue(AwsClientCache(account), url, partition), taking, wake)
 
-    def risks(self, topic: str | None) -> list[Risk]:
+    def risks(self, topic: str | None) -> list[ConfigurationRisk]:
         """Returns a risk if the SNS topic's message size limit is too low. The settings that can lose events belong to queues
         and subscriptions, and ``state`` reports them."""
         if topic is None or queue_of(topic) is not None:
@@ -346,7 +346,9 @@ class SqsServer:
         self._clients.close()
 
 
-def _why_topic_cannot_send(attributes: Mapping[str, str], topic_arn: str, queue_arn: str, risks: list[Risk]) -> str:
+def _why_topic_cannot_send(
+    attributes: Mapping[str, str], topic_arn: str, queue_arn: str, risks: list[ConfigurationRisk]
+) -> str:
     """Returns why the queue's policy or key keeps the topic from sending. Adds what only AWS can tell to ``risks``."""
     name, key = queue_arn.rpartition(":")[2], attributes.get("KmsMasterKeyId", "")
     if not attributes.get("Policy"):
@@ -360,7 +362,7 @@ def _why_topic_cannot_send(attributes: Mapping[str, str], topic_arn: str, queue_
         return "SNS cannot deliver to a queue with the key alias/aws/sqs; use SSE-SQS, or a key that SNS may use"
     if None in verdict:
         risks.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "sqs-queue-policy",
                 f"only AWS can tell whether the policy of {name!r} lets {topic_arn} send, and events are lost if it does not",
@@ -369,7 +371,7 @@ def _why_topic_cannot_send(attributes: Mapping[str, str], topic_arn: str, queue_
         )
     if key:
         risks.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "sqs-kms-key",
                 f"{name!r} is encrypted with {key}, and events are lost unless SNS may use that key",

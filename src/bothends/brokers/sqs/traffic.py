@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.queue.contract import Taken, Ticket
-from bothends.brokers.sqs.client import PATIENT_S, Clients, error_of, unavailable
+from bothends.brokers.queue.contract import QueueDelivery, Ticket
+from bothends.brokers.sqs.client import PATIENT_S, AwsClientCache, error_of, unavailable
 from bothends.brokers.sqs.layout import topic_name
 from bothends.brokers.sqs.messages import record_of
 from bothends.errors import Blame, PublishError
@@ -34,9 +34,9 @@ def _unconfirmed(answer: Mapping[str, Any], count: int) -> dict[int, tuple[str, 
 
 
 class SnsSender:
-    """Publishes batches of messages to SNS topics. Implements ``TopicSender``."""
+    """Publishes batches of messages to SNS topics. Implements ``Sender``."""
 
-    def __init__(self, clients: Clients) -> None:
+    def __init__(self, clients: AwsClientCache) -> None:
         self._clients = clients
 
     def send(self, topic: str, messages: Sequence[Any]) -> Mapping[int, PublishError]:
@@ -74,14 +74,14 @@ class SnsSender:
 
 
 class SqsQueue:
-    """Receives and deletes the messages of one SQS queue. Implements ``LeasedQueueClient``. Each request sets the lease, so the
+    """Receives and deletes the messages of one SQS queue. Implements ``Queue``. Each request sets the lease, so the
     queue's own visibility timeout does not apply."""
 
-    def __init__(self, clients: Clients, url: str, partition: Partition) -> None:
+    def __init__(self, clients: AwsClientCache, url: str, partition: Partition) -> None:
         self._clients, self._url, self._partition = clients, url, partition
         self._about, self._options = f"queue {url.rpartition('/')[2]!r}", clients.account.options
 
-    def take(self, most: int, wait_s: float) -> list[Taken]:
+    def take(self, most: int, wait_s: float) -> list[QueueDelivery]:
         answer = self._clients.call(
             "sqs.receive_message",
             self._about,
@@ -94,7 +94,7 @@ class SqsQueue:
             MessageSystemAttributeNames=["All"],
         )
         return [
-            Taken(
+            QueueDelivery(
                 record_of(self._partition, message),
                 message["ReceiptHandle"],
                 message.get("Attributes", {}).get("ApproximateReceiveCount") != "1",

@@ -9,21 +9,21 @@ from typing import Any, Protocol, TypeVar
 
 from bothends.config.resolving import resolve
 from bothends.config.urls import normal_database
-from bothends.explorer.databases.connections import Scene
-from bothends.explorer.databases.saved_states import SavedState
-from bothends.explorer.world.brokers import ExploredBroker
+from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.saved_states import SavedRunState
+from bothends.explorer.world.brokers import FaultInjectingBroker
 from bothends.service import Consumer, Service
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps
-from bothends.testing.stand_ins import OutsideCall
+from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["ExploredDatabase", "abandon_scratch", "is_postgresql", "opened", "own_url"]
+__all__ = ["ScratchDatabase", "abandon_scratch", "is_postgresql", "opened", "own_url"]
 
 T = TypeVar("T")
 
 
-class ExploredDatabase(Protocol):
+class ScratchDatabase(Protocol):
     """The interface of the database that a simulation runs on, and that is reset before each run."""
 
     stores: Sequence[Store]
@@ -90,13 +90,13 @@ class ExploredDatabase(Protocol):
     def saved_state(
         self,
         consumers: Sequence[Consumer],
-        broker: ExploredBroker,
-        calls: Iterable[OutsideCall],
-    ) -> SavedState: ...
+        broker: FaultInjectingBroker,
+        calls: Iterable[RecordedExternalCall],
+    ) -> SavedRunState: ...
 
 
 @contextmanager
-def opened(services: Sequence[Service], url: str, scene: Scene, token: str) -> Iterator[ExploredDatabase]:
+def opened(services: Sequence[Service], url: str, scene: SimulationContext, token: str) -> Iterator[ScratchDatabase]:
     """Opens a database for ``url``, with the tables of bothends.
 
     An SQLite database is used itself. On PostgreSQL, another database is created on the same server, with ``token`` in its
@@ -104,14 +104,14 @@ def opened(services: Sequence[Service], url: str, scene: Scene, token: str) -> I
     """
     where = normal_database(url)
     if not is_postgresql(where):
-        from bothends.explorer.databases.sqlite.database import SqliteDatabase
+        from bothends.explorer.databases.sqlite.database import SqliteScratchDatabase
 
-        with SqliteDatabase(services, where, scene).opened() as sqlite_database:
+        with SqliteScratchDatabase(services, where, scene).opened() as sqlite_database:
             yield sqlite_database
         return
-    from bothends.explorer.databases.postgresql.database import PostgresqlDatabase
+    from bothends.explorer.databases.postgresql.database import PostgresqlScratchDatabase
 
-    with PostgresqlDatabase(services, where, scene, token).opened() as database:
+    with PostgresqlScratchDatabase(services, where, scene, token).opened() as database:
         yield database
 
 

@@ -12,12 +12,12 @@ from bothends.service import Service
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 
-__all__ = ["Anchored"]
+__all__ = ["BaseScratchDatabase"]
 
 T = TypeVar("T")
 
 
-class Anchored:
+class BaseScratchDatabase:
     """Base class of scratch databases. It runs the checker's own queries on a connection into which no fault is injected."""
 
     _anchor: Connection

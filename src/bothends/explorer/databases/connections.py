@@ -12,36 +12,42 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Protocol
 
-from bothends.explorer.world.boundaries import Crash, Fault, Kind
-from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.statements import kind_of, writes
-from bothends.stores.steps import Result, Sql
-from bothends.testing.guard import OutsideGuard
+from bothends.stores.steps import Sql, SqlResult
+from bothends.testing.guard import SideEffectGuard
 
-__all__ = ["SETTING_UP", "Explored", "ExploredAsyncConnection", "ExploredConnection", "Scene"]
+__all__ = [
+    "SETTING_UP",
+    "BaseFaultInjectingConnection",
+    "AsyncFaultInjectingConnection",
+    "FaultInjectingConnection",
+    "SimulationContext",
+]
 
 SETTING_UP = ContextVar("setting_up", default=False)
 """True while a pool sets up a new connection. No fault is injected at those statements: they change nothing, and the pool holds
 a lock during the first of them, at which a second call would wait."""
 
 
-class Scene(Protocol):
+class SimulationContext(Protocol):
     """The parts of a simulation that the replaced connections need: the recording and clock of the current run, and the guard
     that refuses other connections."""
 
-    recording: Recording
-    clock: Clock
-    guard: OutsideGuard
+    recording: RunRecording
+    clock: SimulatedClock
+    guard: SideEffectGuard
 
     def run_async(self, coroutine: Coroutine[Any, Any, Any]) -> Any: ...
 
 
-class Explored(ABC):
+class BaseFaultInjectingConnection(ABC):
     """Base class of the synchronous and asynchronous connection wrappers that record each statement and inject planned
     faults."""
 
-    def __init__(self, inner: Any, scene: Scene) -> None:
+    def __init__(self, inner: Any, scene: SimulationContext) -> None:
         self.inner = inner
         self._scene = scene
         self.driver: Any = inner.driver
@@ -72,21 +78,21 @@ class Explored(ABC):
         if self._scene.recording.dead or self._scene.recording.over:
             raise Crash
         kind = kind_of(text)
-        durable = kind is Kind.COMMIT or (writes(text) and not self.in_transaction())
+        durable = kind is BoundaryKind.COMMIT or (writes(text) and not self.in_transaction())
         return self._scene.recording.arrive(kind, text, durable=durable)
 
 
-class ExploredConnection(Explored):
-    def execute(self, statement: Sql, /) -> Result:
+class FaultInjectingConnection(BaseFaultInjectingConnection):
+    def execute(self, statement: Sql, /) -> SqlResult:
         if self.is_idle(statement.text):
-            return Result([], 0)
-        result: Result = self._through(statement.text, lambda: self.inner.execute(statement))
+            return SqlResult([], 0)
+        result: SqlResult = self._through(statement.text, lambda: self.inner.execute(statement))
         return result
 
     def begin(self) -> None:
         self._through("begin", self.inner.begin)
 
-    def begin_with(self, first: Sql, /) -> Result:
+    def begin_with(self, first: Sql, /) -> SqlResult:
         self.begin()
         return self.execute(first)
 
@@ -128,17 +134,17 @@ class ExploredConnection(Explored):
         """Closes the connection, so that the database rolls back an open transaction."""
 
 
-class ExploredAsyncConnection(Explored):
-    async def execute(self, statement: Sql, /) -> Result:
+class AsyncFaultInjectingConnection(BaseFaultInjectingConnection):
+    async def execute(self, statement: Sql, /) -> SqlResult:
         if self.is_idle(statement.text):
-            return Result([], 0)
-        result: Result = await self._through(statement.text, lambda: self.inner.execute(statement))
+            return SqlResult([], 0)
+        result: SqlResult = await self._through(statement.text, lambda: self.inner.execute(statement))
         return result
 
     async def begin(self) -> None:
         await self._through("begin", self.inner.begin)
 
-    async def begin_with(self, first: Sql, /) -> Result:
+    async def begin_with(self, first: Sql, /) -> SqlResult:
         await self.begin()
         return await self.execute(first)
 

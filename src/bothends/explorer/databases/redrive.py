@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from bothends.explorer.databases import ExploredDatabase
-from bothends.repairs.audit import Actor
-from bothends.repairs.errors import Refused
+from bothends.explorer.databases import ScratchDatabase
+from bothends.repairs.audit import AuditActor
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
@@ -13,10 +13,10 @@ from bothends.testing.clock import table
 __all__ = ["redrive_dead"]
 
 LETTERS_MAX = 1_000
-_ACTOR = Actor("crash explorer", "what the disturbance has caused is over")
+_ACTOR = AuditActor("crash explorer", "what the disturbance has caused is over")
 
 
-def redrive_dead(database: ExploredDatabase, *, disturbed: bool) -> bool:
+def redrive_dead(database: ScratchDatabase, *, disturbed: bool) -> bool:
     """Redrives every open dead letter that can succeed, and returns whether there was any.
 
     Conflicts are not redriven, nor are outside calls whose outcome an operator must find out. A run that was not ``disturbed``
@@ -27,7 +27,7 @@ def redrive_dead(database: ExploredDatabase, *, disturbed: bool) -> bool:
     return any([_redrive_dead_of(store, database, reason) for store in database.stores])
 
 
-def _redrive_dead_of(store: Store, database: ExploredDatabase, reason: str) -> bool:
+def _redrive_dead_of(store: Store, database: ScratchDatabase, reason: str) -> bool:
     letter_ids = database.ask(
         _open(
             f"select id from {table(store, 'dead_letters')} where state = 'open' "
@@ -38,7 +38,7 @@ def _redrive_dead_of(store: Store, database: ExploredDatabase, reason: str) -> b
     for letter in letter_ids:
         try:
             moved = database.ask_in_transaction(redrive(store.admin, letter, _ACTOR)) == "redriven" or moved
-        except Refused:
+        except OperatorCommandRefused:
             continue  # the redrive is refused without an operator's decision
     return moved
 

@@ -20,31 +20,31 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.requests import is_reply_topic
 from bothends.errors import Undecodable
-from bothends.explorer.databases.constants import MASKED, Constants, Part, with_constants
-from bothends.explorer.databases.unstable_values import Column, change, is_steady
+from bothends.explorer.databases.constants import MASKED, ColumnConstantFinder, ColumnValuePart, with_constants
+from bothends.explorer.databases.unstable_values import ColumnValuesAfterRun, change, is_steady
 from bothends.explorer.world.boundaries import Plan
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
-from bothends.testing.stand_ins import Effect, OutsideCall
+from bothends.testing.stand_ins import RecordedExternalCall, RepeatedCallEffect
 
 if TYPE_CHECKING:
-    from bothends.explorer.world.brokers import ExploredBroker
+    from bothends.explorer.world.brokers import FaultInjectingBroker
 
 __all__ = [
     "MASKED",
     "ROWS_MAX",
-    "Difference",
-    "Masks",
-    "SavedState",
+    "TableDifference",
+    "VaryingColumnMasks",
+    "SavedRunState",
     "Row",
-    "events_out",
+    "add_published_events",
     "keys_of_once",
     "letters",
     "masks_of",
     "outside_calls",
     "quoted",
-    "said_by",
+    "strings_in_events",
     "texts",
 ]
 
@@ -62,7 +62,7 @@ Row = tuple[str, ...]
 
 
 @dataclass(slots=True)
-class SavedState:
+class SavedRunState:
     """The state of the system before or after a run, as tables of text. ``rows`` has each table's rows, including duplicates,
     and ``columns`` its column names."""
 
@@ -77,8 +77,8 @@ class SavedState:
     days: tuple[date, date] = (date.min, date.min)
     """The simulated dates on which the run began and ended."""
 
-    def column(self, name: str, place: int) -> Column:
-        return Column(_values(self, name, place), *self.days)
+    def column(self, name: str, place: int) -> ColumnValuesAfterRun:
+        return ColumnValuesAfterRun(_values(self, name, place), *self.days)
 
     def put(self, name: str, columns: Sequence[str], rows: Iterable[Row]) -> None:
         self.columns[name] = tuple(columns)
@@ -97,7 +97,7 @@ class SavedState:
         return True
 
 
-class Difference(NamedTuple):
+class TableDifference(NamedTuple):
     """The missing and the additional rows of one table, compared with the undisturbed run."""
 
     table: str
@@ -106,7 +106,7 @@ class Difference(NamedTuple):
     surplus: tuple[Row, ...]
 
 
-class Masks(NamedTuple):
+class VaryingColumnMasks(NamedTuple):
     """Compares the final states of two runs, and masks the columns whose values differ even without a fault. Columns are given
     as (table, column number)."""
 
@@ -119,19 +119,21 @@ class Masks(NamedTuple):
     steady: Sequence[tuple[str, int]]
     """The varying columns of the users' tables whose dates and lists are compared roughly."""
 
-    constants: Mapping[tuple[str, int], Constants]
+    constants: Mapping[tuple[str, int], ColumnConstantFinder]
     """A finder of constant values for each varying column of the users' tables."""
-    repeat: Callable[[Plan], SavedState] | None
+    repeat: Callable[[Plan], SavedRunState] | None
     """Repeats the run of a fault plan at another time and with other random numbers, and returns its final state."""
 
-    def apply(self, saved_state: SavedState, name: str) -> Counter[Row]:
+    def apply(self, saved_state: SavedRunState, name: str) -> Counter[Row]:
         return self.mask(name, saved_state.rows.get(name, ()))
 
-    def mask(self, name: str, rows: Iterable[Row], constants: Mapping[int, Set[Part]] | None = None) -> Counter[Row]:
+    def mask(self, name: str, rows: Iterable[Row], constants: Mapping[int, Set[ColumnValuePart]] | None = None) -> Counter[Row]:
         masked = {column: self.known.get((table, column), frozenset()) for table, column in self.columns if table == name}
         return Counter(_mask(row, masked, constants or {}) for row in rows) if masked else Counter(rows)
 
-    def differences(self, undisturbed: SavedState, disturbed: SavedState, plan: Plan | None = None) -> list[Difference]:
+    def differences(
+        self, undisturbed: SavedRunState, disturbed: SavedRunState, plan: Plan | None = None
+    ) -> list[TableDifference]:
         """Returns the rows in which the final states of two runs differ, table by table. Constants in varying columns are
         compared too if ``plan``, the fault plan of the disturbed run, is given."""
         repeat = self.repeat
@@ -149,34 +151,36 @@ class Masks(NamedTuple):
         return differences
 
     def _compare_rows(
-        self, name: str, undisturbed: SavedState, disturbed: SavedState, constants: Mapping[int, Set[Part]]
-    ) -> list[Difference]:
+        self, name: str, undisturbed: SavedRunState, disturbed: SavedRunState, constants: Mapping[int, Set[ColumnValuePart]]
+    ) -> list[TableDifference]:
         before, after = (self.mask(name, state.rows.get(name, ()), constants) for state in (undisturbed, disturbed))
         if before == after:
             return []
         columns = undisturbed.columns.get(name) or disturbed.columns[name]
         return [
-            Difference(name, columns, tuple(sorted((before - after).elements())), tuple(sorted((after - before).elements())))
+            TableDifference(
+                name, columns, tuple(sorted((before - after).elements())), tuple(sorted((after - before).elements()))
+            )
         ]
 
-    def _compare_roughly(self, name: str, undisturbed: SavedState, disturbed: SavedState) -> list[Difference]:
+    def _compare_roughly(self, name: str, undisturbed: SavedRunState, disturbed: SavedRunState) -> list[TableDifference]:
         return [
-            Difference(name, (undisturbed.columns[name][place],), (changed[:1],), (changed[1:],))
+            TableDifference(name, (undisturbed.columns[name][place],), (changed[:1],), (changed[1:],))
             for owner, place in self.steady
             if owner == name and (changed := change(undisturbed.column(name, place), disturbed.column(name, place)))
         ]
 
     def _find_constants(
-        self, name: str, undisturbed: SavedState, disturbed: SavedState, again: Callable[[], SavedState]
-    ) -> dict[int, Set[Part]]:
-        def find(place: int) -> Set[Part]:
+        self, name: str, undisturbed: SavedRunState, disturbed: SavedRunState, again: Callable[[], SavedRunState]
+    ) -> dict[int, Set[ColumnValuePart]]:
+        def find(place: int) -> Set[ColumnValuePart]:
             before, after = (_values(state, name, place) for state in (undisturbed, disturbed))
             return self.constants[name, place].find(before, after, lambda: _values(again(), name, place))
 
         return {place: parts for owner, place in self.constants if owner == name and (parts := find(place))}
 
 
-def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set[Part]]) -> Row:
+def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set[ColumnValuePart]]) -> Row:
     shown = list(row)
     for column, known in columns.items():
         if column < len(shown) and shown[column] not in ("None", NO_KEY) and shown[column] not in known:
@@ -185,17 +189,17 @@ def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set
 
 
 def masks_of(
-    first: SavedState,
-    second: SavedState,
-    start: SavedState | None = None,
-    repeat: Callable[[Plan], SavedState] | None = None,
-) -> Masks:
+    first: SavedRunState,
+    second: SavedRunState,
+    start: SavedRunState | None = None,
+    repeat: Callable[[Plan], SavedRunState] | None = None,
+) -> VaryingColumnMasks:
     """Builds the masks for comparing runs. They cover the columns that differ between the undisturbed runs ``first`` and
     ``second``, and those whose numbers the database generates.
 
     ``repeat`` does a run under the conditions of ``second``, but with faults.
     """
-    start = start or SavedState()
+    start = start or SavedRunState()
     counted = {rowid for rowid in first.rowids if _counts_on(_values(start, *rowid), _values(first, *rowid))}
     given_out = first.given_out | second.given_out | counted | {key for key, to in first.refers.items() if to in counted}
     varying: set[tuple[str, int]] = set()
@@ -215,11 +219,11 @@ def masks_of(
     of_users = [key for key in sorted(varying) if not key[0].startswith(("call ", "event "))]
     steady = [key for key in of_users if is_steady(first.column(*key), second.column(*key))]
     constants = {
-        (name, place): Constants(*(_values(state, name, place) for state in (start, first, second)))
+        (name, place): ColumnConstantFinder(*(_values(state, name, place) for state in (start, first, second)))
         for name, place in of_users
         if not _TOUCHED.search(first.columns[name][place])
     }
-    return Masks(frozenset(varying | given_out), frozenset(varying), known, steady, constants, repeat)
+    return VaryingColumnMasks(frozenset(varying | given_out), frozenset(varying), known, steady, constants, repeat)
 
 
 def _counts_on(start: Counter[str], end: Counter[str]) -> bool:
@@ -228,7 +232,7 @@ def _counts_on(start: Counter[str], end: Counter[str]) -> bool:
     return bool(start) and str(max(map(int, start)) + 1) in end
 
 
-def _values(saved_state: SavedState, name: str, column: int) -> Counter[str]:
+def _values(saved_state: SavedRunState, name: str, column: int) -> Counter[str]:
     return Counter(row[column] for row in saved_state.rows.get(name, ()) if column < len(row))
 
 
@@ -251,7 +255,7 @@ def texts(row: Iterable[Any]) -> Row:
 # The content of a saved state
 
 
-def letters(saved_state: SavedState, stores: Sequence[Store]) -> Steps[None]:
+def letters(saved_state: SavedRunState, stores: Sequence[Store]) -> Steps[None]:
     """Adds two tables to ``saved_state``: the open dead letters, and the keys that wait for an operator or for a newer
     worker."""
     dead: list[Row] = []
@@ -272,7 +276,7 @@ def letters(saved_state: SavedState, stores: Sequence[Store]) -> Steps[None]:
     saved_state.put(WAITING, ("consumer", "key", "state"), waiting)
 
 
-def events_out(saved_state: SavedState, broker: ExploredBroker, topics: Iterable[str]) -> None:
+def add_published_events(saved_state: SavedRunState, broker: FaultInjectingBroker, topics: Iterable[str]) -> None:
     """Adds the published events to ``saved_state``, with one table per event type and topic. Each event id has one row, with
     its key and fields."""
     rows: dict[str, list[dict[str, str]]] = {}
@@ -306,7 +310,7 @@ def _fields(body: bytes | None) -> Mapping[str, str]:
     return {str(name): json.dumps(part, sort_keys=True) for name, part in value.items()}
 
 
-def said_by(saved_state: SavedState, messages: Sequence[str], label: str) -> tuple[Set[str], Set[str]]:
+def strings_in_events(saved_state: SavedRunState, messages: Sequence[str], label: str) -> tuple[Set[str], Set[str]]:
     """Returns the string values in the published event that reports call ``label`` (such as ``order.paid #2``), and the string
     values in the other events of its type.
 
@@ -333,17 +337,17 @@ def keys_of_once(stores: Sequence[Store]) -> Steps[Set[str]]:
     return keys
 
 
-def outside_calls(saved_state: SavedState, calls: Iterable[OutsideCall], once: Set[str] = frozenset()) -> None:
+def outside_calls(saved_state: SavedRunState, calls: Iterable[RecordedExternalCall], once: Set[str] = frozenset()) -> None:
     """Adds the calls to other systems to ``saved_state``, with one table per port and method.
 
     Calls with the same idempotency key and arguments count once, others as their ``effect`` says. Calls that only read are left
     out. ``once`` has keys that are certainly idempotency keys.
     """
-    counted: dict[object, OutsideCall] = {}
+    counted: dict[object, RecordedExternalCall] = {}
     for number, call in enumerate(calls):
-        if call.reads or call.effect is Effect.NONE:
+        if call.reads or call.effect is RepeatedCallEffect.NONE:
             continue
-        honoured = call.effect is Effect.ONCE or (call.key is not None and (not call.doubtful or call.key in once))
+        honoured = call.effect is RepeatedCallEffect.ONCE or (call.key is not None and (not call.doubtful or call.key in once))
         counted[call.target or ((call.name, call.key, call.arguments) if honoured else number)] = call
     rows: dict[str, list[dict[str, str]]] = {}
     for call in counted.values():

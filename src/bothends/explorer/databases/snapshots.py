@@ -10,7 +10,7 @@ from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
 from bothends.stores.faults import StoreFault, fault_of
 
-__all__ = ["Snapshot", "TooManyRows", "check_size"]
+__all__ = ["UserDatabaseSnapshot", "TooManyRows", "check_size"]
 
 
 class TooManyRows(ConfigError):
@@ -18,7 +18,7 @@ class TooManyRows(ConfigError):
 
 
 @dataclass(slots=True)
-class Snapshot:
+class UserDatabaseSnapshot:
     """A copy of the user's database, held as the steps that recreate it in the scratch database."""
 
     steps: list[Callable[[Any], object]] = field(default_factory=list)

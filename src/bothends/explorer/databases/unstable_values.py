@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from datetime import date, timedelta
 from typing import NamedTuple, TypeVar
 
-__all__ = ["Column", "change", "date_in", "is_steady", "json_in"]
+__all__ = ["ColumnValuesAfterRun", "change", "date_in", "is_steady", "json_in"]
 
 T = TypeVar("T", date, int)
 _DATE = re.compile(r"(?:'|datetime\.date(?:time)?\()(\d{4})(?:-|, )(\d\d?)(?:-|, )(\d\d?)(?!\d)")
@@ -18,7 +18,7 @@ _CALENDAR = timedelta(days=3)
 """How far a weekend or the length of a month moves a date."""
 
 
-class Column(NamedTuple):
+class ColumnValuesAfterRun(NamedTuple):
     """The values of a column after one run, with the days on which that run began and ended."""
 
     values: Counter[str]
@@ -26,7 +26,7 @@ class Column(NamedTuple):
     ended: date
 
 
-def is_steady(first: Column, second: Column) -> bool:
+def is_steady(first: ColumnValuesAfterRun, second: ColumnValuesAfterRun) -> bool:
     """Returns whether a column's values in two undisturbed runs are roughly alike: dates lie equally far ahead, and JSON lists
     are equally long."""
     later = second.began - first.began
@@ -35,7 +35,7 @@ def is_steady(first: Column, second: Column) -> bool:
     )
 
 
-def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
+def change(undisturbed: ColumnValuesAfterRun, disturbed: ColumnValuesAfterRun) -> tuple[str, str] | None:
     """Compares a varying column roughly between two runs. Returns a date or list length of each run if they differ by more than
     the duration of the runs explains, else None."""
     horizon = max(undisturbed.ended, disturbed.ended) + _CALENDAR
@@ -45,7 +45,9 @@ def change(undisturbed: Column, disturbed: Column) -> tuple[str, str] | None:
     return next(((_items(a), _items(b)) for a, b in _pairs(_length, undisturbed, disturbed) if a != b), None)
 
 
-def _pairs(measure: Callable[[str], T | None], first: Column, second: Column) -> Iterator[tuple[T, T]]:
+def _pairs(
+    measure: Callable[[str], T | None], first: ColumnValuesAfterRun, second: ColumnValuesAfterRun
+) -> Iterator[tuple[T, T]]:
     """Applies ``measure`` to the values that only one of the two runs has, and pairs the results in sorted order. Yields
     nothing if their numbers differ."""
     a, b = (

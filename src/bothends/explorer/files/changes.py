@@ -12,15 +12,15 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from types import FrameType
 
-from bothends.explorer.databases.saved_states import MASKED, Difference, Row, SavedState
-from bothends.explorer.files.overlay import Overlay
-from bothends.explorer.world.boundaries import Crash, Fault, Kind
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.databases.saved_states import MASKED, Row, SavedRunState, TableDifference
+from bothends.explorer.files.overlay import FileSystemOverlay
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.report_values import shown
-from bothends.testing.guard import OutsideGuard, is_logging, is_users
-from bothends.testing.stand_ins import Effect, OutsideCall, Role
+from bothends.testing.guard import SideEffectGuard, is_logging, is_user_file
+from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
 
-__all__ = ["FILES", "KEEPS", "Changes", "only_files_are_doubled"]
+__all__ = ["FILES", "KEEPS", "FileChangeTracker", "only_files_are_doubled"]
 
 FILES = "changed files"
 """The name of the table that lists the changed files in a saved state."""
@@ -39,12 +39,17 @@ _TEXT_MAX = 10_000_000
 """Bytes of a file that are compared, besides its size."""
 
 
-class Changes:
+class FileChangeTracker:
     """Records the file changes of one run, and injects faults into them. ``ignore`` has paths, folders and patterns that are
     not compared; those that match are added to ``ignored``."""
 
     def __init__(
-        self, overlay: Overlay, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]
+        self,
+        overlay: FileSystemOverlay,
+        recording: RunRecording,
+        guard: SideEffectGuard,
+        ignore: Sequence[str],
+        ignored: set[str],
     ) -> None:
         self._overlay = overlay
         self.recording = recording
@@ -75,7 +80,7 @@ class Changes:
 
     def _is_for_a_library(self, path: str) -> bool:
         author = next((frame for frame in _callers() if not _is_standard(frame)), None)
-        if author is None or is_users(author.f_code.co_filename):
+        if author is None or is_user_file(author.f_code.co_filename):
             return False
         if path.startswith(_user_folders()) or _OWN_MODULE.search(author.f_globals.get("__name__", "")):
             return True
@@ -100,10 +105,10 @@ class Changes:
         recording = self.recording
         author = (recording.consumer, recording.message)
         is_lost = verb == "delete" and self._authors.get(named[0]) != author and not _TRANSIENT.search(named[0])
-        role = Role.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
-        call = OutsideCall(f"file.{verb}", None, arguments, False, effect=Effect.FILE, role=role)
+        role = AfterCommitCallKind.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
+        call = RecordedExternalCall(f"file.{verb}", None, arguments, False, effect=RepeatedCallEffect.FILE, role=role)
         description = ", ".join(f"{name}={shown(name, value)}" for name, value in arguments)
-        fault = recording.arrive(Kind.CALL, f"{call.name}({description})", users=True, durable=True, call=call)
+        fault = recording.arrive(BoundaryKind.CALL, f"{call.name}({description})", users=True, durable=True, call=call)
         if fault is Fault.FAILS:
             raise OSError(errno.ENOSPC, "the disk is full (made by the crash explorer)")
         self._authors |= dict.fromkeys(named, author)
@@ -139,7 +144,7 @@ class Changes:
 
     # The end of the run
 
-    def save(self, saved_state: SavedState) -> None:
+    def save(self, saved_state: SavedRunState) -> None:
         """Adds a table of the files that the checked code has changed to ``saved_state``, if there are any."""
         if rows := list(self._rows()):
             saved_state.put(FILES, _COLUMNS, rows)
@@ -166,7 +171,7 @@ class Changes:
         return [os.path.dirname(name) for name in self._guard.made if os.path.lexists(self._overlay.locate(name))]
 
 
-def only_files_are_doubled(differences: Sequence[Difference]) -> bool:
+def only_files_are_doubled(differences: Sequence[TableDifference]) -> bool:
     """Returns whether a run has duplicated a file or its appended lines, and all other differences are rows that name that
     file."""
     names = [os.path.basename(path) for difference in differences for path in _doubled_paths(difference)]
@@ -174,7 +179,7 @@ def only_files_are_doubled(differences: Sequence[Difference]) -> bool:
     return bool(names) and all(any(name in rows for name in names if name != MASKED) for rows in others)
 
 
-def _doubled_paths(difference: Difference) -> list[str]:
+def _doubled_paths(difference: TableDifference) -> list[str]:
     """Returns the paths of the files that a run has one too many of, or to which it has appended more."""
     if difference.table != FILES or difference.columns != _COLUMNS:
         return []
@@ -235,4 +240,4 @@ def _is_importing() -> bool:
 
 def _is_standard(frame: FrameType) -> bool:
     is_named_so = frame.f_globals.get("__name__", "").partition(".")[0] in sys.stdlib_module_names
-    return is_named_so and not is_users(frame.f_code.co_filename)
+    return is_named_so and not is_user_file(frame.f_code.co_filename)

@@ -19,51 +19,51 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import FunctionType
 from typing import Any
 
-from bothends.explorer.files.changes import Changes
+from bothends.explorer.files.changes import FileChangeTracker
 from bothends.explorer.files.open_files import diverted
-from bothends.explorer.files.operations import Operations, Plain
-from bothends.explorer.files.overlay import Overlay
-from bothends.explorer.world.recorder import Recording
-from bothends.testing.guard import OutsideGuard
+from bothends.explorer.files.operations import OverlayFileOperations, Plain
+from bothends.explorer.files.overlay import FileSystemOverlay
+from bothends.explorer.world.recorder import RunRecording
+from bothends.testing.guard import SideEffectGuard
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["Files"]
+__all__ = ["SimulatedFileSystem"]
 
 _READING: dict[Plain, str] = {
-    Operations.inspect: "stat lstat access statvfs getxattr listxattr",
-    Operations.readlink: "readlink",
-    Operations.listdir: "listdir",
-    Operations.scandir: "scandir",
+    OverlayFileOperations.inspect: "stat lstat access statvfs getxattr listxattr",
+    OverlayFileOperations.readlink: "readlink",
+    OverlayFileOperations.listdir: "listdir",
+    OverlayFileOperations.scandir: "scandir",
 }
 _CHANGING: dict[Plain, str] = {
-    Operations.open: "open",
-    Operations.truncate: "truncate",
-    Operations.mark: "chmod chown lchown utime setxattr removexattr",
-    Operations.remove: "remove unlink",
-    Operations.rename: "rename replace",
-    Operations.link: "link",
-    Operations.symlink: "symlink",
-    Operations.mkdir: "mkdir",
-    Operations.rmdir: "rmdir",
+    OverlayFileOperations.open: "open",
+    OverlayFileOperations.truncate: "truncate",
+    OverlayFileOperations.mark: "chmod chown lchown utime setxattr removexattr",
+    OverlayFileOperations.remove: "remove unlink",
+    OverlayFileOperations.rename: "rename replace",
+    OverlayFileOperations.link: "link",
+    OverlayFileOperations.symlink: "symlink",
+    OverlayFileOperations.mkdir: "mkdir",
+    OverlayFileOperations.rmdir: "rmdir",
 }
 """The functions of ``os`` that each operation carries out."""
 _BUILT_IN = ("posix", "_io")
 """The modules that are never patched. Python imports through them, and so always from the real files."""
 
 
-class _Present:
+class _CurrentFileOperations:
     """Holds the file operations of the current run. The patched functions look them up here, because a module that is imported
     during a check keeps those functions for good."""
 
-    operations: Operations | None = None
+    operations: OverlayFileOperations | None = None
 
 
-class _Thread(threading.local):
+class _FileOperationThreadState(threading.local):
     is_operating = False
     """Whether this thread is inside an overlay operation, which needs the original file functions."""
 
 
-class _Pauses:
+class _GcPauseCounter:
     """Counts the nested pauses of the garbage collector, which all threads share."""
 
     lock = threading.RLock()
@@ -71,12 +71,12 @@ class _Pauses:
     was_enabled = False
 
 
-_PAUSES = _Pauses()
-_CURRENT = _Present()
-_THREAD = _Thread()
+_PAUSES = _GcPauseCounter()
+_CURRENT = _CurrentFileOperations()
+_THREAD = _FileOperationThreadState()
 
 
-def _operations(*, reads: bool) -> Operations | None:
+def _operations(*, reads: bool) -> OverlayFileOperations | None:
     """Returns the overlay operations that a file function must use now, or None if the original function will do."""
     operations = _CURRENT.operations
     if operations is None or _THREAD.is_operating or (reads and operations.overlay.is_empty):
@@ -102,7 +102,7 @@ def _pausing_collector() -> Iterator[None]:
                 gc.enable()
 
 
-class _Replacement:
+class _PatchedFileFunction:
     """Replaces one of Python's file functions, and sends its calls to the overlay during a run. Like a built-in function it is
     not bound as a method, and it is found in sets such as ``os.supports_dir_fd``."""
 
@@ -130,7 +130,7 @@ class _Replacement:
 
 
 def _open_file(
-    operations: Operations,
+    operations: OverlayFileOperations,
     plain: Plain,
     file: Any,
     mode: str = "r",
@@ -161,17 +161,17 @@ def _open_file(
     return opened
 
 
-def _replacements() -> Iterator[_Replacement]:
-    yield _Replacement(builtins.open, _open_file)
-    yield _Replacement(shutil.rmtree, Operations.rmtree)
+def _replacements() -> Iterator[_PatchedFileFunction]:
+    yield _PatchedFileFunction(builtins.open, _open_file)
+    yield _PatchedFileFunction(shutil.rmtree, OverlayFileOperations.rmtree)
     with suppress(ImportError):  # Windows has none
         import fcntl
 
-        yield _Replacement(fcntl.flock, Operations.flock)
+        yield _PatchedFileFunction(fcntl.flock, OverlayFileOperations.flock)
     for table in (_READING, _CHANGING):
         for operation, names in table.items():
             for original in filter(None, (getattr(os, name, None) for name in names.split())):
-                yield _Replacement(original, operation, reads=table is _READING)
+                yield _PatchedFileFunction(original, operation, reads=table is _READING)
 
 
 _REPLACEMENTS = {id(replacement.plain): replacement for replacement in _replacements()}
@@ -197,14 +197,14 @@ def _replace_in_classes(put: Put, undo: ExitStack) -> None:
                 value.__defaults__ = tuple(_REPLACEMENTS.get(id(default), default) for default in value.__defaults__)
 
 
-class Files:
+class SimulatedFileSystem:
     """Installs the file overlay for a whole check, and resets it between runs."""
 
     def __init__(self) -> None:
-        self._overlay = Overlay()
+        self._overlay = FileSystemOverlay()
         self._folders: dict[str, None] = {}
         """Folders that are there when a run begins, since the code that made them will not do so again."""
-        self._guard: OutsideGuard | None = None
+        self._guard: SideEffectGuard | None = None
         """Set once a run has changed files."""
         self._home = ""
         """The working directory with which the run has begun."""
@@ -224,7 +224,9 @@ class Files:
                 self._overlay.clear()
                 self._finalize_objects(generation=2)
 
-    def start(self, recording: Recording, guard: OutsideGuard, ignore: Sequence[str], ignored: set[str]) -> Changes:
+    def start(
+        self, recording: RunRecording, guard: SideEffectGuard, ignore: Sequence[str], ignored: set[str]
+    ) -> FileChangeTracker:
         """Starts a run with an empty overlay over the user's files, and returns the tracker of its changes."""
         self.stop()
         self._overlay.clear()
@@ -233,8 +235,8 @@ class Files:
         guard.made.clear()
         for folder in self._folders:
             self._overlay.make_folder(folder)
-        changes = Changes(self._overlay, recording, guard, ignore, ignored)
-        _CURRENT.operations = Operations(self._overlay, changes, guard, self._folders)
+        changes = FileChangeTracker(self._overlay, recording, guard, ignore, ignored)
+        _CURRENT.operations = OverlayFileOperations(self._overlay, changes, guard, self._folders)
         self._between_runs.close()
         return changes
 
@@ -265,8 +267,10 @@ class Files:
         """Garbage-collects what a dead process has left open, such as a ``shelve``, and discards what those objects write as
         they close."""
         if (guard := self._guard) is not None:
-            overlay = Overlay()
-            _CURRENT.operations = Operations(overlay, Changes(overlay, Recording({}), guard, (), set()), guard, {})
+            overlay = FileSystemOverlay()
+            _CURRENT.operations = OverlayFileOperations(
+                overlay, FileChangeTracker(overlay, RunRecording({}), guard, (), set()), guard, {}
+            )
             try:
                 gc.collect(generation)
             finally:

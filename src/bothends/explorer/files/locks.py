@@ -7,18 +7,18 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import IO, Any
 
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.recorder import RunRecording
 
 with suppress(ImportError):  # Windows has none
     import fcntl
 
-__all__ = ["Locks"]
+__all__ = ["SimulatedFileLocks"]
 
 
-class Locks:
+class SimulatedFileLocks:
     """Tracks the ``flock`` locks that the checked code takes in one run."""
 
-    def __init__(self, recording: Recording) -> None:
+    def __init__(self, recording: RunRecording) -> None:
         self._recording = recording
         self._taken: dict[int, os.stat_result] = {}
         """The locked files by descriptor. The code may have closed a descriptor since."""

@@ -12,27 +12,29 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import IO, Any, TypeAlias
 
-from bothends.explorer.files.changes import Changes
-from bothends.explorer.files.locks import Locks
-from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, Overlay, TooLarge
-from bothends.testing.guard import WRITING, Action, OutsideGuard, is_logging
+from bothends.explorer.files.changes import FileChangeTracker
+from bothends.explorer.files.locks import SimulatedFileLocks
+from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, FileSystemOverlay, OverlayTooLarge
+from bothends.testing.guard import WRITING, SideEffectGuard, SideEffectKind, is_logging
 from bothends.testing.opened import path_of
 
-__all__ = ["Operations", "Plain"]
+__all__ = ["OverlayFileOperations", "Plain"]
 
 Plain: TypeAlias = Callable[..., Any]
 Named: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 _FOLDERS_MAX = 100
 
 
-class Operations:
+class OverlayFileOperations:
     """Implements the functions of ``os`` on top of the overlay. Folders that the code creates once, and will not create again
     in a later run, are added to ``folders``."""
 
-    def __init__(self, overlay: Overlay, changes: Changes, guard: OutsideGuard, folders: dict[str, None]) -> None:
+    def __init__(
+        self, overlay: FileSystemOverlay, changes: FileChangeTracker, guard: SideEffectGuard, folders: dict[str, None]
+    ) -> None:
         self.overlay = overlay
         self.guard = guard
-        self.locks = Locks(changes.recording)
+        self.locks = SimulatedFileLocks(changes.recording)
         self._changes = changes
         self._folders = folders
 
@@ -50,9 +52,9 @@ class Operations:
     def _cover(self, path: str) -> str:
         try:
             return path if self._is_real(path) else self.overlay.cover(path)
-        except TooLarge:
+        except OverlayTooLarge:
             self.guard.refuse(
-                Action.WRITE,
+                SideEffectKind.WRITE,
                 f"a change of {path}",
                 f"a run copies at most {ENTRIES_MAX:,} files and {BYTES_MAX // 10**6} MB; give the code small sample files",
             )
@@ -84,7 +86,7 @@ class Operations:
         if not self.overlay.has_changed(folder) and self._resolves_without_overlay(target, folder):
             return plain(path)
         with _naming(target):
-            return _Entries([_Entry(target, folder, name) for name in self.overlay.names_in(folder)])
+            return _OverlayScandirIterator([_OverlayDirEntry(target, folder, name) for name in self.overlay.names_in(folder)])
 
     def _resolves_without_overlay(self, given: Named | int, resolved: str) -> bool:
         """Returns whether the path that the code has ``given`` leads to ``resolved`` in the real file system too, without a
@@ -214,7 +216,7 @@ def _is_no_file(path: str) -> bool:
     return os.path.exists(path) and not os.path.isfile(path)
 
 
-class _Entry:
+class _OverlayDirEntry:
     """Replaces ``os.DirEntry`` for a folder with changes. The checked code calls its methods, so their ``os`` calls read from
     the overlay."""
 
@@ -245,19 +247,19 @@ class _Entry:
         return False
 
 
-class _Entries:
+class _OverlayScandirIterator:
     """Replaces the iterator that ``os.scandir`` returns, for a folder with changes."""
 
-    def __init__(self, entries: list[_Entry]) -> None:
+    def __init__(self, entries: list[_OverlayDirEntry]) -> None:
         self._entries = iter(entries)
 
-    def __iter__(self) -> _Entries:
+    def __iter__(self) -> _OverlayScandirIterator:
         return self
 
-    def __next__(self) -> _Entry:
+    def __next__(self) -> _OverlayDirEntry:
         return next(self._entries)
 
-    def __enter__(self) -> _Entries:
+    def __enter__(self) -> _OverlayScandirIterator:
         return self
 
     def __exit__(self, *_: object) -> None:

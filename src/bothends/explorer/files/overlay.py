@@ -16,7 +16,7 @@ from collections.abc import Iterator
 
 from bothends.explorer.files.scratch_folders import scratch_folder
 
-__all__ = ["BYTES_MAX", "ENTRIES_MAX", "SPECIAL", "Overlay", "TooLarge"]
+__all__ = ["BYTES_MAX", "ENTRIES_MAX", "SPECIAL", "FileSystemOverlay", "OverlayTooLarge"]
 
 BYTES_MAX = 200_000_000
 ENTRIES_MAX = 10_000
@@ -26,11 +26,11 @@ SPECIAL = ("/dev/", "/proc/")
 _LINKS_MAX = 40
 
 
-class TooLarge(Exception):
+class OverlayTooLarge(Exception):
     """Raised if a run would have to copy more than the limits allow."""
 
 
-class Overlay:
+class FileSystemOverlay:
     """A copy-on-write layer over the real file system, kept in a scratch folder. Its methods take paths that ``resolve`` has
     returned."""
 
@@ -145,7 +145,7 @@ class Overlay:
         self._entries += 1
         self._bytes += status.st_size
         if self._entries > ENTRIES_MAX or self._bytes > BYTES_MAX:
-            raise TooLarge
+            raise OverlayTooLarge
         if stat.S_ISDIR(status.st_mode):
             os.makedirs(copy, exist_ok=True)
             for name in os.listdir(path):

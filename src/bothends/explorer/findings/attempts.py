@@ -12,22 +12,22 @@ from typing import NamedTuple
 
 from bothends.explorer.files.changes import FILES
 from bothends.explorer.findings.calls import is_effect
-from bothends.explorer.world.boundaries import Boundary, Fault, Kind, Plan
-from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, Recording
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, RunRecording
 from bothends.explorer.world.statements import tables_in
-from bothends.testing.stand_ins import Effect
+from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["Attempts", "Commit", "attempts_at", "commits_in", "subject_named", "subjects_of"]
+__all__ = ["RecordedMessageAttempts", "RecordedCommit", "attempts_at", "commits_in", "subject_named", "subjects_of"]
 
-_GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
+_GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _KEYWORDS = {"set", "of", "nowait", "skip"}
 """SQL keywords that follow UPDATE in an upsert or a locking clause, and are not table names."""
 
 
-class Commit(NamedTuple):
+class RecordedCommit(NamedTuple):
     """The recorded ``step`` at which database writes or an outside call took effect, and the tables or calls affected."""
 
-    step: Boundary
+    step: FaultBoundary
     subjects: frozenset[str]
 
 
@@ -36,27 +36,27 @@ def subject_named(name: str) -> str:
     return name if name.startswith("call ") else name.rpartition(".")[2].lower()
 
 
-def subjects_of(steps: Iterable[Boundary]) -> frozenset[str]:
+def subjects_of(steps: Iterable[FaultBoundary]) -> frozenset[str]:
     """Returns the tables and calls that the user's code touches in these steps."""
     subjects: set[str] = set()
     for b in steps:
         if b.call is not None:
-            subjects.add(FILES if b.call.effect is Effect.FILE else f"call {b.call.name}")
-        elif b.users and b.kind is Kind.SQL:
+            subjects.add(FILES if b.call.effect is RepeatedCallEffect.FILE else f"call {b.call.name}")
+        elif b.users and b.kind is BoundaryKind.SQL:
             subjects.update(map(subject_named, tables_in(b.text) - _KEYWORDS))
     return frozenset(subjects)
 
 
-def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
-    pending: dict[int, list[Boundary]] = {}
+def commits_in(steps: Iterable[FaultBoundary], plan: Plan) -> Iterator[RecordedCommit]:
+    pending: dict[int, list[FaultBoundary]] = {}
     for b in steps:
         fault = plan.get(b.number)
         has_happened = fault is None or not (fault.is_failure or fault is Fault.CRASH_BEFORE)
-        if b.kind in (Kind.COMMIT, Kind.ROLLBACK):
-            if (written := pending.pop(b.connection, None)) and has_happened and b.kind is Kind.COMMIT:
-                yield Commit(b, subjects_of(written))
-        elif has_happened and b.users and b.durable and b.kind is not Kind.ACK:
-            yield Commit(b, subjects_of([b]))
+        if b.kind in (BoundaryKind.COMMIT, BoundaryKind.ROLLBACK):
+            if (written := pending.pop(b.connection, None)) and has_happened and b.kind is BoundaryKind.COMMIT:
+                yield RecordedCommit(b, subjects_of(written))
+        elif has_happened and b.users and b.durable and b.kind is not BoundaryKind.ACK:
+            yield RecordedCommit(b, subjects_of([b]))
         elif has_happened and is_effect(b):
             pending.setdefault(b.connection, []).append(b)
         if fault is not None and fault.is_crash:
@@ -64,15 +64,15 @@ def commits_in(steps: Iterable[Boundary], plan: Plan) -> Iterator[Commit]:
 
 
 @dataclass(frozen=True, slots=True)
-class Attempts:
+class RecordedMessageAttempts:
     """The recorded steps for one message: ``usual`` in the undisturbed run, and ``made`` in each attempt of the run with the
     faults of ``plan``."""
 
-    usual: Sequence[Boundary]
-    made: Sequence[Sequence[Boundary]]
+    usual: Sequence[FaultBoundary]
+    made: Sequence[Sequence[FaultBoundary]]
     plan: Plan
 
-    def left_out(self) -> list[Boundary]:
+    def left_out(self) -> list[FaultBoundary]:
         """Returns the writes and outside calls of the undisturbed run that the last attempt at the message did not make."""
         left = Counter(map(_outline, filter(is_effect, self.made[-1])))
         skipped = []
@@ -82,7 +82,7 @@ class Attempts:
                 skipped.append(b)
         return skipped
 
-    def find_mark(self, skipped: Boundary) -> Commit | None:
+    def find_mark(self, skipped: FaultBoundary) -> RecordedCommit | None:
         """Finds the commit of an earlier attempt that made the last attempt skip the step ``skipped``: one to a table that the
         last attempt touches just before.
 
@@ -93,7 +93,7 @@ class Attempts:
         for b in reversed(self.usual):
             if b.number >= skipped.number or _outline(b) not in taken:
                 continue
-            if b.call is not None and (b.call.reads or b.call.effect is Effect.NONE):
+            if b.call is not None and (b.call.reads or b.call.effect is RepeatedCallEffect.NONE):
                 return None
             if mark := next((commit for commit in earlier if commit.subjects & subjects_of([b])), None):
                 return mark
@@ -117,17 +117,19 @@ class Attempts:
         return sum(map(bool, effects)) > 1
 
 
-def attempts_at(undisturbed: Recording, recording: Recording, consumer: str, struck: str) -> Attempts | None:
+def attempts_at(
+    undisturbed: RunRecording, recording: RunRecording, consumer: str, struck: str
+) -> RecordedMessageAttempts | None:
     """Splits a consumer's steps in ``recording`` into attempts. Returns the attempts at the message ``struck`` if there are
     several, else those at another message that has several, else None."""
-    made: dict[str, list[list[Boundary]]] = {}
+    made: dict[str, list[list[FaultBoundary]]] = {}
     running: set[str] = set()
     for item in recording.in_order():
-        if not isinstance(item, Boundary):
+        if not isinstance(item, FaultBoundary):
             if item.kind in ENDS_AN_ATTEMPT:
                 running.clear()
         elif item.consumer == consumer and item.message:
-            is_work = item.users and item.kind in (Kind.SQL, Kind.CALL)
+            is_work = item.users and item.kind in (BoundaryKind.SQL, BoundaryKind.CALL)
             if item.kind in _GETS or (is_work and item.message not in running):
                 made.setdefault(item.message, []).append([])
                 running.add(item.message)
@@ -137,9 +139,9 @@ def attempts_at(undisturbed: Recording, recording: Recording, consumer: str, str
     if message is None:
         return None
     usual = [b for b in undisturbed.boundaries if (b.consumer, b.message) == (consumer, message)]
-    return Attempts(usual, made[message], recording.plan)
+    return RecordedMessageAttempts(usual, made[message], recording.plan)
 
 
-def _outline(b: Boundary) -> tuple[bool, frozenset[str]]:
+def _outline(b: FaultBoundary) -> tuple[bool, frozenset[str]]:
     """Returns a step without its values: whether it changes something, and which tables or calls it touches."""
     return is_effect(b), subjects_of([b])

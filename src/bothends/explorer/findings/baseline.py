@@ -12,23 +12,23 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bothends.errors import ConfigError
-from bothends.explorer.findings.baseline_file import REASON_MIN, Entry, is_reason, read_baseline, update_baseline
-from bothends.explorer.findings.harms import By, Harm, How
+from bothends.explorer.findings.baseline_file import REASON_MIN, BaselineFileEntry, is_reason, read_baseline, update_baseline
+from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
 from bothends.explorer.findings.reports import Report
 from bothends.explorer.functions.callables import class_of
-from bothends.explorer.functions.expressions import Expression
-from bothends.explorer.functions.samples import Arguments, Request
-from bothends.explorer.loops.code import OwnCode
+from bothends.explorer.functions.expressions import CallArgumentExpression
+from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest
+from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.simulations import Simulation
 
-__all__ = ["Baseline", "BaselineOptions", "Wish"]
+__all__ = ["AcceptedHarmsBaseline", "BaselineOptions", "BaselineAcceptRequest"]
 
 _ALL = "all"
 _DEPTH_MAX = 8
 _ID = re.compile(r"/(?!v\d+(?:/|$))[^/]*\d[^/]*")
 
 
-class Wish(NamedTuple):
+class BaselineAcceptRequest(NamedTuple):
     """One ``--accept`` option: a request to add the harms whose text begins with ``start`` (or all harms) to the baseline, with
     a ``reason``."""
 
@@ -36,7 +36,7 @@ class Wish(NamedTuple):
     reason: str
 
     @classmethod
-    def parse(cls, text: str) -> Wish:
+    def parse(cls, text: str) -> BaselineAcceptRequest:
         """Reads the text of ``--accept``. Raises ConfigError."""
         start, _, reason = (" ".join(part.split()) for part in text.partition(": "))
         if not start or not is_reason(reason):
@@ -52,15 +52,15 @@ class Wish(NamedTuple):
 
 
 @dataclass(slots=True)
-class Baseline:
+class AcceptedHarmsBaseline:
     """Tracks which harms of one exploration the baseline file (``entries``) or ``--accept`` (``wishes``) accepts.
 
     ``codes`` maps each consumer and function of the exploration to its name in the file. ``found_by`` is the name of the
     exploration itself.
     """
 
-    entries: Sequence[Entry] = ()
-    wishes: Sequence[Wish] = ()
+    entries: Sequence[BaselineFileEntry] = ()
+    wishes: Sequence[BaselineAcceptRequest] = ()
     found_by: str = ""
     codes: Mapping[str, str] = field(default_factory=dict)
     _listed: set[tuple[str, str]] = field(init=False)
@@ -70,11 +70,11 @@ class Baseline:
     def __post_init__(self) -> None:
         self._listed = {(entry.code, harm) for entry in self.entries for harm in entry.harms}
 
-    def accept(self, consumer: str, harm: Harm) -> bool:
+    def accept(self, consumer: str, harm: ObservedHarm) -> bool:
         """Notes that a run has had the harm, and returns whether it is accepted. A broken invariant never is, since it would
         hide its own further assertions."""
         key = self.codes.get(consumer, consumer), str(harm)
-        if harm.how is How.BROKEN or not (key in self._listed or self._requested_reason(str(harm))):
+        if harm.how is HarmKind.BROKEN or not (key in self._listed or self._requested_reason(str(harm))):
             return False
         self._met.add(key)
         return True
@@ -84,28 +84,28 @@ class Baseline:
         fitting = [wish for wish in self.wishes if wish.fits(harm)]
         return max(fitting, key=lambda wish: (wish.start != _ALL, len(wish.start))).reason if fitting else None
 
-    def accepted(self) -> list[Entry]:
+    def accepted(self) -> list[BaselineFileEntry]:
         """Returns the entries of the baseline file, reduced to the harms that occurred in the runs."""
         kept = (replace(entry, harms=tuple(h for h in entry.harms if (entry.code, h) in self._met)) for entry in self.entries)
         return [entry for entry in kept if entry.harms]
 
-    def added(self) -> list[Entry]:
+    def added(self) -> list[BaselineFileEntry]:
         """Returns the new baseline entries that ``--accept`` asks for: one for each checked function or consumer and reason."""
         groups: dict[tuple[str, str], list[str]] = {}
         for code, harm in sorted(self._met - self._listed):
             groups.setdefault((code, self._requested_reason(harm) or ""), []).append(harm)
-        return [Entry(code, tuple(harms), reason, self.found_by) for (code, reason), harms in groups.items()]
+        return [BaselineFileEntry(code, tuple(harms), reason, self.found_by) for (code, reason), harms in groups.items()]
 
     def idle_wishes(self) -> list[str]:
         """Returns the ``--accept`` prefixes that matched no harm in any run."""
         return [wish.start for wish in self.wishes if not any(wish.fits(harm) for _, harm in self._met)]
 
-    def stale(self, depth: int) -> list[Entry]:
+    def stale(self, depth: int) -> list[BaselineFileEntry]:
         """Returns the baseline entries that belong to this exploration, reduced to the harms that occurred in no run. Only
         valid if the exploration was complete."""
 
         def is_stale(code: str, harm: str) -> bool:
-            return (code, harm) not in self._met and (depth == 2 or f" by {By.PAIR}" not in harm)
+            return (code, harm) not in self._met and (depth == 2 or f" by {HarmTrigger.PAIR}" not in harm)
 
         relevant = [
             entry for entry in self.entries if entry.code in self.codes.values() and entry.found_by in ("", self.found_by)
@@ -119,24 +119,24 @@ class BaselineOptions:
     """The arguments of ``explore`` about the baseline. The file is read before the exploration, and written after it."""
 
     path: Path | None
-    entries: Sequence[Entry]
-    wishes: Sequence[Wish]
+    entries: Sequence[BaselineFileEntry]
+    wishes: Sequence[BaselineAcceptRequest]
     prune: bool
 
     @classmethod
     def read(cls, path: str | os.PathLike[str] | None, accept: Sequence[str], prune: bool) -> BaselineOptions:
         """Parses the ``accept`` texts, and reads the baseline file at ``path``. Raises ConfigError."""
-        wishes = [Wish.parse(text) for text in ([accept] if isinstance(accept, str) else accept)]
+        wishes = [BaselineAcceptRequest.parse(text) for text in ([accept] if isinstance(accept, str) else accept)]
         if path is None:
             if wishes or prune:
                 raise ConfigError("--accept and --prune need a baseline; name its file with --baseline (in Python: baseline=)")
             return cls(None, (), (), False)
         return cls(Path(path).absolute(), read_baseline(Path(path), may_be_missing=bool(wishes)), wishes, prune)
 
-    def baseline(self, simulation: Simulation, name: str | None) -> Baseline:
+    def baseline(self, simulation: Simulation, name: str | None) -> AcceptedHarmsBaseline:
         """Builds the baseline for one simulation. ``name`` is the name of the case or the test."""
         if self.path is None:
-            return Baseline()
+            return AcceptedHarmsBaseline()
         user_code = simulation.own
         codes = {consumer.name: consumer.name for service in simulation.services for consumer in service.consumers.values()}
         codes[""] = simulation.services[0].name if user_code is None else _name_of(user_code)
@@ -147,7 +147,7 @@ class BaselineOptions:
             getattr(simulation.then, "__name__", None),
             len(simulation.stand_ins),
         )
-        return Baseline(self.entries, self.wishes, name or _fingerprint(samples), codes)
+        return AcceptedHarmsBaseline(self.entries, self.wishes, name or _fingerprint(samples), codes)
 
     def write(self, report: Report) -> Report:
         """Updates the baseline file: adds the harms that ``--accept`` matched, and removes stale ones with ``--prune``. Returns
@@ -164,7 +164,7 @@ class BaselineOptions:
         return replace(report, notes=(*report.notes, *pruned), stale=() if removed else report.stale)
 
 
-def _name_of(user_code: OwnCode) -> str:
+def _name_of(user_code: StandaloneUserCode) -> str:
     """Returns the name of the checked code in the baseline file, usually ``module:function``. Where that would be the same for
     different code, as for an application, the name is made of the requests without their ids."""
     written = user_code.written
@@ -183,7 +183,7 @@ def _name_of(user_code: OwnCode) -> str:
     requests = {
         f"{sample.verb} {_ID.sub('/*', sample.path.partition('?')[0])}"
         for sample in user_code.messages
-        if isinstance(sample, Request)
+        if isinstance(sample, SampleHttpRequest)
     }
     if requests and (name is None or "<" in name):
         return ", ".join(sorted(requests))
@@ -199,9 +199,9 @@ def _fingerprint(samples: object) -> str:
 def _literal(value: object, depth: int = _DEPTH_MAX) -> object:
     """Reduces a sample value to literals that are the same in every process. Other objects become their class name, since their
     text may contain an address, or query a database."""
-    if isinstance(value, Expression):
+    if isinstance(value, CallArgumentExpression):
         return value.text
-    if isinstance(value, Arguments | Request):
+    if isinstance(value, SampleCallArguments | SampleHttpRequest):
         value = [getattr(value, member.name) for member in fields(value)]
     if isinstance(value, dict):
         value = list(value.items())

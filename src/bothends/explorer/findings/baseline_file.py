@@ -18,7 +18,7 @@ from typing import NoReturn
 from bothends.errors import ConfigError
 from bothends.explorer.findings.harms import INVARIANT, is_harm
 
-__all__ = ["REASON_MIN", "Entry", "is_reason", "read_baseline", "update_baseline"]
+__all__ = ["REASON_MIN", "BaselineFileEntry", "is_reason", "read_baseline", "update_baseline"]
 
 REASON_MIN = 10
 """Fewest characters of a reason. "TODO" and "intended" tell a reviewer nothing."""
@@ -31,7 +31,7 @@ _PLACE = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)$")
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class BaselineFileEntry:
     """One entry of the baseline file: the ``harms`` that are accepted in some ``code`` (``module:function``, or a consumer),
     and the ``reason``.
 
@@ -50,21 +50,21 @@ def is_reason(text: str) -> bool:
     return len(text.encode(errors="replace")) >= REASON_MIN and any(character.isalpha() for character in text)
 
 
-def read_baseline(path: Path, *, may_be_missing: bool = False) -> list[Entry]:
+def read_baseline(path: Path, *, may_be_missing: bool = False) -> list[BaselineFileEntry]:
     """Returns the entries of the baseline file at ``path``. Raises ConfigError with the faulty line and how to fix it."""
     if may_be_missing and not path.exists() and path.parent.is_dir():
         return []
-    return [entry for entry, _ in _Document(path, _text_of(path)).entries]
+    return [entry for entry, _ in _ParsedBaselineFile(path, _text_of(path)).entries]
 
 
-def update_baseline(path: Path, added: Sequence[Entry], removed: Sequence[Entry]) -> None:
+def update_baseline(path: Path, added: Sequence[BaselineFileEntry], removed: Sequence[BaselineFileEntry]) -> None:
     """Adds the entries ``added`` to the baseline file and removes the harms of ``removed``, atomically. Several processes may
     do so at once. Raises ConfigError."""
     path = path.resolve()
     try:
         with _locked(path.parent):
             text = _text_of(path) if path.exists() else ""
-            document = _Document(path, text if text.strip() else _HEADING)
+            document = _ParsedBaselineFile(path, text if text.strip() else _HEADING)
             for entry in removed:
                 document = document.without(entry)
             for entry in added:
@@ -77,7 +77,7 @@ def update_baseline(path: Path, added: Sequence[Entry], removed: Sequence[Entry]
         ) from error
 
 
-class _Document:
+class _ParsedBaselineFile:
     """A parsed baseline file that can be edited without losing comments: its lines, and its entries with the line range of
     each."""
 
@@ -108,7 +108,7 @@ class _Document:
             self._refuse(line, f"{key!r} is unknown here", "begin each entry with a line [[accepted]]")
         return content.get("accepted", [])
 
-    def _entry(self, table: Mapping[str, object], span: range) -> Entry:
+    def _entry(self, table: Mapping[str, object], span: range) -> BaselineFileEntry:
         for key in sorted(table.keys() - set(_KEYS)):
             line = self._line_with(rf"\W*{re.escape(key)}\b", span)
             self._refuse(line, f"an entry has no key {key!r}", f"use one of {', '.join(_KEYS)}")
@@ -122,7 +122,7 @@ class _Document:
         if not isinstance(harms, list) or not harms:
             line = self._line_with(r"\s*harms\b", span)
             self._refuse(line, "this entry has no list of harms", 'write harms = ["..."], or delete the entry')
-        return Entry(code, tuple(self._harm(item, span) for item in harms), reason, found_by)
+        return BaselineFileEntry(code, tuple(self._harm(item, span) for item in harms), reason, found_by)
 
     def _string(self, table: Mapping[str, object], key: str, span: range) -> str:
         if not isinstance(value := table.get(key, ""), str):
@@ -146,7 +146,7 @@ class _Document:
 
     # Changes
 
-    def with_entry(self, entry: Entry) -> _Document:
+    def with_entry(self, entry: BaselineFileEntry) -> _ParsedBaselineFile:
         """Returns the document with ``entry`` added. Entries are ordered by ``code``, so that git branches seldom add at the
         same place."""
         known = {harm for existing, _ in self.entries if existing.code == entry.code for harm in existing.harms}
@@ -160,7 +160,7 @@ class _Document:
         at = self._top_of(later.start)
         return self._of([*self.lines[:at], *block, *self.lines[at:]])
 
-    def without(self, stale: Entry) -> _Document:
+    def without(self, stale: BaselineFileEntry) -> _ParsedBaselineFile:
         """Returns the document without the harms of ``stale``. An entry that loses its last harm is removed, with the comment
         above it."""
         for entry, span in self.entries:
@@ -191,8 +191,8 @@ class _Document:
             top -= 1
         return top or start
 
-    def _of(self, lines: Sequence[str]) -> _Document:
-        return _Document(self.path, self.newline.join(lines).rstrip() + self.newline)
+    def _of(self, lines: Sequence[str]) -> _ParsedBaselineFile:
+        return _ParsedBaselineFile(self.path, self.newline.join(lines).rstrip() + self.newline)
 
 
 def _quoted(text: str) -> str:

@@ -5,30 +5,30 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from bothends.explorer.world.boundaries import Boundary, Kind
+from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary
 from bothends.explorer.world.meetings import AFTERWARDS
-from bothends.explorer.world.recorder import Recording
-from bothends.explorer.world.statements import said, tables_in, writes
-from bothends.testing.stand_ins import OutsideCall, Role
+from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.statements import describe_statement, tables_in, writes
+from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall
 
 __all__ = ["between_commits", "effect_of", "is_effect", "same_keys", "too_early"]
 
 
-def is_effect(b: Boundary) -> bool:
+def is_effect(b: FaultBoundary) -> bool:
     """Returns whether the recorded step ``b`` is a database write by the user's code, or an outside call that changes
     something."""
-    return b.users and (b.durable if b.kind is Kind.CALL else b.kind is Kind.SQL and writes(b.text))
+    return b.users and (b.durable if b.kind is BoundaryKind.CALL else b.kind is BoundaryKind.SQL and writes(b.text))
 
 
-def effect_of(b: Boundary) -> str:
+def effect_of(b: FaultBoundary) -> str:
     """Returns a recorded step without its values: the text of its statement, or the name of its outside call."""
     return b.text if b.call is None else b.call.name
 
 
-def same_keys(recording: Recording) -> Iterator[tuple[Boundary, Boundary]]:
+def same_keys(recording: RunRecording) -> Iterator[tuple[FaultBoundary, FaultBoundary]]:
     """Yields pairs of outside calls that wrongly share an idempotency key: their arguments differ, or one message makes both
     from the same line."""
-    first: dict[tuple[str, str], Boundary] = {}
+    first: dict[tuple[str, str], FaultBoundary] = {}
     for b in recording.boundaries:
         call = b.call
         if call is None or call.key is None or call.doubtful or call.reads or call.target:
@@ -38,7 +38,7 @@ def same_keys(recording: Recording) -> Iterator[tuple[Boundary, Boundary]]:
             yield other, b
 
 
-def too_early(recording: Recording) -> Iterator[Boundary]:
+def too_early(recording: RunRecording) -> Iterator[FaultBoundary]:
     """Yields the outside calls that queue a task, or delete something, before the database write that belongs to them is
     committed.
 
@@ -49,13 +49,13 @@ def too_early(recording: Recording) -> Iterator[Boundary]:
     return (b for b, is_early in _judge_calls(recording) if is_early)
 
 
-def between_commits(recording: Recording) -> Iterator[Boundary]:
+def between_commits(recording: RunRecording) -> Iterator[FaultBoundary]:
     """Yields the outside calls that queue a task or delete something and may come too early: there are writes before and after
     them, and it is unknown which belong to them."""
     return (b for b, is_early in _judge_calls(recording) if is_early is None)
 
 
-def _judge_calls(recording: Recording) -> Iterator[tuple[Boundary, bool | None]]:
+def _judge_calls(recording: RunRecording) -> Iterator[tuple[FaultBoundary, bool | None]]:
     for b in recording.boundaries:
         if b.call is None or b.call.role is None or b.on_commit or b.message == AFTERWARDS:
             continue
@@ -63,26 +63,32 @@ def _judge_calls(recording: Recording) -> Iterator[tuple[Boundary, bool | None]]
         before = steps[: steps.index(b)]
         after = steps[steps.index(b) + 1 :]
         earlier = (step for step in before if step.call is not None and (step.call.name, step.where) == (b.call.name, b.where))
-        if b.call.role is not Role.EVICTION and any(earlier):
+        if b.call.role is not AfterCommitCallKind.EVICTION and any(earlier):
             continue  # the first call of a loop has been judged
         if not any(step.call == b.call and not _is_open(steps[: steps.index(step)]) for step in after):
             yield b, (_is_open(before) and any(map(_commits, after))) or _precedes_its_write(b.call, before, after)
 
 
-def _precedes_its_write(call: OutsideCall, before: Sequence[Boundary], after: Sequence[Boundary]) -> bool | None:
+def _precedes_its_write(
+    call: RecordedExternalCall, before: Sequence[FaultBoundary], after: Sequence[FaultBoundary]
+) -> bool | None:
     """Returns whether the database write that belongs to ``call`` is among the steps ``after`` it, or None if that is unknown.
     If there are writes on both sides, only those to a table that the call names count."""
     earlier = list(filter(_changes, before))
-    later = [b for b in after if _changes(b) and (call.role is Role.EVICTION or b.text.lstrip().lower().startswith("insert"))]
-    if call.role is Role.DELETION or not later or any(_is_named(b, call) for b in earlier):
+    later = [
+        b
+        for b in after
+        if _changes(b) and (call.role is AfterCommitCallKind.EVICTION or b.text.lstrip().lower().startswith("insert"))
+    ]
+    if call.role is AfterCommitCallKind.DELETION or not later or any(_is_named(b, call) for b in earlier):
         return False
     return True if not earlier or any(_is_named(b, call) for b in later) else None
 
 
-def _is_named(write: Boundary, call: OutsideCall) -> bool:
+def _is_named(write: FaultBoundary, call: RecordedExternalCall) -> bool:
     """Returns whether the statement ``write`` uses the table that the call's cache key (``order:7``) or task parameter
     (``order_id``) names."""
-    names = [value if call.role is Role.EVICTION else name for name, value in call.arguments]
+    names = [value if call.role is AfterCommitCallKind.EVICTION else name for name, value in call.arguments]
     tables = [_words(table) for table in tables_in(write.text)]
     return any(words and table[-len(words) :] == words for words in map(_words, names) for table in tables)
 
@@ -93,19 +99,24 @@ def _words(name: str) -> list[str]:
     return [re.sub(r"(ies|y|e?s|e)$", "", word) for word in words]
 
 
-def _changes(b: Boundary) -> bool:
-    return b.users and b.kind is Kind.SQL and writes(b.text) and said(b.text, users=True) != "writes the inbox row"
+def _changes(b: FaultBoundary) -> bool:
+    return (
+        b.users
+        and b.kind is BoundaryKind.SQL
+        and writes(b.text)
+        and describe_statement(b.text, users=True) != "writes the inbox row"
+    )
 
 
-def _commits(b: Boundary) -> bool:
-    return b.durable and b.kind in (Kind.COMMIT, Kind.SQL)
+def _commits(b: FaultBoundary) -> bool:
+    return b.durable and b.kind in (BoundaryKind.COMMIT, BoundaryKind.SQL)
 
 
-def _is_open(before: Sequence[Boundary]) -> bool:
+def _is_open(before: Sequence[FaultBoundary]) -> bool:
     """Returns whether the steps ``before`` leave a database write uncommitted."""
     writing: set[int] = set()
     for b in before:
-        if _commits(b) or b.kind is Kind.ROLLBACK:
+        if _commits(b) or b.kind is BoundaryKind.ROLLBACK:
             writing.discard(b.connection)
         elif _changes(b):
             writing.add(b.connection)

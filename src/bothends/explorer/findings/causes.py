@@ -7,24 +7,24 @@ import re
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
-from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, Difference, Masks
+from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, TableDifference, VaryingColumnMasks
 from bothends.explorer.databases.unstable_values import date_in
 from bothends.explorer.files.changes import only_files_are_doubled
-from bothends.explorer.findings.attempts import Attempts, attempts_at, commits_in, subject_named, subjects_of
+from bothends.explorer.findings.attempts import RecordedMessageAttempts, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
-from bothends.explorer.findings.trials import Trials
-from bothends.explorer.findings.verdict import Verdict, processed
-from bothends.explorer.simulations import Ending
-from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
-from bothends.explorer.world.meetings import Meeting
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.findings.trials import DiagnosticRuns
+from bothends.explorer.findings.verdict import RunVerdict, processed
+from bothends.explorer.simulations import SimulatedRunResult
+from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.world.meetings import MessageRacePlan
+from bothends.explorer.world.recorder import RunRecording
 from bothends.service import Consumer
-from bothends.testing.stand_ins import Role
+from bothends.testing.stand_ins import AfterCommitCallKind
 
-__all__ = ["Cause", "Evidence", "cause_of", "of_attempts", "of_fault", "of_outside", "remembers"]
+__all__ = ["FindingCause", "FailedRunEvidence", "cause_of", "of_attempts", "of_fault", "of_outside", "remembers"]
 
 
-class Cause(enum.Enum):
+class FindingCause(enum.Enum):
     """The likely cause of a finding. Each has an explanation, a remedy for a handler, and a section in
     docs/reference/causes.md. ``remedies.py`` has the remedies for other code."""
 
@@ -244,17 +244,17 @@ class Cause(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Evidence:
+class FailedRunEvidence:
     """The facts from which the cause of a failing run is determined: its faults, its result, and how that differs from the
     undisturbed run."""
 
     plan: Plan
-    undisturbed: Ending
-    ending: Ending
-    verdict: Verdict
-    masks: Masks
+    undisturbed: SimulatedRunResult
+    ending: SimulatedRunResult
+    verdict: RunVerdict
+    masks: VaryingColumnMasks
     consumers: Mapping[str, Consumer]
-    trials: Trials
+    trials: DiagnosticRuns
     duplicate_fails: bool = False
     """Whether the run also fails with a second copy that comes at once."""
     own: str | None = None
@@ -263,10 +263,10 @@ class Evidence:
     """The consumers that change the process's memory."""
 
     @property
-    def struck(self) -> Boundary | None:
+    def struck(self) -> FaultBoundary | None:
         """Returns the boundary at which the run's first fault was injected (in a race, the last), or None."""
         applied = self.ending.recording.applied
-        return applied[-1 if isinstance(self.plan, Meeting) else 0] if applied else None
+        return applied[-1 if isinstance(self.plan, MessageRacePlan) else 0] if applied else None
 
     @property
     def consumer(self) -> str:
@@ -292,7 +292,7 @@ class Evidence:
         return [pair for pair, count in before.items() if count > after.get(pair, 0)]
 
     @property
-    def attempts(self) -> Attempts | None:
+    def attempts(self) -> RecordedMessageAttempts | None:
         """Returns the attempts at a message that the consumer has run more than once."""
         message = "" if self.struck is None else self.struck.message
         return attempts_at(self.undisturbed.recording, self.ending.recording, self.consumer, message)
@@ -310,72 +310,78 @@ class Evidence:
         return consumer is None or consumer.inbox
 
 
-def cause_of(evidence: Evidence) -> Cause:
+def cause_of(evidence: FailedRunEvidence) -> FindingCause:
     """Returns the likeliest cause of a handler's failing run. Causes that were observed directly are checked before those that
     are only inferred."""
     verdict = evidence.verdict
     if verdict.runaway is not None:
-        return Cause.NO_END
+        return FindingCause.NO_END
     faults = set(evidence.plan.values())
     if (cause := of_fault(evidence)) is not None:
         return cause
     if verdict.by_order:
-        return Cause.ORDER
+        return FindingCause.ORDER
     if _is_after_commit(evidence):
-        return Cause.ON_COMMIT
+        return FindingCause.ON_COMMIT
     if (cause := _swallowed(evidence) or of_attempts(evidence)) is not None:
         return cause
     for difference in verdict.differences:
         if (cause := of_outside(evidence, difference)) is not None:
             return cause
     if only_files_are_doubled(verdict.differences):
-        return Cause.FILE_TWICE
+        return FindingCause.FILE_TWICE
     if faults == {Fault.REORDER}:
-        return Cause.ORDER
+        return FindingCause.ORDER
     if Fault.DELAYED_COPY in faults and not evidence.duplicate_fails:
-        return Cause.STALE
+        return FindingCause.STALE
     if (cause := _of_loss(evidence)) is not None:
         return cause
     return _of_repetition(evidence)
 
 
-def of_fault(evidence: Evidence) -> Cause | None:
+def of_fault(evidence: FailedRunEvidence) -> FindingCause | None:
     """Returns the cause of a failing run if its injected fault can reveal only one kind of mistake, else None."""
     plan = evidence.plan
     faults = set(evidence.plan.values())
-    if isinstance(plan, Meeting) and plan.task is not None:
-        return _of_early_follow_up(evidence.undisturbed.recording, plan.task) if plan.is_of_follow_up else Cause.BEFORE_COMMIT
+    if isinstance(plan, MessageRacePlan) and plan.task is not None:
+        return (
+            _of_early_follow_up(evidence.undisturbed.recording, plan.task)
+            if plan.is_of_follow_up
+            else FindingCause.BEFORE_COMMIT
+        )
     if Fault.MEETS in faults:
         if evidence.verdict.deadlock:
-            return Cause.DEADLOCK
-        return Cause.SHARED_MEMORY if _shares_memory(evidence) else Cause.RACE
+            return FindingCause.DEADLOCK
+        return FindingCause.SHARED_MEMORY if _shares_memory(evidence) else FindingCause.RACE
     if Fault.MISSED in faults and not evidence.lacking:  # with missed="all" it is only late
-        return Cause.LATE_JOB
+        return FindingCause.LATE_JOB
     return next((_OF_FAULT[fault] for fault in plan.values() if fault in _OF_FAULT), None)
 
 
-def _of_early_follow_up(late: Recording, queued: int) -> Cause:
+def _of_early_follow_up(late: RunRecording, queued: int) -> FindingCause:
     """Returns the cause of a failure in which a follow-up task, queued at boundary number ``queued``, ran early: before a
     commit of the attempt that queued it, or else before the next attempt."""
     ends = (
         occurrence.after for occurrence in late.occurrences if occurrence.after > queued and occurrence.kind in _ENDS_AN_ATTEMPT
     )
     is_soon = (call := late.boundaries[queued].call) is not None and call.role is not None
-    if is_soon and any(b.durable and b.kind in (Kind.COMMIT, Kind.SQL) for b in late.boundaries[queued : next(ends, None)]):
-        return Cause.BEFORE_COMMIT
-    return Cause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is Kind.CALL else Cause.RACE
+    if is_soon and any(
+        b.durable and b.kind in (BoundaryKind.COMMIT, BoundaryKind.SQL) for b in late.boundaries[queued : next(ends, None)]
+    ):
+        return FindingCause.BEFORE_COMMIT
+    return FindingCause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is BoundaryKind.CALL else FindingCause.RACE
 
 
 _OF_FAULT = {
-    Fault.CRASH_MEETS: Cause.CHANGED_BEFORE_RETRY,
-    Fault.LATE: Cause.LATE_JOB,
-    Fault.MISSED: Cause.MISSED_JOB,
-    Fault.OVERTAKEN: Cause.VERSIONS,
-    Fault.FIRES_FIRST: Cause.LATE_CANCEL,
+    Fault.CRASH_MEETS: FindingCause.CHANGED_BEFORE_RETRY,
+    Fault.LATE: FindingCause.LATE_JOB,
+    Fault.MISSED: FindingCause.MISSED_JOB,
+    Fault.OVERTAKEN: FindingCause.VERSIONS,
+    Fault.FIRES_FIRST: FindingCause.LATE_CANCEL,
 }
 
 
-def of_attempts(evidence: Evidence) -> Cause | None:
+def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
     """Returns the cause of a failing run if the code acts wrongly after a timeout, or if all further attempts fail. Otherwise
     returns None."""
     recording = evidence.ending.recording
@@ -384,7 +390,7 @@ def of_attempts(evidence: Evidence) -> Cause | None:
         return None
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     fault = evidence.plan[struck.number]
-    if struck.kind is Kind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
+    if struck.kind is BoundaryKind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
         ends = (
             occurrence.after
             for occurrence in recording.occurrences
@@ -394,20 +400,20 @@ def of_attempts(evidence: Evidence) -> Cause | None:
         if any(b.number in recording.followed for b in rest):
             rest = [b for b in rest + recording.boundaries[recording.follow_ups_from :] if b.number not in recording.followed]
         if {effect_of(b) for b in rest if is_effect(b) and b.message == struck.message} - set(map(effect_of, usual)):
-            return Cause.TIMEOUT_AS_FAILURE
+            return FindingCause.TIMEOUT_AS_FAILURE
     is_dead = any(d.table == DEAD and len(d.surplus) > len(d.missing) for d in evidence.verdict.differences)
     errors = sum(occurrence.kind == "raises" for occurrence in recording.occurrences)
     has_expired = errors > _ERRORS_MAX and any(occurrence.text.startswith("refused") for occurrence in recording.occurrences)
     if not (is_dead or has_expired or (evidence.verdict.runaway and errors)):
         return None
-    deletes = any(b.call is not None and b.call.role is Role.DELETION for b in usual[:-1])
-    return Cause.BEFORE_COMMIT if deletes and not _is_completed(evidence, struck.message) else Cause.FAILS_AGAIN
+    deletes = any(b.call is not None and b.call.role is AfterCommitCallKind.DELETION for b in usual[:-1])
+    return FindingCause.BEFORE_COMMIT if deletes and not _is_completed(evidence, struck.message) else FindingCause.FAILS_AGAIN
 
 
-def _is_completed(evidence: Evidence, message: str) -> bool:
+def _is_completed(evidence: FailedRunEvidence, message: str) -> bool:
     """Returns whether an attempt has made the commit with which the message ends in the undisturbed run."""
 
-    def commits(recording: Recording) -> list[frozenset[str]]:
+    def commits(recording: RunRecording) -> list[frozenset[str]]:
         steps = (b for b in recording.boundaries if b.message == message)
         return [commit.subjects for commit in commits_in(steps, recording.plan)]
 
@@ -421,7 +427,7 @@ _ERRORS_MAX = 5
 _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
 
-def _shares_memory(evidence: Evidence) -> bool:
+def _shares_memory(evidence: FailedRunEvidence) -> bool:
     """Returns whether shared process memory explains a race: memory had changed when the second message started, and that
     message changes nothing that the first had read or committed until then."""
     recording = evidence.ending.recording
@@ -435,7 +441,7 @@ def _shares_memory(evidence: Evidence) -> bool:
     return not is_stale and any(occurrence.kind == "shares" for occurrence in recording.occurrences)
 
 
-def _is_after_commit(evidence: Evidence) -> bool:
+def _is_after_commit(evidence: FailedRunEvidence) -> bool:
     """Returns whether an effect is missing at the end of the run, and the user's code acts right after the worker's commit, as
     in ``on_commit``."""
     if evidence.repeated or not any(d.missing for d in evidence.verdict.differences):
@@ -443,7 +449,7 @@ def _is_after_commit(evidence: Evidence) -> bool:
     return any(b.on_commit and b.consumer == evidence.consumer for b in evidence.undisturbed.recording.boundaries)
 
 
-def _swallowed(evidence: Evidence) -> Cause | None:
+def _swallowed(evidence: FailedRunEvidence) -> FindingCause | None:
     """Returns the cause ``SWALLOWED`` if a call or statement of the user's code failed, and the same attempt still finished the
     message. Otherwise returns None."""
     struck = evidence.struck
@@ -456,62 +462,62 @@ def _swallowed(evidence: Evidence) -> Cause | None:
         if occurrence.kind == "undone":
             return None
         if occurrence.kind == "outcome" and occurrence.message in evidence.ending.recording.members(struck.message):
-            return Cause.SWALLOWED if occurrence.text == "processed" else None
+            return FindingCause.SWALLOWED if occurrence.text == "processed" else None
     return None
 
 
-def of_outside(evidence: Evidence, difference: Difference) -> Cause | None:
+def of_outside(evidence: FailedRunEvidence, difference: TableDifference) -> FindingCause | None:
     """Returns the cause of a ``difference`` in which outside calls or events are missing or duplicated, or None for any other
     difference."""
     excess = len(difference.surplus) - len(difference.missing)
     if difference.table.startswith("call ") and excess:
         if excess < 0:
-            return Cause.CALL_LOST
+            return FindingCause.CALL_LOST
         if any(b.call and f"call {b.call.name}" == difference.table for b in too_early(evidence.undisturbed.recording)):
-            return Cause.BEFORE_COMMIT
+            return FindingCause.BEFORE_COMMIT
         if any(first.call != second.call for first, second in same_keys(evidence.ending.recording)):
             is_overtaken = list(processed(evidence.ending)) != list(processed(evidence.undisturbed))
             varies = any(MASKED in row for row in difference.surplus)
-            return Cause.CHANGED_BEFORE_RETRY if is_overtaken and not varies else Cause.NEW_IDENTITY
+            return FindingCause.CHANGED_BEFORE_RETRY if is_overtaken and not varies else FindingCause.NEW_IDENTITY
         place = difference.columns.index(KEY)
         known = evidence.masks.apply(evidence.undisturbed.saved_state, difference.table)
         keys = {row[place] for row in difference.surplus if row[place] == MASKED or row not in known}
         if not keys and any(row[place] != NO_KEY and MASKED in row for row in difference.surplus):
-            return Cause.NEW_IDENTITY  # the key is the same, but other arguments differ
-        return Cause.CALL_WITH_NEW_KEY if keys and NO_KEY not in keys else Cause.CALL_WITHOUT_KEY
+            return FindingCause.NEW_IDENTITY  # the key is the same, but other arguments differ
+        return FindingCause.CALL_WITH_NEW_KEY if keys and NO_KEY not in keys else FindingCause.CALL_WITHOUT_KEY
     if difference.table.startswith("event ") and excess > 0 and not evidence.repeated:
-        return Cause.EVENT_TWICE
+        return FindingCause.EVENT_TWICE
     return None
 
 
-def _of_loss(evidence: Evidence) -> Cause | None:
+def _of_loss(evidence: FailedRunEvidence) -> FindingCause | None:
     """Returns the cause of a message that never took effect, if the run shows whether the worker or the relay dropped it."""
     recording = evidence.ending.recording
     if evidence.repeated:
         return None
     ended = {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "outcome"}
-    delivered = {(b.consumer, b.message) for b in recording.boundaries if b.kind is Kind.DELIVER}
+    delivered = {(b.consumer, b.message) for b in recording.boundaries if b.kind is BoundaryKind.DELIVER}
     for pair in evidence.lacking:
         if pair in delivered and pair not in ended:
-            return Cause.ACKNOWLEDGED_FIRST
+            return FindingCause.ACKNOWLEDGED_FIRST
         if pair not in delivered and evidence.struck is not None and evidence.struck.process == RELAY:
-            return Cause.MARKED_FIRST
+            return FindingCause.MARKED_FIRST
     return None
 
 
-def _of_repetition(evidence: Evidence) -> Cause:
+def _of_repetition(evidence: FailedRunEvidence) -> FindingCause:
     if any(_has_masked_identity(evidence, d) for d in evidence.verdict.differences):
-        return Cause.NEW_IDENTITY
+        return FindingCause.NEW_IDENTITY
     if remembers(evidence):
-        return Cause.MEMORY
+        return FindingCause.MEMORY
     if _commits_apart(evidence):
-        return Cause.OTHER_TRANSACTION
+        return FindingCause.OTHER_TRANSACTION
     if evidence.repeated and not evidence.keeps_inbox:
-        return Cause.NO_MARK
-    return Cause.OTHER
+        return FindingCause.NO_MARK
+    return FindingCause.OTHER
 
 
-def _commits_apart(evidence: Evidence) -> bool:
+def _commits_apart(evidence: FailedRunEvidence) -> bool:
     """Returns whether a handler made a commit of its own that wrote the differing rows, or the marker that made its last
     attempt stop early."""
     subjects = evidence.subjects
@@ -529,7 +535,7 @@ def _commits_apart(evidence: Evidence) -> bool:
     return any(attempts.find_mark(b) in handler_commits for b in attempts.left_out() if subjects & subjects_of([b]))
 
 
-def remembers(evidence: Evidence) -> bool:
+def remembers(evidence: FailedRunEvidence) -> bool:
     """Returns whether the differences of a failing run depend on data in the process's memory.
 
     That is tested in runs with a plain duplicate of the first message and of the message that the fault hit. It is also tested
@@ -546,7 +552,7 @@ def remembers(evidence: Evidence) -> bool:
     return not has_died and trials.depends_on_memory(evidence.ending, subjects)
 
 
-def _has_masked_identity(evidence: Evidence, difference: Difference) -> bool:
+def _has_masked_identity(evidence: FailedRunEvidence, difference: TableDifference) -> bool:
     """Returns whether there are too many rows in a table with values that differ on each run, such as random ids. A time only
     counts if the code looks for an equal row: most just say when a row was made."""
     places = [place for table, place in evidence.masks.varying if table == difference.table]

@@ -13,62 +13,62 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations_with_replacement
 from typing import NamedTuple
 
-from bothends.explorer.databases.saved_states import Masks, SavedState
-from bothends.explorer.findings.causes import Cause, Evidence
-from bothends.explorer.findings.harms import INVARIANT, WORK, By, Comparison, Harm, How
-from bothends.explorer.findings.references import References
-from bothends.explorer.findings.refusals import RunRefused
-from bothends.explorer.findings.verdict import Verdict, judge
-from bothends.explorer.simulations import Ending
-from bothends.explorer.world.boundaries import Fault, Kind, Plan
-from bothends.explorer.world.meetings import COPY, Meeting
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.databases.saved_states import SavedRunState, VaryingColumnMasks
+from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
+from bothends.explorer.findings.harms import INVARIANT, WORK, HarmClassifier, HarmKind, HarmTrigger, ObservedHarm
+from bothends.explorer.findings.references import ReferenceRunComparer
+from bothends.explorer.findings.refusals import RunRefusedByGuard
+from bothends.explorer.findings.verdict import RunVerdict, judge
+from bothends.explorer.simulations import SimulatedRunResult
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, Plan
+from bothends.explorer.world.meetings import COPY, MessageRacePlan
+from bothends.explorer.world.recorder import RunRecording
 
-__all__ = ["Assessor", "Damage", "Repeat", "narrowed"]
+__all__ = ["RunDamageAssessor", "FailedRunDamage", "RepeatedCallRun", "narrowed"]
 
 _BY_FAULT = {
-    Fault.CRASH_BEFORE: By.CRASH,
-    Fault.CRASH_AFTER: By.CRASH,
-    Fault.TIMER: By.CRASH,
-    Fault.FAILS: By.ERROR,
-    Fault.HAPPENED: By.ERROR,
-    Fault.TIMES_OUT: By.ERROR,
-    Fault.STATUS_503: By.ERROR,
-    Fault.STATUS_504: By.ERROR,
-    Fault.UNREADABLE: By.ERROR,
-    Fault.LOST_ACK: By.REPEAT,
-    Fault.DUPLICATE: By.REPEAT,
-    Fault.DELAYED_COPY: By.LATE_REPEAT,
-    Fault.MEETS: By.RACE,
-    Fault.CRASH_MEETS: By.CRASH_AND_RACE,
-    Fault.CRASH_FOR_A_DAY: By.OUTAGE,
+    Fault.CRASH_BEFORE: HarmTrigger.CRASH,
+    Fault.CRASH_AFTER: HarmTrigger.CRASH,
+    Fault.TIMER: HarmTrigger.CRASH,
+    Fault.FAILS: HarmTrigger.ERROR,
+    Fault.HAPPENED: HarmTrigger.ERROR,
+    Fault.TIMES_OUT: HarmTrigger.ERROR,
+    Fault.STATUS_503: HarmTrigger.ERROR,
+    Fault.STATUS_504: HarmTrigger.ERROR,
+    Fault.UNREADABLE: HarmTrigger.ERROR,
+    Fault.LOST_ACK: HarmTrigger.REPEAT,
+    Fault.DUPLICATE: HarmTrigger.REPEAT,
+    Fault.DELAYED_COPY: HarmTrigger.LATE_REPEAT,
+    Fault.MEETS: HarmTrigger.RACE,
+    Fault.CRASH_MEETS: HarmTrigger.CRASH_AND_RACE,
+    Fault.CRASH_FOR_A_DAY: HarmTrigger.OUTAGE,
 }
 """The harm trigger of each fault. All other faults delay something."""
-_IN_A_ROW = (By.CRASH, By.ERROR, By.REPEAT)
+_IN_A_ROW = (HarmTrigger.CRASH, HarmTrigger.ERROR, HarmTrigger.REPEAT)
 """The triggers after which the next attempt comes before any other call."""
 _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
 
-class Damage(NamedTuple):
+class FailedRunDamage(NamedTuple):
     """The harms that one failing run shows, with its ``evidence``. ``cause`` is set if it is already known.
 
     While one of the harms in ``follows`` is reported, these harms need no finding of their own, since its remedy fixes them
     too.
     """
 
-    evidence: Evidence
-    harms: Set[Harm]
-    cause: Cause | None = None
-    follows: Set[Harm] = frozenset()
+    evidence: FailedRunEvidence
+    harms: Set[ObservedHarm]
+    cause: FindingCause | None = None
+    follows: Set[ObservedHarm] = frozenset()
 
 
-class Repeat(NamedTuple):
+class RepeatedCallRun(NamedTuple):
     """A run in which some calls are made again and no other fault happens, with the ``harms`` of that. ``masks`` are for
     comparing other runs with it."""
 
-    ending: Ending
-    masks: Masks
-    harms: Set[Harm]
+    ending: SimulatedRunResult
+    masks: VaryingColumnMasks
+    harms: Set[ObservedHarm]
 
     @property
     def is_whole(self) -> bool:
@@ -80,98 +80,102 @@ class Repeat(NamedTuple):
 
 
 @dataclass(slots=True)
-class Assessor:
+class RunDamageAssessor:
     """Determines what a failing run has harmed, and whether the fault or a mere repeat of a call did it. ``masks_for`` returns
     the masks of the values that differ from run to run under a fault plan."""
 
-    references: References
-    start: SavedState
-    masks_for: Callable[[Plan, Ending], Masks]
-    _repeats: dict[tuple[str, ...], Repeat | None] = field(default_factory=dict)
+    references: ReferenceRunComparer
+    start: SavedRunState
+    masks_for: Callable[[Plan, SimulatedRunResult], VaryingColumnMasks]
+    _repeats: dict[tuple[str, ...], RepeatedCallRun | None] = field(default_factory=dict)
 
-    def of_fault(self, evidence: Evidence) -> Iterator[Damage]:
+    def of_fault(self, evidence: FailedRunEvidence) -> Iterator[FailedRunDamage]:
         """Yields the harms of a run that ended wrong after an injected fault, grouped by the evidence that shows them."""
         ending = evidence.ending
         by = _trigger_of(evidence)
         repeats = list(self._repeats_in(ending.recording))
         repeated = _explained_by(repeats, ending)
         effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
-        if by is By.OUTAGE:  # a day later, values may rightly differ
-            effects = {effect for effect in effects if effect.how is not How.DIFFERENT}
+        if by is HarmTrigger.OUTAGE:  # a day later, values may rightly differ
+            effects = {effect for effect in effects if effect.how is not HarmKind.DIFFERENT}
         further = effects - repeated.keys()
         undone = None
         is_in_a_row = all(_BY_FAULT.get(fault) in _IN_A_ROW for fault in evidence.plan.values())
         if ending.runaway is None and further != effects and is_in_a_row:
             whole = [self._undone(evidence, repeat, further, by) for repeat in repeats if repeat.is_whole]
             undone = min(whole, key=lambda damage: sum(len(harm.tables) for harm in damage.harms), default=None)
-        lacking = Verdict() if undone is None else undone.evidence.verdict
+        lacking = RunVerdict() if undone is None else undone.evidence.verdict
         harms = {effect._replace(by=by) for effect in further if not _is_of_the_retry(effect, lacking)}
         # If the fault adds no harm, use those of the repeat. Otherwise the repeat is reported by its own runs.
         harms = harms or {repeated[effect] for effect in effects - further}
-        yield Damage(narrowed(evidence, harms), harms)
+        yield FailedRunDamage(narrowed(evidence, harms), harms)
         if undone is not None:
             yield undone
         elif ending.runaway is not None:
             behind = {repeated.get(effect, effect._replace(by=by)) for effect in self._effects_behind(ending)}
             yield self._left_behind(evidence, behind, harms)
 
-    def of_meeting(self, evidence: Evidence, follows: Set[Harm] = frozenset()) -> Iterator[Damage]:
+    def of_meeting(self, evidence: FailedRunEvidence, follows: Set[ObservedHarm] = frozenset()) -> Iterator[FailedRunDamage]:
         """Yields the harms of a run in which two concurrent messages gave a wrong result."""
         by = _trigger_of(evidence)
         harms = {effect._replace(by=by) for effect in self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)}
-        yield Damage(evidence, harms, follows=follows)
+        yield FailedRunDamage(evidence, harms, follows=follows)
         if evidence.ending.runaway is not None:
             repeat = self._copy_in_a_row(evidence.plan)
             further = self._effects_behind(evidence.ending) - {harm.effect for harm in (repeat.harms if repeat else ())}
             yield self._left_behind(evidence, {effect._replace(by=by) for effect in further}, harms)
 
-    def in_a_row(self, meeting: Meeting) -> Repeat | None:
+    def in_a_row(self, meeting: MessageRacePlan) -> RepeatedCallRun | None:
         """For a race between a call and its own duplicate, returns the run that makes the two calls one after the other.
         Returns None for other races, and if the second call has no effect or does not complete."""
         repeat = self._copy_in_a_row(meeting)
         return repeat if repeat is not None and repeat.harms and repeat.is_whole else None
 
-    def _copy_in_a_row(self, plan: Plan) -> Repeat | None:
-        if not isinstance(plan, Meeting) or not plan.other.message.startswith(COPY):
+    def _copy_in_a_row(self, plan: Plan) -> RepeatedCallRun | None:
+        if not isinstance(plan, MessageRacePlan) or not plan.other.message.startswith(COPY):
             return None
         return self._repeat((plan.other.message.removeprefix(COPY),))
 
-    def _effects(self, verdict: Verdict, reference: Ending, masks: Masks) -> set[Harm]:
+    def _effects(self, verdict: RunVerdict, reference: SimulatedRunResult, masks: VaryingColumnMasks) -> set[ObservedHarm]:
         """Returns the harms that ``verdict`` shows, without their triggers."""
-        effects = Comparison(self.start, reference.saved_state, masks).harms(verdict.differences)
+        effects = HarmClassifier(self.start, reference.saved_state, masks).harms(verdict.differences)
         if verdict.runaway is not None:
-            effects.add(Harm((WORK,), "", How.STUCK))
+            effects.add(ObservedHarm((WORK,), "", HarmKind.STUCK))
         if verdict.deadlock:
-            effects.add(Harm((WORK,), "", How.DEADLOCKED))
+            effects.add(ObservedHarm((WORK,), "", HarmKind.DEADLOCKED))
         if verdict.violation is not None:
-            effects.add(Harm((INVARIANT,), "", How.BROKEN))
+            effects.add(ObservedHarm((INVARIANT,), "", HarmKind.BROKEN))
         return effects
 
-    def _effects_behind(self, stuck: Ending) -> set[Harm]:
+    def _effects_behind(self, stuck: SimulatedRunResult) -> set[ObservedHarm]:
         """Returns the harms in the final state of a run that never finished, apart from its being stuck."""
         return self._effects(self._compare_states(stuck), self.references.undisturbed, self.references.masks)
 
-    def _left_behind(self, evidence: Evidence, harms: Set[Harm], stuck: Set[Harm]) -> Damage:
+    def _left_behind(self, evidence: FailedRunEvidence, harms: Set[ObservedHarm], stuck: Set[ObservedHarm]) -> FailedRunDamage:
         """Returns the further ``harms`` of a run that never finished. They are reported only once the harms in ``stuck`` are
         accepted."""
-        return Damage(narrowed(replace(evidence, verdict=self._compare_states(evidence.ending)), harms), harms, follows=stuck)
+        return FailedRunDamage(
+            narrowed(replace(evidence, verdict=self._compare_states(evidence.ending)), harms), harms, follows=stuck
+        )
 
-    def _compare_states(self, ending: Ending) -> Verdict:
+    def _compare_states(self, ending: SimulatedRunResult) -> RunVerdict:
         """Compares the final state of a run with that of the undisturbed run, even if the run never finished."""
-        return Verdict(tuple(self.references.masks.differences(self.references.undisturbed.saved_state, ending.saved_state)))
+        return RunVerdict(tuple(self.references.masks.differences(self.references.undisturbed.saved_state, ending.saved_state)))
 
-    def _undone(self, evidence: Evidence, repeat: Repeat, further: Set[Harm], by: By) -> Damage:
+    def _undone(
+        self, evidence: FailedRunEvidence, repeat: RepeatedCallRun, further: Set[ObservedHarm], by: HarmTrigger
+    ) -> FailedRunDamage:
         """Returns the work that a failing run left undone, compared with a run in which the call was repeated completely. The
         ``further`` harms, which the fault is already blamed for, are left out."""
-        verdict = Verdict(judge(repeat.ending, evidence.ending, repeat.masks).differences)
+        verdict = RunVerdict(judge(repeat.ending, evidence.ending, repeat.masks).differences)
         effects = self._effects(verdict, repeat.ending, repeat.masks)
         known = {effect.subject for effect in further if not _is_of_the_retry(effect, verdict)}
         tables = tuple(sorted({effect.tables[0] for effect in effects if effect.subject not in known}))
         verdict = verdict.only(lambda difference: difference.table in tables)
-        harms = {Harm(tables, "", How.UNDONE, by)} if tables else set()
-        return Damage(replace(evidence, verdict=verdict), harms, Cause.HALF_DONE, repeat.harms)
+        harms = {ObservedHarm(tables, "", HarmKind.UNDONE, by)} if tables else set()
+        return FailedRunDamage(replace(evidence, verdict=verdict), harms, FindingCause.HALF_DONE, repeat.harms)
 
-    def _repeats_in(self, recording: Recording) -> Iterator[Repeat]:
+    def _repeats_in(self, recording: RunRecording) -> Iterator[RepeatedCallRun]:
         """Yields the runs without a fault that repeat the calls which ``recording`` repeats, with at most one repeated call for
         each of its faults."""
         again = _calls(recording) - _calls(self.references.undisturbed.recording)
@@ -180,22 +184,22 @@ class Assessor:
                 if Counter(calls) <= again and (repeat := self._repeat(calls)) is not None:
                     yield repeat
 
-    def _repeat(self, calls: tuple[str, ...]) -> Repeat | None:
+    def _repeat(self, calls: tuple[str, ...]) -> RepeatedCallRun | None:
         """Returns the run in which each of these calls comes once more, or None if that run cannot be judged."""
         if not calls:
-            return Repeat(self.references.undisturbed, self.references.masks, frozenset())
+            return RepeatedCallRun(self.references.undisturbed, self.references.masks, frozenset())
         if calls not in self._repeats:
             try:
                 self._repeats[calls] = self._run_repeat(calls)
-            except RunRefused:  # the report says that it could not be checked
+            except RunRefusedByGuard:  # the report says that it could not be checked
                 self._repeats[calls] = None
         return self._repeats[calls]
 
-    def _run_repeat(self, calls: tuple[str, ...]) -> Repeat | None:
+    def _run_repeat(self, calls: tuple[str, ...]) -> RepeatedCallRun | None:
         if (shorter := self._repeat(calls[:-1])) is None:
             return None
         recording = shorter.ending.recording
-        last = [b.number for b in recording.boundaries if b.kind is Kind.RECEIVE and b.message == calls[-1]][-1:]
+        last = [b.number for b in recording.boundaries if b.kind is BoundaryKind.RECEIVE and b.message == calls[-1]][-1:]
         plan = {**recording.plan, **dict.fromkeys(last, Fault.DUPLICATE)}
         ending = self.references.run(plan)
         undisturbed = self.references.undisturbed
@@ -205,10 +209,10 @@ class Assessor:
             effects |= self._effects_behind(ending)
         elif effects:  # the second call may write a time or a random value where the first does not
             masks = self.masks_for(plan, ending)
-        return Repeat(ending, masks, {effect._replace(by=By.REPEAT) for effect in effects})
+        return RepeatedCallRun(ending, masks, {effect._replace(by=HarmTrigger.REPEAT) for effect in effects})
 
 
-def narrowed(evidence: Evidence, harms: Set[Harm]) -> Evidence:
+def narrowed(evidence: FailedRunEvidence, harms: Set[ObservedHarm]) -> FailedRunEvidence:
     """Returns ``evidence`` with only the differences that belong to ``harms``, so that others decide neither the cause nor the
     reported line."""
     tables = {table for harm in harms for table in harm.tables}
@@ -216,33 +220,33 @@ def narrowed(evidence: Evidence, harms: Set[Harm]) -> Evidence:
     return replace(evidence, verdict=replace(verdict, deadlock=verdict.deadlock and WORK in tables))
 
 
-def _explained_by(repeats: Iterable[Repeat], ending: Ending) -> dict[Harm, Harm]:
+def _explained_by(repeats: Iterable[RepeatedCallRun], ending: SimulatedRunResult) -> dict[ObservedHarm, ObservedHarm]:
     """Maps each harm of the ``repeats``, without its trigger, to the full harm. A repeat that never finishes is left out if the
     run ``ending`` has finished."""
     alike = (repeat for repeat in repeats if repeat.ending.runaway is None or ending.runaway is not None)
     return {harm.effect: harm for repeat in alike for harm in repeat.harms}
 
 
-def _is_of_the_retry(effect: Harm, lacking: Verdict) -> bool:
+def _is_of_the_retry(effect: ObservedHarm, lacking: RunVerdict) -> bool:
     """Returns whether the harm ``effect`` only means that a row is the second attempt's, while the first attempt's row is
     missing according to ``lacking``."""
-    return effect.how is How.DIFFERENT and any(
+    return effect.how is HarmKind.DIFFERENT and any(
         (difference.table,) == effect.tables and not difference.surplus for difference in lacking.differences
     )
 
 
-def _calls(recording: Recording) -> Counter[str]:
-    return Counter(b.message for b in recording.boundaries if b.kind is Kind.RECEIVE)
+def _calls(recording: RunRecording) -> Counter[str]:
+    return Counter(b.message for b in recording.boundaries if b.kind is BoundaryKind.RECEIVE)
 
 
-def _trigger_of(evidence: Evidence) -> By:
-    faults = [_BY_FAULT.get(fault, By.DELAY) for fault in evidence.plan.values()]
-    if len(faults) > 1 and not isinstance(evidence.plan, Meeting):
-        return By.PAIR
-    return By.SWALLOWED if faults[-1] is By.ERROR and _is_swallowed(evidence) else faults[-1]
+def _trigger_of(evidence: FailedRunEvidence) -> HarmTrigger:
+    faults = [_BY_FAULT.get(fault, HarmTrigger.DELAY) for fault in evidence.plan.values()]
+    if len(faults) > 1 and not isinstance(evidence.plan, MessageRacePlan):
+        return HarmTrigger.PAIR
+    return HarmTrigger.SWALLOWED if faults[-1] is HarmTrigger.ERROR and _is_swallowed(evidence) else faults[-1]
 
 
-def _is_swallowed(evidence: Evidence) -> bool:
+def _is_swallowed(evidence: FailedRunEvidence) -> bool:
     """Returns whether the attempt that got the injected error still ended as a success."""
     struck = evidence.struck
     if struck is None or not struck.users:

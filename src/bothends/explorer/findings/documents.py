@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from typing import Any
 from xml.etree import ElementTree
 
-from bothends.explorer.findings.baseline_file import Entry
+from bothends.explorer.findings.baseline_file import BaselineFileEntry
 from bothends.explorer.findings.reports import Finding, Report, as_text
-from bothends.explorer.findings.stories import Line, relative
+from bothends.explorer.findings.stories import FindingStoryLine, relative
 
 __all__ = ["as_dict", "as_junit"]
 
@@ -50,7 +50,7 @@ def _report(report: Report) -> dict[str, Any]:
     }
 
 
-def _entry(entry: Entry) -> dict[str, Any]:
+def _entry(entry: BaselineFileEntry) -> dict[str, Any]:
     return {"code": entry.code, "harms": list(entry.harms), "reason": entry.reason}
 
 
@@ -85,7 +85,7 @@ def _finding(finding: Finding) -> dict[str, Any]:
     }
 
 
-def _line(line: Line) -> dict[str, Any]:
+def _line(line: FindingStoryLine) -> dict[str, Any]:
     document: dict[str, Any] = {"actor": line.actor, "text": line.text, "kind": line.kind}
     if line.where is not None:
         document["where"] = relative(line.where)

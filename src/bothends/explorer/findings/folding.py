@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import groupby
 
-from bothends.explorer.world.boundaries import Boundary, Kind, Plan
-from bothends.explorer.world.statements import is_housekeeping, may_write, said, tables_in
+from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary, Plan
+from bothends.explorer.world.statements import describe_statement, is_housekeeping, may_write, tables_in
 
 __all__ = ["folded_reads"]
 
@@ -14,7 +14,7 @@ _FOLD_FROM = 4
 _TABLES_MAX = 5
 
 
-def folded_reads(boundaries: Sequence[Boundary], plan: Plan) -> dict[int, str | None]:
+def folded_reads(boundaries: Sequence[FaultBoundary], plan: Plan) -> dict[int, str | None]:
     """Returns the boundary numbers of the SELECT statements that a finding's timeline leaves out. The first of each folded
     sequence maps to a summary, the others to None.
 
@@ -22,7 +22,9 @@ def folded_reads(boundaries: Sequence[Boundary], plan: Plan) -> dict[int, str | 
     rest on these.
     """
     visible = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
-    written = {name for b in visible if b.users and b.kind is Kind.SQL and may_write(b.text) for name in tables_in(b.text)}
+    written = {
+        name for b in visible if b.users and b.kind is BoundaryKind.SQL and may_write(b.text) for name in tables_in(b.text)
+    }
     folded: dict[int, str | None] = {}
     for (is_read, _), group in groupby(visible, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
         reads = list(group) if is_read else []
@@ -34,11 +36,16 @@ def folded_reads(boundaries: Sequence[Boundary], plan: Plan) -> dict[int, str | 
     return folded
 
 
-def _is_read(b: Boundary) -> bool:
-    return b.users and b.kind is Kind.SQL and said(b.text, users=True).lower().startswith("select") and not may_write(b.text)
+def _is_read(b: FaultBoundary) -> bool:
+    return (
+        b.users
+        and b.kind is BoundaryKind.SQL
+        and describe_statement(b.text, users=True).lower().startswith("select")
+        and not may_write(b.text)
+    )
 
 
-def _describe_reads(reads: Sequence[Boundary]) -> str:
+def _describe_reads(reads: Sequence[FaultBoundary]) -> str:
     tables = list(dict.fromkeys(name for b in reads for name in sorted(tables_in(b.text))))
     names = ", ".join([*tables[:_TABLES_MAX], *(["…"] if len(tables) > _TABLES_MAX else [])])
     return f"... {len(reads)} reads{' of ' + names if names else ''} ..."

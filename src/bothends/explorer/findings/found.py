@@ -6,41 +6,50 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from bothends.explorer.findings.calls import effect_of, is_effect
-from bothends.explorer.findings.causes import Cause, Evidence
-from bothends.explorer.findings.harms import Harm
+from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
+from bothends.explorer.findings.harms import ObservedHarm
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import describe, line_at, story_of
-from bothends.explorer.findings.traits import Trait, call_at_hand, traits_of_rows, traits_of_threads
-from bothends.explorer.loops.code import OwnCode
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.findings.traits import RemedyTrait, first_differing_call, traits_of_rows, traits_of_threads
+from bothends.explorer.loops.code import StandaloneUserCode
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from bothends.explorer.world.meetings import kind_of_message
-from bothends.explorer.world.recorder import Recording
-from bothends.explorer.world.statements import said
+from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.statements import describe_statement
 from bothends.explorer.world.workers import defined_at
-from bothends.testing.guard import Where
+from bothends.testing.guard import SourceLocation
 
-__all__ = ["OF_CALLS", "Found"]
+__all__ = ["OF_CALLS", "FindingCandidate"]
 
-OF_CALLS = (Cause.CALL_WITHOUT_KEY, Cause.CALL_WITH_NEW_KEY, Cause.CALL_LOST, Cause.TASK_LOST, Cause.ON_COMMIT)
+OF_CALLS = (
+    FindingCause.CALL_WITHOUT_KEY,
+    FindingCause.CALL_WITH_NEW_KEY,
+    FindingCause.CALL_LOST,
+    FindingCause.TASK_LOST,
+    FindingCause.ON_COMMIT,
+)
 """Causes that are about one outside call."""
-_FIXED_WITH = {Cause.OTHER_TRANSACTION: Cause.MARKED_EARLY, Cause.SWALLOWED: Cause.TIMEOUT_AS_FAILURE}
+_FIXED_WITH = {
+    FindingCause.OTHER_TRANSACTION: FindingCause.MARKED_EARLY,
+    FindingCause.SWALLOWED: FindingCause.TIMEOUT_AS_FAILURE,
+}
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class Found:
+class FindingCandidate:
     """A candidate for a finding: the shortest of the ``runs`` that went wrong in the same way, for one cause in one
     consumer."""
 
-    evidence: Evidence
-    cause: Cause
-    shows: frozenset[Harm]
+    evidence: FailedRunEvidence
+    cause: FindingCause
+    shows: frozenset[ObservedHarm]
     """The harms of these runs, without their triggers."""
-    harms: set[Harm]
+    harms: set[ObservedHarm]
     """The harms of these runs, once for each trigger."""
     is_minor: bool = False
     """Whether this candidate is reported only if no other finding shows its harms."""
-    follows: frozenset[Harm] = frozenset()
+    follows: frozenset[ObservedHarm] = frozenset()
     """Harms that explain this candidate. It is not reported while one of them is."""
     runs: int = 1
 
@@ -59,32 +68,36 @@ class Found:
     def is_misleading(self) -> bool:
         """Whether this run is a poor example of treating a timeout as a failure. Its call really failed, and only a call that
         did take effect shows what is wrong with that."""
-        return self.cause is Cause.TIMEOUT_AS_FAILURE and self._has_failure
+        return self.cause is FindingCause.TIMEOUT_AS_FAILURE and self._has_failure
 
-    def is_same_mistake(self, other: Found) -> bool:
+    def is_same_mistake(self, other: FindingCandidate) -> bool:
         """Returns whether both candidates show how the code handles an error of the same call: this one after a real failure,
         ``other`` after a timeout."""
         boundary = self.evidence.struck
         other_boundary = other.evidence.struck
-        if other.cause is not Cause.TIMEOUT_AS_FAILURE or not self._has_failure:
+        if other.cause is not FindingCause.TIMEOUT_AS_FAILURE or not self._has_failure:
             return False
         return boundary is not None and other_boundary is not None and effect_of(boundary) == effect_of(other_boundary)
 
-    def follows_from(self, others: Iterable[Found]) -> bool:
+    def follows_from(self, others: Iterable[FindingCandidate]) -> bool:
         """Returns whether another finding explains this one better."""
         return any(
             (other.evidence.consumer == self.evidence.consumer and other.cause is _FIXED_WITH.get(self.cause))
-            or (self.cause is Cause.OTHER is not other.cause and other.evidence.verdict == self.evidence.verdict)
+            or (self.cause is FindingCause.OTHER is not other.cause and other.evidence.verdict == self.evidence.verdict)
             for other in others
         )
 
-    def told(self, recording: Recording, undisturbed: Recording, own: OwnCode | None, traits: Trait) -> Finding:
+    def told(
+        self, recording: RunRecording, undisturbed: RunRecording, own: StandaloneUserCode | None, traits: RemedyTrait
+    ) -> Finding:
         """Builds the finding to report, with its timeline, source line and remedy. ``recording`` is a second recording of the
         failing run. Both recordings include the user's source lines."""
         evidence = self.evidence
         plan = self.evidence.plan
         verdict = self.evidence.verdict
-        other = "in the other order" if verdict.by_order else "after whole requests" if self.cause is Cause.HALF_DONE else ""
+        other = (
+            "in the other order" if verdict.by_order else "after whole requests" if self.cause is FindingCause.HALF_DONE else ""
+        )
         lines = [line for difference in verdict.differences for line in describe(difference, other)]
         if verdict.violation:
             lines.append(f"the invariant does not hold: {verdict.violation}")
@@ -92,15 +105,18 @@ class Found:
             lines.append(verdict.runaway or "one of the two has failed with a deadlock")
         kinds = {occurrence.kind: occurrence.text for occurrence in recording.occurrences}
         name = kinds.get("shares") or kinds.get("remembers")
-        if self.cause in (Cause.MEMORY, Cause.SHARED_MEMORY) and name and "forgets" not in kinds:
+        if self.cause in (FindingCause.MEMORY, FindingCause.SHARED_MEMORY) and name and "forgets" not in kinds:
             lines.append(f"changed in memory: {name}")
         once = any(
-            b.consumer == evidence.consumer and said(b.text, users=b.users) == "notes that the outside call begins"
+            b.consumer == evidence.consumer
+            and describe_statement(b.text, users=b.users) == "notes that the outside call begins"
             for b in undisturbed.boundaries
         )
-        traits |= traits_of_rows(evidence) | traits_of_threads(recording) | (Trait.ONCE if once else Trait.ANY)
-        traits |= Trait.STATUS if Fault.STATUS_503 in plan.values() else Trait.ANY
-        is_declared = self.cause is Cause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first  # by its decorator
+        traits |= traits_of_rows(evidence) | traits_of_threads(recording) | (RemedyTrait.ONCE if once else RemedyTrait.ANY)
+        traits |= RemedyTrait.STATUS if Fault.STATUS_503 in plan.values() else RemedyTrait.ANY
+        is_declared = (
+            self.cause is FindingCause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first
+        )  # by its decorator
         where = None if is_declared else self._line_to_change(recording, undisturbed)
         return Finding(
             self.cause,
@@ -110,10 +126,10 @@ class Found:
             tuple(story_of(recording, plan)),
             tuple(lines),
             self.runs,
-            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, call_at_hand(evidence)),
+            remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, first_differing_call(evidence)),
         )
 
-    def _line_to_change(self, recording: Recording, undisturbed: Recording) -> Where | None:
+    def _line_to_change(self, recording: RunRecording, undisturbed: RunRecording) -> SourceLocation | None:
         evidence = self.evidence
         verdict = self.evidence.verdict
         if (verdict.runaway or verdict.deadlock) and recording.raised_at is not None:
@@ -125,17 +141,17 @@ class Found:
         suspects = []
         if self.cause in OF_CALLS:
             suspects = [b for b in usual if b.call is not None and f"call {b.call.name}" in tables]
-        elif self.cause is Cause.FILE_TWICE:
+        elif self.cause is FindingCause.FILE_TWICE:
             writing = [b for b in usual if b.call is not None and b.call.name in ("file.append", "file.write")]
             suspects = [b for b in writing if b.number == struck.number] or writing
-        elif self.cause is Cause.MARKED_EARLY:
+        elif self.cause is FindingCause.MARKED_EARLY:
             before = recording.boundaries[: struck.number + evidence.plan[struck.number].is_crash]
             suspects = [b for b in before if b.message == struck.message and (is_effect(b) or b.call is not None)][-1:]
-        elif self.cause is Cause.ACKNOWLEDGED_FIRST and struck.kind is Kind.ACK and not struck.users:
+        elif self.cause is FindingCause.ACKNOWLEDGED_FIRST and struck.kind is BoundaryKind.ACK and not struck.users:
             suspects = [b for b in usual if b.number > struck.number and b.durable]
         return suspects[0].where if suspects else line_at(recording, recording.boundaries[struck.number], evidence.consumer)
 
-    def _definition(self, user_code: OwnCode | None) -> Where | None:
+    def _definition(self, user_code: StandaloneUserCode | None) -> SourceLocation | None:
         """Returns the first line of the function that the finding is about."""
         evidence = self.evidence
         if user_code is not None and evidence.consumer == user_code.name:

@@ -12,11 +12,20 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from bothends.explorer.databases.saved_states import DEAD, ERRORS, MASKED, WAITING, Difference, Masks, Row, SavedState
+from bothends.explorer.databases.saved_states import (
+    DEAD,
+    ERRORS,
+    MASKED,
+    WAITING,
+    Row,
+    SavedRunState,
+    TableDifference,
+    VaryingColumnMasks,
+)
 from bothends.explorer.world.report_values import shown
 from bothends.telemetry.logs import one_line
 
-__all__ = ["INVARIANT", "WORK", "By", "Comparison", "Harm", "How", "is_harm"]
+__all__ = ["INVARIANT", "WORK", "HarmTrigger", "HarmClassifier", "ObservedHarm", "HarmKind", "is_harm"]
 
 WORK, INVARIANT = "the work", "the invariant"
 """The names of what is harmed if that is not a table, a call or an event."""
@@ -26,7 +35,7 @@ _OUTSIDE = ("call ", "event ")
 _NUMBER = re.compile(r"-?\d+(\.\d+)?")
 
 
-class How(enum.StrEnum):
+class HarmKind(enum.StrEnum):
     """The way in which a table, call or event is harmed: the "lost" in ``orders.paid lost by a crash``."""
 
     LOST = "lost"
@@ -42,7 +51,7 @@ class How(enum.StrEnum):
     BROKEN = "broken"
 
 
-class By(enum.StrEnum):
+class HarmTrigger(enum.StrEnum):
     """What triggers a harm: the "a crash" in ``orders.paid lost by a crash``."""
 
     NOTHING = ""
@@ -61,10 +70,10 @@ class By(enum.StrEnum):
     @property
     def is_compound(self) -> bool:
         """Whether this trigger combines a simpler fault with something more. It then harms at least what that fault does."""
-        return self in (By.OUTAGE, By.CRASH_AND_RACE, By.PAIR)
+        return self in (HarmTrigger.OUTAGE, HarmTrigger.CRASH_AND_RACE, HarmTrigger.PAIR)
 
 
-_HARM = re.compile(rf"\S.* ({'|'.join(How)})( by ({'|'.join(filter(None, By))}))?( in \d+ places)?")
+_HARM = re.compile(rf"\S.* ({'|'.join(HarmKind)})( by ({'|'.join(filter(None, HarmTrigger))}))?( in \d+ places)?")
 
 
 def is_harm(text: str) -> bool:
@@ -72,7 +81,7 @@ def is_harm(text: str) -> bool:
     return _HARM.fullmatch(text) is not None
 
 
-class Harm(NamedTuple):
+class ObservedHarm(NamedTuple):
     """What a run has harmed, how, and by which trigger, as in ``orders.paid lost by a crash``.
 
     ``tables`` has one table name of the saved state, or all tables that an attempt has left undone. ``column`` is empty if
@@ -81,8 +90,8 @@ class Harm(NamedTuple):
 
     tables: tuple[str, ...]
     column: str
-    how: How
-    by: By = By.NOTHING
+    how: HarmKind
+    by: HarmTrigger = HarmTrigger.NOTHING
     places: int = 1
 
     def __str__(self) -> str:
@@ -94,9 +103,9 @@ class Harm(NamedTuple):
         return one_line(f"{what} {self.how}{by}{places}")
 
     @property
-    def effect(self) -> Harm:
+    def effect(self) -> ObservedHarm:
         """This harm without its trigger and its number of places."""
-        return self._replace(by=By.NOTHING, places=1)
+        return self._replace(by=HarmTrigger.NOTHING, places=1)
 
     @property
     def subject(self) -> tuple[tuple[str, ...], str]:
@@ -106,20 +115,22 @@ class Harm(NamedTuple):
     def rank(self) -> int:
         """The severity of the harm, with 0 for the worst. What has reached another system comes first, since no update takes it
         back."""
-        if self.how is How.BROKEN:
+        if self.how is HarmKind.BROKEN:
             return 2
-        if self.tables[0] in (DEAD, WAITING, ERRORS) or self.how not in (How.DOUBLED, How.EXTRA, How.DIFFERENT):
+        if self.tables[0] in (DEAD, WAITING, ERRORS) or self.how not in (HarmKind.DOUBLED, HarmKind.EXTRA, HarmKind.DIFFERENT):
             return 1
-        if self.how is How.DIFFERENT:
+        if self.how is HarmKind.DIFFERENT:
             return 3
         return 0 if self.tables[0].startswith(_OUTSIDE) else 4
 
-    def covers(self, other: Harm) -> bool:
+    def covers(self, other: ObservedHarm) -> bool:
         """Returns whether a finding that shows this harm shows ``other`` too. For example, a lost row includes the loss of its
         columns."""
-        if self.how is other.how is How.UNDONE:
+        if self.how is other.how is HarmKind.UNDONE:
             return set(other.tables) <= set(self.tables)
-        is_part = self.how is How.LOST and other.how in (How.LOST, How.DIFFERENT) and self.column in ("", other.column)
+        is_part = (
+            self.how is HarmKind.LOST and other.how in (HarmKind.LOST, HarmKind.DIFFERENT) and self.column in ("", other.column)
+        )
         return self.tables == other.tables and (is_part or self.effect == other.effect)
 
 
@@ -129,24 +140,24 @@ def _without_secrets(name: str) -> str:
     return server + slash + shown("path", path) if path else name
 
 
-class Comparison(NamedTuple):
+class HarmClassifier(NamedTuple):
     """Classifies the differences between a run and the ``reference`` run as harms. ``start`` is the state with which each run
     begins."""
 
-    start: SavedState
-    reference: SavedState
-    masks: Masks
+    start: SavedRunState
+    reference: SavedRunState
+    masks: VaryingColumnMasks
 
-    def harms(self, differences: Iterable[Difference]) -> set[Harm]:
+    def harms(self, differences: Iterable[TableDifference]) -> set[ObservedHarm]:
         harms = set()
         for difference in differences:
             if difference.missing == ((_REFUSAL,),):  # whichever of two calls it was
-                harms.add(Harm((_REFUSAL,), "", How.LOST))
+                harms.add(ObservedHarm((_REFUSAL,), "", HarmKind.LOST))
             else:
-                harms |= {Harm((difference.table,), column, how) for column, how in self._changes(difference)}
+                harms |= {ObservedHarm((difference.table,), column, how) for column, how in self._changes(difference)}
         return harms
 
-    def _changes(self, difference: Difference) -> Iterator[tuple[str, How]]:
+    def _changes(self, difference: TableDifference) -> Iterator[tuple[str, HarmKind]]:
         """Yields each harmed column of ``difference`` with the kind of harm. The name is empty for whole rows. Harms do not
         cancel out: a mail that is sent twice does not make up for one that is lost."""
         table = difference.table
@@ -155,13 +166,13 @@ class Comparison(NamedTuple):
         missing = list(difference.missing)
         surplus = list(difference.surplus)
         if table.startswith(_OUTSIDE) and any(row in usual for row in surplus):
-            yield "", How.DOUBLED
+            yield "", HarmKind.DOUBLED
             surplus = [row for row in surplus if row not in usual]
         if len(missing) > len(surplus):
-            yield "", How.LOST
+            yield "", HarmKind.LOST
         elif len(surplus) > len(missing):
             is_undeleted = not Counter(surplus) - (before - usual)
-            yield "", How.LOST if is_undeleted else How.DOUBLED if usual - before else How.EXTRA
+            yield "", HarmKind.LOST if is_undeleted else HarmKind.DOUBLED if usual - before else HarmKind.EXTRA
         if not missing or not surplus:
             return
         changed = False
@@ -170,9 +181,14 @@ class Comparison(NamedTuple):
             actual = _column(surplus, place)
             if expected - actual and actual - expected:
                 changed = True
-                yield name, How.LOST if self._falls_short(table, name, expected - actual, actual - expected) else How.DIFFERENT
+                yield (
+                    name,
+                    HarmKind.LOST
+                    if self._falls_short(table, name, expected - actual, actual - expected)
+                    else HarmKind.DIFFERENT,
+                )
         if not changed:  # the same values, in other rows
-            yield "", How.DIFFERENT
+            yield "", HarmKind.DIFFERENT
 
     def _falls_short(self, table: str, name: str, expected: Counter[str], actual: Counter[str]) -> bool:
         """Returns whether an update of the column ``name`` was lost: it still has its start values, or its numbers have changed

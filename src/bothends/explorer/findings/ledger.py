@@ -10,65 +10,65 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence, Set
 from dataclasses import dataclass, field, replace
 
-from bothends.explorer.findings.baseline import Baseline
-from bothends.explorer.findings.causes import Cause, Evidence, cause_of
-from bothends.explorer.findings.damage import Damage, narrowed
-from bothends.explorer.findings.found import OF_CALLS, Found
-from bothends.explorer.findings.harms import By, Harm, How
-from bothends.explorer.findings.own_causes import own_cause_of
-from bothends.explorer.findings.places import Places
+from bothends.explorer.findings.baseline import AcceptedHarmsBaseline
+from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause, cause_of
+from bothends.explorer.findings.damage import FailedRunDamage, narrowed
+from bothends.explorer.findings.found import OF_CALLS, FindingCandidate
+from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
+from bothends.explorer.findings.own_causes import standalone_cause_of
+from bothends.explorer.findings.places import HarmLocationCounter
 from bothends.explorer.findings.reports import UNCHECKED, Finding
-from bothends.explorer.loops.code import OwnCode
-from bothends.explorer.world.meetings import Meeting
+from bothends.explorer.loops.code import StandaloneUserCode
+from bothends.explorer.world.meetings import MessageRacePlan
 
-__all__ = ["FINDINGS_MAX", "Ledger"]
+__all__ = ["FINDINGS_MAX", "FindingCollector"]
 
 FINDINGS_MAX = 20
 
 
 @dataclass(slots=True)
-class _Told:
+class _ReportedFinding:
     """A finding that was chosen for the report, with the harms that its timeline ``shows``, and all the ``harms`` and ``runs``
     that it represents."""
 
     finding: Finding
-    shows: Set[Harm]
-    found: Found | None = None
-    harms: set[Harm] = field(default_factory=set)
+    shows: Set[ObservedHarm]
+    found: FindingCandidate | None = None
+    harms: set[ObservedHarm] = field(default_factory=set)
     runs: int = 0
 
 
 @dataclass(slots=True)
-class Ledger:
+class FindingCollector:
     """Collects the harms of failing runs, and turns them into a short list of findings. With ``repeat_is_new``, what a repeated
     call doubles or changes is not a harm."""
 
-    baseline: Baseline
-    own: OwnCode | None
+    baseline: AcceptedHarmsBaseline
+    own: StandaloneUserCode | None
     repeat_is_new: bool
     notes: list[str] = field(default_factory=list)
     """Notes for the report about what ``findings`` has left out."""
-    _found: dict[tuple[object, ...], Found] = field(default_factory=dict)
-    _places: Places = field(default_factory=Places)
-    _by_simple_faults: set[Harm] = field(default_factory=set)
-    _without_faults: list[tuple[Finding, Harm]] = field(default_factory=list)
+    _found: dict[tuple[object, ...], FindingCandidate] = field(default_factory=dict)
+    _places: HarmLocationCounter = field(default_factory=HarmLocationCounter)
+    _by_simple_faults: set[ObservedHarm] = field(default_factory=set)
+    _without_faults: list[tuple[Finding, ObservedHarm]] = field(default_factory=list)
 
-    def note(self, damages: Iterable[Damage]) -> bool:
+    def note(self, damages: Iterable[FailedRunDamage]) -> bool:
         """Records the harms of one run. Returns whether any of them is not accepted by the baseline."""
         is_wrong = False
         for damage in damages:
             evidence = damage.evidence
             if evidence.verdict.runaway is not None and (cause := self._cause_of(evidence)) in UNCHECKED:
-                self._keep(Found(evidence, cause, frozenset(damage.harms), set()))
+                self._keep(FindingCandidate(evidence, cause, frozenset(damage.harms), set()))
                 return True
             is_wrong |= self._note(damage)
         return is_wrong
 
-    def note_without_fault(self, finding: Finding, harm: Harm) -> None:
+    def note_without_fault(self, finding: Finding, harm: ObservedHarm) -> None:
         if not self.baseline.accept(finding.consumer, harm):
             self._without_faults.append((finding, harm))
 
-    def _note(self, damage: Damage) -> bool:
+    def _note(self, damage: FailedRunDamage) -> bool:
         evidence = damage.evidence
         consumer = evidence.consumer
         harms = {harm for harm in damage.harms if self._counts(harm)}
@@ -82,44 +82,44 @@ class Ledger:
         cause = damage.cause or self._cause_of(evidence)
         is_minor = all(harm.by.is_compound for harm in harms) or self._is_explained(evidence)
         shows = frozenset(harm.effect for harm in harms)
-        self._keep(Found(evidence, cause, shows, harms, is_minor, frozenset(damage.follows)))
+        self._keep(FindingCandidate(evidence, cause, shows, harms, is_minor, frozenset(damage.follows)))
         return True
 
-    def _counts(self, harm: Harm) -> bool:
+    def _counts(self, harm: ObservedHarm) -> bool:
         if harm.by.is_compound:
             return harm.effect not in self._by_simple_faults
-        return not (self.repeat_is_new and harm.by is By.REPEAT) or harm.how in (How.STUCK, How.BROKEN)
+        return not (self.repeat_is_new and harm.by is HarmTrigger.REPEAT) or harm.how in (HarmKind.STUCK, HarmKind.BROKEN)
 
-    def _cause_of(self, evidence: Evidence) -> Cause:
+    def _cause_of(self, evidence: FailedRunEvidence) -> FindingCause:
         user_code = self.own
         return (
-            own_cause_of(evidence, user_code)
+            standalone_cause_of(evidence, user_code)
             if user_code is not None and evidence.consumer == user_code.name
             else cause_of(evidence)
         )
 
-    def _is_explained(self, evidence: Evidence) -> bool:
+    def _is_explained(self, evidence: FailedRunEvidence) -> bool:
         """Returns whether the remedy of another finding fixes this run too. That holds for a race with the same result as a
         call without an idempotency key, and for a duplicate from the relay at consumers that already have a finding."""
         known = self._found.values()
-        if isinstance(evidence.plan, Meeting):
+        if isinstance(evidence.plan, MessageRacePlan):
             return any(candidate.evidence.verdict == evidence.verdict and candidate.cause in OF_CALLS for candidate in known)
         if evidence.struck is None or evidence.struck.consumer:
             return False
         repeated = {consumer for consumer, _ in evidence.repeated} or ({evidence.consumer} & {evidence.own})
         return bool(repeated) and repeated <= {candidate.evidence.consumer for candidate in known}
 
-    def _keep(self, fresh: Found) -> None:
+    def _keep(self, fresh: FindingCandidate) -> None:
         key = (fresh.cause, fresh.evidence.consumer, fresh.shows, fresh.is_minor, fresh.follows)
         if (known := self._found.setdefault(key, fresh)) is not fresh:
             shorter = min(known, fresh, key=_preference)
             self._found[key] = replace(shorter, harms=known.harms | fresh.harms, runs=known.runs + 1)
 
-    def findings(self, tell: Callable[[Found], Finding | None]) -> list[Finding]:
+    def findings(self, tell: Callable[[FindingCandidate], Finding | None]) -> list[Finding]:
         """Returns the findings to report, the worst first. ``tell`` reruns a candidate and builds its finding, or returns None
         if the run does not fail a second time."""
         pool = list(self._found.values())
-        stories: dict[Found, Finding | None] = {}
+        stories: dict[FindingCandidate, Finding | None] = {}
         while unconfirmed := [candidate for candidate in _choose(pool)[:FINDINGS_MAX] if candidate not in stories]:
             stories |= {candidate: tell(candidate) for candidate in unconfirmed}
             pool = [candidate for candidate in pool if stories.get(candidate, True)]
@@ -127,7 +127,7 @@ class Ledger:
             self.notes.append("a difference that did not show again, from a fresh start, is left out")
         chosen = _choose(pool)
         reported = [
-            _Told(story, candidate.shows, candidate)
+            _ReportedFinding(story, candidate.shows, candidate)
             for candidate in chosen[:FINDINGS_MAX]
             if (story := stories[candidate]) is not None
         ]
@@ -141,7 +141,7 @@ class Ledger:
             for entry in reported[:FINDINGS_MAX]
         ]
 
-    def _add_those_without_faults(self, reported: list[_Told]) -> None:
+    def _add_those_without_faults(self, reported: list[_ReportedFinding]) -> None:
         for finding, harm in self._without_faults:
             alike = (
                 entry
@@ -154,22 +154,22 @@ class Ledger:
                     entry.harms.add(harm)
                     break
             else:
-                reported.append(_Told(finding, {harm}, harms={harm}))
+                reported.append(_ReportedFinding(finding, {harm}, harms={harm}))
 
 
-def _by_rank(harms: Iterable[Harm]) -> list[Harm]:
+def _by_rank(harms: Iterable[ObservedHarm]) -> list[ObservedHarm]:
     return sorted(harms, key=lambda harm: (harm.rank, harm))
 
 
-def _worst(harms: Iterable[Harm]) -> int:
+def _worst(harms: Iterable[ObservedHarm]) -> int:
     return min(harm.rank for harm in harms)
 
 
-def _choose(pool: Sequence[Found]) -> list[Found]:
+def _choose(pool: Sequence[FindingCandidate]) -> list[FindingCandidate]:
     """Chooses the candidates that become findings, so that each harm is shown by one of them. The worst comes first."""
     reported = {harm for candidate in pool for harm in candidate.harms}
     pool = [candidate for candidate in pool if not candidate.follows & reported]
-    groups: dict[tuple[Cause, str], list[Found]] = {}
+    groups: dict[tuple[FindingCause, str], list[FindingCandidate]] = {}
     for candidate in pool:
         if not candidate.is_minor:
             groups.setdefault((candidate.cause, candidate.evidence.consumer), []).append(candidate)
@@ -194,15 +194,15 @@ def _choose(pool: Sequence[Found]) -> list[Found]:
     return sorted(chosen, key=lambda candidate: _worst(candidate.shows))
 
 
-def _preference(candidate: Found) -> tuple[object, ...]:
+def _preference(candidate: FindingCandidate) -> tuple[object, ...]:
     return candidate.is_misleading, _worst(candidate.shows), -len(candidate.shows), candidate.length
 
 
-def _without(harms: Set[Harm], chosen: Sequence[Found]) -> set[Harm]:
+def _without(harms: Set[ObservedHarm], chosen: Sequence[FindingCandidate]) -> set[ObservedHarm]:
     return {harm for harm in harms if not any(shown.covers(harm) for candidate in chosen for shown in candidate.shows)}
 
 
-def _assign_to_findings(pool: Sequence[Found], reported: Sequence[_Told]) -> None:
+def _assign_to_findings(pool: Sequence[FindingCandidate], reported: Sequence[_ReportedFinding]) -> None:
     """Adds the harms and the run count of each candidate in ``pool`` to the reported finding that represents it."""
     for candidate in pool:
         for harm in candidate.harms:
@@ -213,7 +213,9 @@ def _assign_to_findings(pool: Sequence[Found], reported: Sequence[_Told]) -> Non
             holder.runs += candidate.runs
 
 
-def _representative(reported: Sequence[_Told], candidate: Found, harm: Harm) -> _Told | None:
+def _representative(
+    reported: Sequence[_ReportedFinding], candidate: FindingCandidate, harm: ObservedHarm
+) -> _ReportedFinding | None:
     """Returns the reported finding that represents a candidate's ``harm``: one for the same mistake, else one that shows the
     harm, else one that the candidate follows from. A finding of the same consumer and cause is preferred."""
     showing = [entry for entry in reported if entry.found is not None and candidate.is_same_mistake(entry.found)]

@@ -8,16 +8,16 @@ from bothends.explorer.databases import is_postgresql
 from bothends.explorer.databases.saved_states import DEAD
 from bothends.explorer.files.changes import KEEPS
 from bothends.explorer.findings.calls import between_commits
-from bothends.explorer.findings.references import References
-from bothends.explorer.simulations import Ending, Simulation
+from bothends.explorer.findings.references import ReferenceRunComparer
+from bothends.explorer.simulations import SimulatedRunResult, Simulation
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
-from bothends.explorer.world.boundaries import Kind
+from bothends.explorer.world.boundaries import BoundaryKind
 from bothends.explorer.world.meetings import AFTERWARDS, kind_of_message
-from bothends.explorer.world.recorder import Occurrence, Recording
+from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
 from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
-from bothends.testing.stand_ins import Effect
+from bothends.testing.stand_ins import RepeatedCallEffect
 
 __all__ = ["closing_notes", "not_tried", "notes"]
 
@@ -30,7 +30,7 @@ def listed(names: Iterable[str]) -> str:
     return ", ".join(different[:NAMES_MAX]) + (f" and {len(different) - NAMES_MAX} more" if len(different) > NAMES_MAX else "")
 
 
-def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, Consumer]) -> Iterator[str]:
+def notes(simulation: Simulation, undisturbed: SimulatedRunResult, consumers: Mapping[str, Consumer]) -> Iterator[str]:
     if simulation.project is not None:
         yield from simulation.project.notes(undisturbed.recording)
     if simulation.own is not None and simulation.own.may_be_periodic and simulation.then is None:
@@ -42,7 +42,7 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
     for name in simulation.memory.lasting:
         yield f"{name} is a generator that had begun when it was imported: it goes on from run to run"
     calls = [b.call for b in undisturbed.recording.boundaries if b.call is not None]
-    if paths := [shown("path", path) for call in calls if call.effect is Effect.FILE for _, path in call.arguments]:
+    if paths := [shown("path", path) for call in calls if call.effect is RepeatedCallEffect.FILE for _, path in call.arguments]:
         yield f"changes of files go to a scratch folder: {listed(paths)}"
     if folders := [occurrence.text for occurrence in undisturbed.recording.occurrences if occurrence.kind == KEEPS]:
         yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
@@ -66,7 +66,7 @@ def notes(simulation: Simulation, undisturbed: Ending, consumers: Mapping[str, C
         yield f"undisturbed, the code logs an error: {listed(logged)}"
 
 
-def _errors_of_calls(simulation: Simulation, undisturbed: Ending) -> list[Occurrence]:
+def _errors_of_calls(simulation: Simulation, undisturbed: SimulatedRunResult) -> list[RunTimelineEvent]:
     """Returns the errors that the checked function raised in the undisturbed run, for calls that succeeded in a later
     attempt."""
     recording = undisturbed.recording
@@ -78,7 +78,7 @@ def _errors_of_calls(simulation: Simulation, undisturbed: Ending) -> list[Occurr
     return [] if simulation.project is None else list(errors)
 
 
-def _idle_items(simulation: Simulation, recording: Recording) -> Iterator[str]:
+def _idle_items(simulation: Simulation, recording: RunRecording) -> Iterator[str]:
     """Yields a note for each sample call that changes nothing, and for event types that no handler gets. If that is true of all
     of them, it is reported separately."""
     user_code = simulation.own
@@ -92,7 +92,7 @@ def _idle_items(simulation: Simulation, recording: Recording) -> Iterator[str]:
     handled = {occurrence.message for occurrence in recording.occurrences if occurrence.kind == "ran"} | {
         name for _, name in recording.given_up
     }
-    handled |= {b.message for b in recording.boundaries if b.kind is Kind.POLL}
+    handled |= {b.message for b in recording.boundaries if b.kind is BoundaryKind.POLL}
     kinds = set(map(kind_of_message, handled))
     if handled and (idle := [kind for kind in simulation.database.given_types if kind not in kinds]):
         yield f"no handler gets {listed(idle)} of the case, so nothing is checked for that"
@@ -114,7 +114,7 @@ def closing_notes(simulation: Simulation) -> Iterator[str]:
 
 def not_tried(
     simulation: Simulation,
-    references: References,
+    references: ReferenceRunComparer,
     consumers: Mapping[str, Consumer],
     *,
     depth: int,
@@ -155,16 +155,20 @@ def not_tried(
         yield "two messages at once (they need different keys or consumers, and a read or a call)"
     if user_code is not None and not user_code.is_loop and len(user_code.messages) > 1:
         yield "calls in another order"
-    calls = [b.call for b in recording.boundaries if b.kind is Kind.CALL and b.call is not None]
-    if queued := [call.name for call in calls if call.effect is Effect.ONCE]:
+    calls = [b.call for b in recording.boundaries if b.kind is BoundaryKind.CALL and b.call is not None]
+    if queued := [call.name for call in calls if call.effect is RepeatedCallEffect.ONCE]:
         yield f"the receivers of {listed(queued)}, which may get copies"
-    if any(call.effect not in (Effect.ONCE, Effect.FILE) for call in calls):
+    if any(call.effect not in (RepeatedCallEffect.ONCE, RepeatedCallEffect.FILE) for call in calls):
         yield "other answers from outside, such as a refusal"
     if open_ := [b.call.name for b in between_commits(recording) if b.call is not None and b.call.task is None]:
         yield f"whether {listed(open_)} comes too early, since there are commits before and after it"
-    if any(call.name.endswith(".incr") and call.effect is Effect.NONE for call in calls):
+    if any(call.name.endswith(".incr") and call.effect is RepeatedCallEffect.NONE for call in calls):
         yield "counters in the cache, which a retry raises again"
-    if moot and any(b.kind is Kind.SQL for b in recording.boundaries) and not is_postgresql(simulation.url or "sqlite://"):
+    if (
+        moot
+        and any(b.kind is BoundaryKind.SQL for b in recording.boundaries)
+        and not is_postgresql(simulation.url or "sqlite://")
+    ):
         way = "use --database with" if simulation.project is None else "let the code connect to"
         yield f"races between transactions, which SQLite runs one at a time ({way} PostgreSQL)"
     if stalled:

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from html import escape
 
 from bothends.explorer.findings.reports import Finding, Report, baseline_lines, guard_line, reference_of, summary
-from bothends.explorer.findings.stories import Line, relative
+from bothends.explorer.findings.stories import FindingStoryLine, relative
 
 __all__ = ["as_page"]
 
@@ -102,7 +102,7 @@ def _evidence(finding: Finding) -> Iterator[str]:
         yield f"<dd><code>{escape(_unquoted(ended))}</code></dd>"
 
 
-def _timeline(story: Sequence[Line]) -> Iterator[str]:
+def _timeline(story: Sequence[FindingStoryLine]) -> Iterator[str]:
     """Yields the HTML of a finding's timeline, with one column for each process and time from top to bottom. The text beside
     the columns wraps at any width."""
     lanes = {actor: n for n, actor in enumerate(dict.fromkeys(line.actor for line in story if line.actor))}

@@ -14,24 +14,24 @@ from dataclasses import dataclass, field
 from bothends.explorer.databases.saved_states import Row
 from bothends.explorer.findings.attempts import subject_named, subjects_of
 from bothends.explorer.findings.calls import is_effect
-from bothends.explorer.findings.causes import Evidence
-from bothends.explorer.findings.harms import Harm, How
+from bothends.explorer.findings.causes import FailedRunEvidence
+from bothends.explorer.findings.harms import HarmKind, ObservedHarm
 from bothends.explorer.world.lines import Place
 from bothends.explorer.world.meetings import COPY
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.recorder import RunRecording
 
-__all__ = ["Places"]
+__all__ = ["HarmLocationCounter"]
 
 
 @dataclass(slots=True)
-class _Harmed:
+class _HarmedRows:
     """The rows of one table or outside call that suffered the same harm, grouped by the message that the fault hit."""
 
     consumer: str
     table: str
     rows: dict[str, Counter[Row]] = field(default_factory=dict)
 
-    def count_places(self, undisturbed: Recording) -> int:
+    def count_places(self, undisturbed: RunRecording) -> int:
         """Returns at how many places in the code these rows were written. Messages that pass the same places count once."""
         most: Counter[frozenset[Place]] = Counter()
         for message, rows in self.rows.items():
@@ -39,7 +39,7 @@ class _Harmed:
             most[places] = max(most[places], min(rows.total(), len(places)))
         return max(1, min(most.total(), len(frozenset().union(*most))))
 
-    def _find_places(self, undisturbed: Recording, message: str) -> Iterator[Place]:
+    def _find_places(self, undisturbed: RunRecording, message: str) -> Iterator[Place]:
         for number, place in undisturbed.places.items():
             b = undisturbed.boundaries[number]
             is_own = (b.consumer, b.message) == (self.consumer, message)
@@ -48,13 +48,13 @@ class _Harmed:
 
 
 @dataclass(slots=True)
-class Places:
+class HarmLocationCounter:
     """Counts, over all runs, at how many places in the code each harm occurs."""
 
-    _harmed: dict[tuple[str, Harm, str], _Harmed] = field(default_factory=dict)
-    _counts: dict[tuple[str, Harm], int] = field(default_factory=dict)
+    _harmed: dict[tuple[str, ObservedHarm, str], _HarmedRows] = field(default_factory=dict)
+    _counts: dict[tuple[str, ObservedHarm], int] = field(default_factory=dict)
 
-    def note(self, evidence: Evidence, harm: Harm) -> set[Harm]:
+    def note(self, evidence: FailedRunEvidence, harm: ObservedHarm) -> set[ObservedHarm]:
         """Records the rows in which a run shows ``harm``. Returns a copy of the harm for each further place in the code that
         they reveal."""
         if harm.column or evidence.struck is None:
@@ -62,7 +62,7 @@ class Places:
         consumer = evidence.consumer
         undisturbed = evidence.trials.undisturbed
         message = evidence.struck.message.removeprefix(COPY)
-        tables = [self._harmed.setdefault((consumer, harm, table), _Harmed(consumer, table)) for table in harm.tables]
+        tables = [self._harmed.setdefault((consumer, harm, table), _HarmedRows(consumer, table)) for table in harm.tables]
         is_new = False
         for harmed in tables:
             known = harmed.rows.get(message, Counter())
@@ -75,12 +75,12 @@ class Places:
         return {harm._replace(places=places) for places in range(before + 1, count + 1)}
 
 
-def _rows_with(harm: Harm, evidence: Evidence, table: str) -> Counter[Row]:
+def _rows_with(harm: ObservedHarm, evidence: FailedRunEvidence, table: str) -> Counter[Row]:
     """Returns the rows of ``table`` that show ``harm`` in a failing run. A row that several attempts have added counts once."""
     rows: Counter[Row] = Counter()
     for difference in evidence.verdict.differences:
         if difference.table == table:
-            is_surplus = harm.how in (How.DOUBLED, How.EXTRA) or not difference.missing
+            is_surplus = harm.how in (HarmKind.DOUBLED, HarmKind.EXTRA) or not difference.missing
             rows.update(difference.surplus if is_surplus else difference.missing)
     usual = evidence.masks.apply(evidence.trials.undisturbed.saved_state, table)
     return Counter({row: min(count, usual[row] or 1) for row, count in rows.items()})

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from bothends.explorer.findings.causes import Cause
-from bothends.explorer.findings.traits import Trait, traits_of_call
-from bothends.explorer.loops.code import OwnCode
+from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.findings.traits import RemedyTrait as Trait
+from bothends.explorer.findings.traits import traits_of_call
+from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.service import Consumer
-from bothends.testing.stand_ins import OutsideCall
+from bothends.testing.stand_ins import RecordedExternalCall
 
 __all__ = ["choose_remedy", "remedy_for"]
 
@@ -44,8 +45,8 @@ _LOCK = "before anything is read, lock one row that both need and that exists al
 _ROW_FOR_IT = f"write a row for {_CALL} in the request's transaction, which a periodic task sends; name that task with --then"
 _ALSO_IN_A_RETRY = "also where a retry finds the work done, instead of returning early"
 
-_REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
-    Cause.CALL_WITHOUT_KEY: {
+_REMEDIES: Mapping[FindingCause, Mapping[Trait, str]] = {
+    FindingCause.CALL_WITHOUT_KEY: {
         Trait.MAIL: "a mail server takes no key, so a retry can always repeat a mail; if a copy does no harm, say so: "
         f"`--ignore {_CALL}`",
         Trait.BATCH: _BATCH_KEY,
@@ -57,47 +58,47 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.PLAIN: f'give {_CALL} {_SAME_KEY}: `idempotency_key=f"charge-{{order_id}}"`',
         Trait.OWN: _OWN_KEY,
     },
-    Cause.CALL_WITH_NEW_KEY: {
+    FindingCause.CALL_WITH_NEW_KEY: {
         Trait.BATCH: _BATCH_KEY,
         Trait.ONCE: _ONCE_KEY,
         Trait.PLAIN: 'give the call a key that is made from the arguments, such as `f"charge-{order_id}"`, in place of the '
         "one that your code or its SDK makes anew each time",
         Trait.OWN: _OWN_KEY,
     },
-    Cause.KEY_REUSED: {
+    FindingCause.KEY_REUSED: {
         Trait.BATCH: _BATCH_KEY,
         Trait.OWN: 'add what tells the calls apart, and stays the same in a retry: `f"refund-{id}-{number}"`',
     },
-    Cause.CALL_LOST: {
+    FindingCause.CALL_LOST: {
         Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}",
         Trait.OWN: "make the call before the inbox row is committed",
     },
-    Cause.TASK_LOST: {Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}"},
-    Cause.EVENT_LOST: {Trait.PLAIN: f"publish it {_ALSO_IN_A_RETRY}"},
-    Cause.EVENT_TWICE: {
+    FindingCause.TASK_LOST: {Trait.PLAIN: f"call {_CALL} {_ALSO_IN_A_RETRY}"},
+    FindingCause.EVENT_LOST: {Trait.PLAIN: f"publish it {_ALSO_IN_A_RETRY}"},
+    FindingCause.EVENT_TWICE: {
         Trait.BATCH: "emit it, `ctx.emit(event, cause=order)`: it is published once the handler's transaction has committed",
         Trait.PLAIN | Trait.DJANGO: "publish it after the commit: `transaction.on_commit(lambda: ...)`",
         Trait.PLAIN: "publish it after the commit",
-        Trait.OWN: Cause.EVENT_LOST.remedy,
+        Trait.OWN: FindingCause.EVENT_LOST.remedy,
     },
-    Cause.BEFORE_COMMIT: {
+    FindingCause.BEFORE_COMMIT: {
         Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and make the call in that event's handler",
         Trait.OWN | Trait.DJANGO: "make the call after the commit: `transaction.on_commit(lambda: ...)`",
         Trait.OWN: "make the call after the commit",
     },
-    Cause.ON_COMMIT: {
+    FindingCause.ON_COMMIT: {
         Trait.BATCH: "emit an event instead, `ctx.emit(event, cause=order)`, and do the work in that event's handler",
         Trait.OWN: f"do that work {_ALSO_IN_A_RETRY}",
     },
-    Cause.CHANGED_BEFORE_RETRY: {
+    FindingCause.CHANGED_BEFORE_RETRY: {
         Trait.OWN: "commit a row with all arguments of the call first, and make the call from that row alone, also in a retry",
     },
-    Cause.NEW_IDENTITY: {
+    FindingCause.NEW_IDENTITY: {
         Trait.BATCH: "derive it from each event's id in `ctx.messages`",
         Trait.PLAIN: "derive it from the arguments, so that each attempt has the same",
         Trait.OWN: "derive it from the message, so that each attempt has the same",
     },
-    Cause.RACE: {
+    FindingCause.RACE: {
         Trait.DOUBLED_ROW | Trait.DJANGO: "give the model a `UniqueConstraint`, and make the row with `get_or_create`",
         Trait.DOUBLED_ROW | Trait.SQLALCHEMY: "give the table a `UniqueConstraint`, and add the row with your dialect's "
         "`insert(...).on_conflict_do_nothing()`",
@@ -110,20 +111,22 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.DJANGO: f"{_LOCK}, within `transaction.atomic()`: `Order.objects.select_for_update().get(id=id)`",
         Trait.SQLALCHEMY: f"{_LOCK}: `session.get(Order, id, with_for_update=True)`",
     },
-    Cause.DEADLOCK: {
+    FindingCause.DEADLOCK: {
         Trait.DJANGO: "lock all rows first, in one order: "
         '`list(Account.objects.select_for_update().filter(id__in=ids).order_by("id"))`',
         Trait.SQLALCHEMY: "lock all rows first, in one order: "
         "`session.scalars(select(Account).where(Account.id.in_(ids)).order_by(Account.id).with_for_update()).all()`",
     },
-    Cause.FILE_TWICE: {Trait.DJANGO: f"{Cause.FILE_TWICE.remedy}, for which a storage needs `allow_overwrite=True`"},
-    Cause.NO_MARK: _MARK,
-    Cause.MEMORY: _MARK,
-    Cause.STALE: {
+    FindingCause.FILE_TWICE: {
+        Trait.DJANGO: f"{FindingCause.FILE_TWICE.remedy}, for which a storage needs `allow_overwrite=True`"
+    },
+    FindingCause.NO_MARK: _MARK,
+    FindingCause.MEMORY: _MARK,
+    FindingCause.STALE: {
         Trait.PLAIN: "store the message's version with the row, and change the row only for a newer one",
         Trait.OWN: _INBOX,
     },
-    Cause.OTHER_TRANSACTION: {
+    FindingCause.OTHER_TRANSACTION: {
         Trait.PLAIN | Trait.DJANGO: "make all changes within one `transaction.atomic()`",
         Trait.PLAIN | Trait.SQLALCHEMY: "make all changes in one session, with one `commit()` at the end",
         Trait.PLAIN: "make all changes in one transaction, and commit once, at the end",
@@ -131,28 +134,28 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
         Trait.DJANGO: "write everything on the handler's own connection, and leave the commit to the worker",
         Trait.SQLALCHEMY: "write everything on `ctx.session`, and leave the commit to the worker",
     },
-    Cause.HALF_DONE: {
+    FindingCause.HALF_DONE: {
         Trait.HTTP: _ROW_FOR_IT,
         Trait.MAIL: _ROW_FOR_IT,
         Trait.QUEUE: _ROW_FOR_IT,
         Trait.DJANGO: "make all changes of the request within one `transaction.atomic()`",
         Trait.SQLALCHEMY: "make all changes of the request in one session, with one `commit()` at the end",
     },
-    Cause.SWALLOWED: {
+    FindingCause.SWALLOWED: {
         Trait.THREAD: "pass the thread's error on, so that the work is tried again: submit the work to a ThreadPoolExecutor, "
         "and let `future.result()` raise",
         Trait.STATUS: "test the answer's status and let that error out, so that the work is tried again: "
         "`response.raise_for_status()`, or `raise` where your client has raised it",
         Trait.OWN: "let the error out, so that the work is tried again: end the except clause with `raise`",
     },
-    Cause.FAILS: {
+    FindingCause.FAILS: {
         Trait.PLAIN | Trait.HTTP: "give the answer that the code expects from the server with --answer (in pytest: stand_ins=)",
         Trait.PLAIN: "give sample arguments with which the code succeeds, on rows that are in the database",
     },
-    Cause.NO_END: {
+    FindingCause.NO_END: {
         Trait.PLAIN | Trait.HTTP: "give the answer that the code waits for with --answer (in pytest: stand_ins=)",
     },
-    Cause.NOTHING_RAN: {
+    FindingCause.NOTHING_RAN: {
         Trait.PLAIN: "give sample arguments with which the code does its work, on rows that are in the database",
         Trait.OWN: "let the case return messages with which the code does its work",
     },
@@ -161,23 +164,23 @@ _REMEDIES: Mapping[Cause, Mapping[Trait, str]] = {
 does."""
 
 
-def choose_remedy(cause: Cause, traits: Trait, call: str = "it") -> str:
+def choose_remedy(cause: FindingCause, traits: Trait, call: str = "it") -> str:
     fitting = (text for needed, text in _REMEDIES.get(cause, {}).items() if needed in traits)
     return next(fitting, cause.remedy).replace(_CALL, call)
 
 
 def remedy_for(
-    cause: Cause,
+    cause: FindingCause,
     name: str,
-    own: OwnCode | None,
+    own: StandaloneUserCode | None,
     consumers: Mapping[str, Consumer],
     traits: Trait = Trait.ANY,
-    call: OutsideCall | None = None,
+    call: RecordedExternalCall | None = None,
 ) -> str:
     """Returns the remedy for ``cause`` in the consumer or function called ``name``. ``traits`` are known features of the code
     and the run; those of the code's kind and of ``call`` are added."""
     if own is not None and name == own.name:
-        if cause is Cause.ACKNOWLEDGED_FIRST and own.late_remedy:
+        if cause is FindingCause.ACKNOWLEDGED_FIRST and own.late_remedy:
             return own.late_remedy
         traits |= Trait.OWN | Trait.PLAIN if own.is_plain else Trait.OWN
     elif name in consumers and consumers[name].has_batch_handlers and Trait.ONCE not in traits:

@@ -6,25 +6,25 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from bothends.explorer.findings.baseline_file import Entry
-from bothends.explorer.findings.causes import Cause
-from bothends.explorer.findings.stories import Line, relative
-from bothends.explorer.world.boundaries import Boundary, Fault
+from bothends.explorer.findings.baseline_file import BaselineFileEntry
+from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.findings.stories import FindingStoryLine, relative
+from bothends.explorer.world.boundaries import Fault, FaultBoundary
 from bothends.telemetry.logs import one_line
-from bothends.testing.guard import Where
+from bothends.testing.guard import SourceLocation
 
 __all__ = ["UNCHECKED", "Finding", "Report", "as_text", "guard_line", "baseline_lines", "reference_of", "summary", "total"]
 
 UNCHECKED = frozenset(
     {
-        Cause.FAILS,
-        Cause.NOTHING_RAN,
-        Cause.NO_END,
-        Cause.REAL_CALL,
-        Cause.REAL_WRITE,
-        Cause.TOO_MANY_ROWS,
-        Cause.LASTING_THREAD,
-        Cause.SAGA_UNPROVEN,
+        FindingCause.FAILS,
+        FindingCause.NOTHING_RAN,
+        FindingCause.NO_END,
+        FindingCause.REAL_CALL,
+        FindingCause.REAL_WRITE,
+        FindingCause.TOO_MANY_ROWS,
+        FindingCause.LASTING_THREAD,
+        FindingCause.SAGA_UNPROVEN,
     }
 )
 """The causes that say nothing about the code's safety. They keep the check from a verdict, and are never findings."""
@@ -42,13 +42,13 @@ class Finding:
     ``cause`` is the likely reason, ``consumer`` the one whose handler ran, ``faults`` what went wrong on purpose.
     """
 
-    cause: Cause
+    cause: FindingCause
     consumer: str
-    faults: tuple[tuple[Fault, Boundary], ...]
+    faults: tuple[tuple[Fault, FaultBoundary], ...]
     """Empty if the undisturbed run itself is wrong."""
-    where: Where | None
+    where: SourceLocation | None
     """The line of the user's code at the boundary, or the last one before it."""
-    story: tuple[Line, ...]
+    story: tuple[FindingStoryLine, ...]
     ending: tuple[str, ...]
     """The differences at the end, one per line."""
     runs: int = 1
@@ -94,9 +94,9 @@ class Report:
     unchecked: tuple[Finding, ...] = ()
     """Why the code, or a path through it, could not be checked: a refused call or write, code that fails or does nothing
     without any fault, a run without end, or too many rows. These say nothing about its safety."""
-    accepted: tuple[Entry, ...] = ()
+    accepted: tuple[BaselineFileEntry, ...] = ()
     """The entries of the baseline, with those of their ``harms`` that have occurred. They are no findings."""
-    stale: tuple[Entry, ...] = ()
+    stale: tuple[BaselineFileEntry, ...] = ()
     """The entries of the baseline, with those of their ``harms`` that no longer occur."""
     guard: Literal["kernel", "python"] = "python"
     """What has kept the code from real systems. The kernel sees every library, Python's guard only those that it knows."""
@@ -157,7 +157,7 @@ def total(name: str, reports: Sequence[Report]) -> str:
     return f"{name}: {', '.join(results)}, {work}"
 
 
-def reference_of(cause: Cause) -> str:
+def reference_of(cause: FindingCause) -> str:
     """Returns the section of the manual that explains ``cause`` and its other remedies."""
     return f"bothends' docs/reference/causes.md#{cause.name.lower()}"
 
@@ -221,7 +221,7 @@ def _evidence(finding: Finding) -> Iterator[str]:
         yield f"  in the end: {ended}"
 
 
-def _line(line: Line, width: int, *, shown: bool) -> str:
+def _line(line: FindingStoryLine, width: int, *, shown: bool) -> str:
     actor = line.actor if shown else ""
     text = f"  {actor:<{width}}  {_MARKS[line.kind]} {line.text}"
     return f"{text:<{width + _TEXT_WIDTH}}  {relative(line.where)}" if line.where and line.kind != "fault" else text

@@ -7,33 +7,33 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from pathlib import Path
 
-from bothends.explorer.databases.saved_states import MASKED, Difference, Row
+from bothends.explorer.databases.saved_states import MASKED, Row, TableDifference
 from bothends.explorer.findings.folding import folded_reads
-from bothends.explorer.world.boundaries import RELAY, Boundary, Fault, Kind, Plan
-from bothends.explorer.world.meetings import AFTERWARDS, Meeting
-from bothends.explorer.world.recorder import Occurrence, Recording
+from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.world.meetings import AFTERWARDS, MessageRacePlan
+from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
 from bothends.explorer.world.report_values import shown
-from bothends.explorer.world.statements import is_housekeeping, said
-from bothends.testing.guard import Where
+from bothends.explorer.world.statements import describe_statement, is_housekeeping
+from bothends.testing.guard import SourceLocation
 
-__all__ = ["LINES_MAX", "Line", "describe", "line_at", "relative", "story_of"]
+__all__ = ["LINES_MAX", "FindingStoryLine", "describe", "line_at", "relative", "story_of"]
 
 LINES_MAX = 60
 _ROWS_MAX = 5
 _NEIGHBOURS_MAX = 3
 """Largest number of messages of one consumer that are shown completely."""
-_GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
+_GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _BROKER, _CLOCK = "broker", "clock"
 
 
 @dataclass(frozen=True, slots=True)
-class Line:
+class FindingStoryLine:
     """One line of a finding's timeline: who acts, what happens, and where in the user's code."""
 
     actor: str
     """``relay``, a consumer, or ``broker``."""
     text: str
-    where: Where | None = None
+    where: SourceLocation | None = None
     kind: str = "step"
     """``step``, ``fault``, ``again`` (a step that is repeated after a fault), or ``outcome``."""
 
@@ -62,7 +62,7 @@ _FAULT_TEXTS = {
 }
 
 
-def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | None = None) -> list[Line]:
+def story_of(recording: RunRecording, plan: Plan, marked: tuple[FaultBoundary, str] | None = None) -> list[FindingStoryLine]:
     """Returns the timeline of a run that was recorded in detail. Steps that do not concern the messages hit by faults are left
     out. ``marked`` is a step that is wrong even without a fault, with the remark to show for it."""
     about = _relevant_messages(recording, plan)
@@ -71,13 +71,13 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
         for b in recording.boundaries
         if any((b.consumer, m) in about for m in recording.members(b.message))
     }
-    sender = "sender" if any(b.kind is Kind.RECEIVE for b in recording.boundaries) else _BROKER
-    lines: list[Line] = []
-    attempts = _Attempts(recording)
+    sender = "sender" if any(b.kind is BoundaryKind.RECEIVE for b in recording.boundaries) else _BROKER
+    lines: list[FindingStoryLine] = []
+    attempts = _RepeatedStepDetector(recording)
     folded = folded_reads(recording.boundaries, plan)
-    last: tuple[Boundary, int] | None = None
+    last: tuple[FaultBoundary, int] | None = None
     for item in recording.in_order():
-        if not isinstance(item, Boundary):
+        if not isinstance(item, FaultBoundary):
             attempts.end_if(item.kind in ("starts", "outcome", "raises", "retries", "undone") and not item.beside)
             is_the_end = sender != _BROKER and not any(b.kind in _GETS for b in recording.boundaries[item.after :])
             lines += _of_occurrence(item, about, sender, is_the_end)
@@ -85,9 +85,9 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
         attempts.end_if(item.kind in _GETS and not item.beside)
         step_lines = list(_of_boundary(item, plan, about, attempts.repeats(item)))
         if step_lines and item.number in folded:
-            step_lines = [Line(_actor(item), text)] if (text := folded[item.number]) else []
+            step_lines = [FindingStoryLine(_actor(item), text)] if (text := folded[item.number]) else []
         if marked is not None and item is marked[0]:
-            step_lines.append(Line(_actor(item), marked[1], item.where, "fault"))
+            step_lines.append(FindingStoryLine(_actor(item), marked[1], item.where, "fault"))
         if step_lines and lines and step_lines[0].text == lines[-1].text == "writes the inbox row" and item.users:
             step_lines = step_lines[
                 1:
@@ -98,30 +98,30 @@ def story_of(recording: Recording, plan: Plan, marked: tuple[Boundary, str] | No
         lines.pop()
     lines = _without_equal_attempts(lines)
     if len(lines) > LINES_MAX:
-        lines[LINES_MAX // 2 : -(LINES_MAX // 2)] = [Line("", f"... {len(lines) - LINES_MAX} lines ...")]
+        lines[LINES_MAX // 2 : -(LINES_MAX // 2)] = [FindingStoryLine("", f"... {len(lines) - LINES_MAX} lines ...")]
     return lines
 
 
-def _without_equal_attempts(lines: list[Line]) -> list[Line]:
+def _without_equal_attempts(lines: list[FindingStoryLine]) -> list[FindingStoryLine]:
     """Shortens a timeline: of three or more consecutive attempts with the same lines, it keeps the first and says how many
     follow."""
     ends = [n + 1 for n, line in enumerate(lines) if line.kind == "outcome"]
-    kept: list[Line] = []
+    kept: list[FindingStoryLine] = []
     for attempt, equal in groupby(lines[start:end] for start, end in pairwise([0, *ends, len(lines)])):
         count = len(list(equal))
         kept += (
             attempt * count
             if count < 3
-            else [*attempt, Line(attempt[-1].actor, f"... {count - 1} more attempts like this ...")]
+            else [*attempt, FindingStoryLine(attempt[-1].actor, f"... {count - 1} more attempts like this ...")]
         )
     return kept
 
 
-class _Attempts:
+class _RepeatedStepDetector:
     """Detects the steps that an earlier attempt has already made, as opposed to those that a loop repeats within one
     attempt."""
 
-    def __init__(self, recording: Recording) -> None:
+    def __init__(self, recording: RunRecording) -> None:
         self._recording = recording
         self._earlier: set[tuple[str, str, str]] = set()
         self._present: set[tuple[str, str, str]] = set()
@@ -130,26 +130,26 @@ class _Attempts:
         if ends:
             self._earlier |= self._present
 
-    def repeats(self, b: Boundary) -> bool:
+    def repeats(self, b: FaultBoundary) -> bool:
         steps = {(b.consumer, message, b.text) for message in self._recording.members(b.message)}
         self._present |= steps
         return b.users and not steps.isdisjoint(self._earlier)
 
 
-def _begins_for(begin: Boundary, statement: Boundary) -> bool:
+def _begins_for(begin: FaultBoundary, statement: FaultBoundary) -> bool:
     """Returns whether psycopg sends this BEGIN on behalf of the statement, which is recorded first."""
-    is_pair = begin.kind is Kind.BEGIN and statement.kind is Kind.SQL and begin.users and statement.users
+    is_pair = begin.kind is BoundaryKind.BEGIN and statement.kind is BoundaryKind.SQL and begin.users and statement.users
     return is_pair and begin.where == statement.where and not statement.durable
 
 
-def _relevant_messages(recording: Recording, plan: Plan) -> set[tuple[str, str]]:
+def _relevant_messages(recording: RunRecording, plan: Plan) -> set[tuple[str, str]]:
     """Returns the (consumer, message) pairs that a run's timeline shows: those hit by a fault, the other message of a race, and
     those with more than one outcome."""
     about = {(b.consumer, message) for b in recording.applied if b.message for message in recording.members(b.message)}
     about |= {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "raises"}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.beside}
     about |= {(b.consumer, b.message) for b in recording.boundaries if b.message == AFTERWARDS and recording.applied}
-    if isinstance(plan, Meeting):
+    if isinstance(plan, MessageRacePlan):
         about.add(plan.other)
     if recording.last_fault in (Fault.REORDER, Fault.OVERTAKEN, Fault.DELAYED_COPY, Fault.FIRES_FIRST):  # and the later ones
         about |= {(b.consumer, b.message) for b in recording.boundaries[recording.applied[-1].number :] if b.kind in _GETS}
@@ -166,35 +166,44 @@ def _relevant_messages(recording: Recording, plan: Plan) -> set[tuple[str, str]]
     return (about | neighbours if len(neighbours) <= _NEIGHBOURS_MAX else about) or seen
 
 
-def _of_boundary(boundary: Boundary, plan: Plan, about: set[tuple[str, str]], repeated: bool) -> Iterator[Line]:
+def _of_boundary(
+    boundary: FaultBoundary, plan: Plan, about: set[tuple[str, str]], repeated: bool
+) -> Iterator[FindingStoryLine]:
     fault = plan.get(boundary.number)
     actor = _actor(boundary)
     text = _text(boundary)
     is_struck = fault is not None and (fault is not Fault.MEETS or text != "keeps its books")
     if text is not None and (is_struck or _is_shown(boundary, about)):
-        yield Line(actor, text, boundary.where, "again" if repeated else "step")
+        yield FindingStoryLine(actor, text, boundary.where, "again" if repeated else "step")
     if fault is not None:
-        yield Line(actor, _FAULT_TEXTS[fault], boundary.where, "fault")
+        yield FindingStoryLine(actor, _FAULT_TEXTS[fault], boundary.where, "fault")
 
 
-def _actor(item: Boundary | Occurrence) -> str:
+def _actor(item: FaultBoundary | RunTimelineEvent) -> str:
     return (item.consumer or item.process) + (" (2nd)" if item.beside else "")
 
 
-def _is_shown(boundary: Boundary, about: set[tuple[str, str]]) -> bool:
-    if boundary.kind is Kind.DUE:
+def _is_shown(boundary: FaultBoundary, about: set[tuple[str, str]]) -> bool:
+    if boundary.kind is BoundaryKind.DUE:
         return any(consumer == boundary.consumer for consumer, _ in about)
-    if boundary.kind is Kind.PUBLISH and not boundary.users:
+    if boundary.kind is BoundaryKind.PUBLISH and not boundary.users:
         return any(message in boundary.text for _, message in about)
     if boundary.process == RELAY or (boundary.consumer, boundary.message) not in about:
         return False
-    if boundary.kind in (Kind.DELIVER, Kind.RECEIVE, Kind.COMMIT, Kind.ACK, Kind.CALL, Kind.BEGIN):
+    if boundary.kind in (
+        BoundaryKind.DELIVER,
+        BoundaryKind.RECEIVE,
+        BoundaryKind.COMMIT,
+        BoundaryKind.ACK,
+        BoundaryKind.CALL,
+        BoundaryKind.BEGIN,
+    ):
         return True
     if boundary.users and is_housekeeping(boundary.text):
         return False
     if boundary.users:
         return _text(boundary) not in ("keeps its books", "registers the consumer", "asks the inbox")
-    return said(boundary.text, users=False) in _SHOWN_STATEMENTS
+    return describe_statement(boundary.text, users=False) in _SHOWN_STATEMENTS
 
 
 _SHOWN_STATEMENTS = frozenset(
@@ -209,43 +218,45 @@ _SHOWN_STATEMENTS = frozenset(
 )
 
 
-def _text(boundary: Boundary) -> str | None:
+def _text(boundary: FaultBoundary) -> str | None:
     kind = boundary.kind
-    if kind is Kind.PUBLISH:
+    if kind is BoundaryKind.PUBLISH:
         return f"publishes {boundary.text}"
-    if kind is Kind.STORE:
+    if kind is BoundaryKind.STORE:
         return f"stores the offset of {boundary.text}, for the timer to commit"
     if kind in _GETS:
         return f"gets {boundary.text}"
-    if kind is Kind.ACK:
+    if kind is BoundaryKind.ACK:
         return f"acknowledges {boundary.text}"
-    if kind is Kind.CALL:
+    if kind is BoundaryKind.CALL:
         return f"calls {boundary.text}"
-    if kind is Kind.DUE:
+    if kind is BoundaryKind.DUE:
         return f"is due: it is {boundary.text}"
-    return said(boundary.text, users=boundary.users)
+    return describe_statement(boundary.text, users=boundary.users)
 
 
-def _of_occurrence(occurrence: Occurrence, about: set[tuple[str, str]], sender: str, is_the_end: bool) -> Iterator[Line]:
+def _of_occurrence(
+    occurrence: RunTimelineEvent, about: set[tuple[str, str]], sender: str, is_the_end: bool
+) -> Iterator[FindingStoryLine]:
     if occurrence.kind == "starts":
-        yield Line(occurrence.process, "starts again, with nothing in memory", None, "step")
+        yield FindingStoryLine(occurrence.process, "starts again, with nothing in memory", None, "step")
         if occurrence.process != RELAY:
-            yield Line(sender, "sends nothing again" if is_the_end else "delivers again what was not acknowledged")
+            yield FindingStoryLine(sender, "sends nothing again" if is_the_end else "delivers again what was not acknowledged")
     elif occurrence.kind == "outcome" and (occurrence.consumer, occurrence.message) in about:
-        yield Line(_actor(occurrence), f"{occurrence.message}: {occurrence.text}", None, "outcome")
+        yield FindingStoryLine(_actor(occurrence), f"{occurrence.message}: {occurrence.text}", None, "outcome")
     elif occurrence.kind == "raises":
-        yield Line(_actor(occurrence), f"raises {occurrence.text}", None, "outcome")
+        yield FindingStoryLine(_actor(occurrence), f"raises {occurrence.text}", None, "outcome")
     elif occurrence.kind in ("tells", "deadlock", "retries") and (occurrence.consumer, occurrence.message) in about:
-        yield Line(_actor(occurrence), occurrence.text)
+        yield FindingStoryLine(_actor(occurrence), occurrence.text)
     elif occurrence.kind == "passes":
-        yield Line(occurrence.consumer or _CLOCK, occurrence.text)
+        yield FindingStoryLine(occurrence.consumer or _CLOCK, occurrence.text)
     elif occurrence.kind == "forgets":
-        yield Line(occurrence.process, f"what was in memory is lost: {occurrence.text}")
+        yield FindingStoryLine(occurrence.process, f"what was in memory is lost: {occurrence.text}")
     elif occurrence.kind == "waits":
-        yield Line(_actor(occurrence), occurrence.text)
+        yield FindingStoryLine(_actor(occurrence), occurrence.text)
 
 
-def line_at(recording: Recording, struck: Boundary | None, consumer: str) -> Where | None:
+def line_at(recording: RunRecording, struck: FaultBoundary | None, consumer: str) -> SourceLocation | None:
     """Returns the user's source line at the boundary ``struck`` by the fault, else the consumer's last line before it, else the
     first after it."""
     if struck is not None and struck.where is not None:
@@ -261,7 +272,7 @@ def line_at(recording: Recording, struck: Boundary | None, consumer: str) -> Whe
 # Endings
 
 
-def describe(difference: Difference, other: str = "") -> list[str]:
+def describe(difference: TableDifference, other: str = "") -> list[str]:
     """Describes a table difference in lines such as ``stock: units is 6 instead of 8``. If either run may be the right one,
     ``other`` names the run that is compared with."""
     changes = "{} is {} here, and {} " + other if other else "{} is {} instead of {}"
@@ -291,7 +302,7 @@ def _changed_rows(missing: Sequence[Row], surplus: Sequence[Row]) -> list[tuple[
     return pairs
 
 
-def _change(difference: Difference, changes: str, old: Row, new: Row) -> str:
+def _change(difference: TableDifference, changes: str, old: Row, new: Row) -> str:
     values = list(zip(difference.columns, old, new, strict=False))
     same = [f"{name}={shown(name, before)}" for name, before, after in values if before == after != MASKED]
     changed = [
@@ -304,7 +315,7 @@ def _row(columns: Sequence[str], row: Row) -> str:
     return "(" + ", ".join(f"{name}={shown(name, value)}" for name, value in zip(columns, row, strict=False)) + ")"
 
 
-def relative(where: Where) -> str:
+def relative(where: SourceLocation) -> str:
     """Formats a source location as ``shop.py:34``. The path is relative to the working directory, or just the file name if it
     is not below that."""
     path = Path(where.file)

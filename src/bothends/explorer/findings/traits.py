@@ -9,19 +9,26 @@ from types import ModuleType
 from bothends.explorer.databases import is_postgresql
 from bothends.explorer.findings.attempts import subjects_of
 from bothends.explorer.findings.calls import is_effect
-from bothends.explorer.findings.causes import Evidence
+from bothends.explorer.findings.causes import FailedRunEvidence
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.simulations import Simulation
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.threads import THREAD_ENDS
-from bothends.testing.stand_ins import Effect, OutsideCall, Role
+from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
 
-__all__ = ["Trait", "call_at_hand", "traits_of_call", "traits_of_rows", "traits_of_simulation", "traits_of_threads"]
+__all__ = [
+    "RemedyTrait",
+    "first_differing_call",
+    "traits_of_call",
+    "traits_of_rows",
+    "traits_of_simulation",
+    "traits_of_threads",
+]
 
 _SQLALCHEMY = ("sqlalchemy", "sqlmodel", "flask_sqlalchemy")
 
 
-class Trait(enum.Flag):
+class RemedyTrait(enum.Flag):
     """Features of the checked code and of a failing run, such as its framework, that decide which remedy is suggested."""
 
     ANY = 0
@@ -46,14 +53,14 @@ class Trait(enum.Flag):
     """An error has ended a thread or a job of a pool."""
 
 
-def traits_of_simulation(simulation: Simulation) -> Trait:
+def traits_of_simulation(simulation: Simulation) -> RemedyTrait:
     """Returns the traits that say whether the checked code uses SQLite, and Django or SQLAlchemy."""
-    traits = Trait.ANY if is_postgresql(simulation.url or "sqlite://") else Trait.SQLITE
+    traits = RemedyTrait.ANY if is_postgresql(simulation.url or "sqlite://") else RemedyTrait.SQLITE
     if simulation.framework is not None and has_django():
-        return traits | Trait.DJANGO
+        return traits | RemedyTrait.DJANGO
     has_sessions = any(service.session_factory is not None for service in simulation.services)
     if has_sessions or (simulation.project is not None and _use_sqlalchemy(simulation.project.modules())):
-        return traits | Trait.SQLALCHEMY
+        return traits | RemedyTrait.SQLALCHEMY
     return traits
 
 
@@ -62,40 +69,40 @@ def _use_sqlalchemy(modules: Iterable[ModuleType]) -> bool:
     return any(str(cls.__module__).partition(".")[0] in _SQLALCHEMY for cls in classes)
 
 
-def call_at_hand(evidence: Evidence) -> OutsideCall | None:
+def first_differing_call(evidence: FailedRunEvidence) -> RecordedExternalCall | None:
     """Returns the first outside call that the failing run has made too often or not often enough."""
     tables = {difference.table for difference in evidence.verdict.differences}
     boundaries = (*evidence.undisturbed.recording.boundaries, *evidence.ending.recording.boundaries)
     return next((b.call for b in boundaries if b.call is not None and f"call {b.call.name}" in tables), None)
 
 
-def traits_of_call(call: OutsideCall | None) -> Trait:
+def traits_of_call(call: RecordedExternalCall | None) -> RemedyTrait:
     if call is None:
-        return Trait.ANY
+        return RemedyTrait.ANY
     if call.scope:
-        return Trait.HTTP
-    if call.role is Role.TASK or call.effect is Effect.ONCE:
-        return Trait.QUEUE
-    return Trait.MAIL if call.name == "send_mail" else Trait.ANY
+        return RemedyTrait.HTTP
+    if call.role is AfterCommitCallKind.TASK or call.effect is RepeatedCallEffect.ONCE:
+        return RemedyTrait.QUEUE
+    return RemedyTrait.MAIL if call.name == "send_mail" else RemedyTrait.ANY
 
 
-def traits_of_threads(recording: Recording) -> Trait:
+def traits_of_threads(recording: RunRecording) -> RemedyTrait:
     has_failed = any(
         occurrence.kind == "tells" and occurrence.text.startswith(THREAD_ENDS) for occurrence in recording.occurrences
     )
-    return Trait.THREAD if has_failed else Trait.ANY
+    return RemedyTrait.THREAD if has_failed else RemedyTrait.ANY
 
 
-def traits_of_rows(evidence: Evidence) -> Trait:
+def traits_of_rows(evidence: FailedRunEvidence) -> RemedyTrait:
     differences = evidence.verdict.differences
     steps = evidence.undisturbed.recording.boundaries
     read = subjects_of(b for b in steps if not is_effect(b))
     if read & subjects_of(filter(is_effect, steps)) and not read & evidence.subjects:  # its mark is in another table
-        return Trait.ANY
+        return RemedyTrait.ANY
     for difference in differences:
         if difference.table.startswith(("call ", "event ")) or difference.missing:
-            return Trait.ANY
+            return RemedyTrait.ANY
         usual = evidence.masks.apply(evidence.undisturbed.saved_state, difference.table)
         if not all(row in usual for row in difference.surplus):
-            return Trait.ANY
-    return Trait.DOUBLED_ROW if differences else Trait.ANY
+            return RemedyTrait.ANY
+    return RemedyTrait.DOUBLED_ROW if differences else RemedyTrait.ANY

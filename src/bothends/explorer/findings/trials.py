@@ -6,30 +6,30 @@ import re
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field
 
-from bothends.explorer.databases.saved_states import Masks
+from bothends.explorer.databases.saved_states import VaryingColumnMasks
 from bothends.explorer.findings.attempts import subject_named
-from bothends.explorer.simulations import Ending
-from bothends.explorer.world.boundaries import Fault, Kind, Plan
-from bothends.explorer.world.meetings import Forgetting
+from bothends.explorer.simulations import SimulatedRunResult
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, Plan
+from bothends.explorer.world.meetings import MemoryResetPlan
 
-__all__ = ["Trials"]
+__all__ = ["DiagnosticRuns"]
 
-_GETS = (Kind.DELIVER, Kind.RECEIVE, Kind.POLL)
+_GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _UNSET = re.compile(r"\b(Attribute|Name|Type|Key|Runtime)Error\b")
 """Matches the errors that code raises if it misses something that was set when its process started."""
 
 
 @dataclass(slots=True)
-class Trials:
+class DiagnosticRuns:
     """Does and caches further runs that test a suspected cause of a failure. ``run`` does one more run."""
 
-    undisturbed: Ending
-    masks: Masks
-    run: Callable[[Plan], Ending]
-    _with_copy: dict[int, Ending] = field(default_factory=dict)
-    _forgetting: dict[tuple[tuple[int, Fault], ...], Ending] = field(default_factory=dict)
+    undisturbed: SimulatedRunResult
+    masks: VaryingColumnMasks
+    run: Callable[[Plan], SimulatedRunResult]
+    _with_copy: dict[int, SimulatedRunResult] = field(default_factory=dict)
+    _forgetting: dict[tuple[tuple[int, Fault], ...], SimulatedRunResult] = field(default_factory=dict)
 
-    def with_copy(self, consumer: str, message: str) -> Ending:
+    def with_copy(self, consumer: str, message: str) -> SimulatedRunResult:
         """Returns the run in which ``consumer`` gets a duplicate right after ``message``, or after its first message if it
         never gets that one."""
         gets = [b for b in self.undisturbed.recording.boundaries if b.kind in _GETS and b.consumer == consumer]
@@ -40,18 +40,18 @@ class Trials:
             self._with_copy[number] = self.run({number: Fault.DUPLICATE})
         return self._with_copy[number]
 
-    def differing(self, reference: Ending, ending: Ending) -> Set[str]:
+    def differing(self, reference: SimulatedRunResult, ending: SimulatedRunResult) -> Set[str]:
         differences = self.masks.differences(reference.saved_state, ending.saved_state, ending.recording.plan)
         return {subject_named(difference.table) for difference in differences}
 
-    def depends_on_memory(self, ending: Ending, subjects: Set[str]) -> bool:
+    def depends_on_memory(self, ending: SimulatedRunResult, subjects: Set[str]) -> bool:
         """Returns whether the result of the run ``ending`` depends on process memory.
 
         The run is repeated with memory cleared before each attempt after the first fault, and ``subjects`` (tables and calls;
         all if empty) are compared. Returns False if the code cannot work that way.
         """
         plan = ending.recording.plan
-        other = self._forgetting.get(tuple(plan.items())) or self.run(Forgetting(plan))
+        other = self._forgetting.get(tuple(plan.items())) or self.run(MemoryResetPlan(plan))
         # Many failing runs need the run with a plain duplicate, so it is cached.
         if Fault.DUPLICATE in plan.values():
             self._forgetting[tuple(plan.items())] = other

@@ -13,7 +13,7 @@ from typing import Any, Literal
 
 from bothends.explorer.functions.callables import is_users_function
 from bothends.explorer.functions.django_requests import django_application, has_django
-from bothends.testing.guard import is_users
+from bothends.testing.guard import is_user_file
 
 __all__ = ["application_of", "is_view", "parts_of", "protocol_of"]
 
@@ -71,7 +71,7 @@ def application_of(views: Sequence[object]) -> Any:
         ) is not None:
             return application
     modules = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
-    variables = [value for names in modules if is_users(names.get("__file__") or "<") for value in names.values()]
+    variables = [value for names in modules if is_user_file(names.get("__file__") or "<") for value in names.values()]
     if (application := _outermost(filter(protocol_of, variables), views)) is not None:
         return application
     if has_django():

@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Generator
 from typing import Any
 from urllib.parse import unquote
 
-from bothends.explorer.functions.samples import Request
+from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.startup import without_programs
-from bothends.explorer.functions.web import WebCaller
+from bothends.explorer.functions.web import WebAppCaller
 
 __all__ = ["AsgiCaller"]
 
@@ -18,7 +18,7 @@ _VERSION = {"version": "3.0", "spec_version": "2.4"}
 _PARKED = object()
 
 
-class AsgiCaller(WebCaller):
+class AsgiCaller(WebAppCaller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, app)
         self._state: dict[str, Any] | None = None
@@ -37,7 +37,7 @@ class AsgiCaller(WebCaller):
     def forget(self) -> None:
         self._state = None
 
-    async def send(self, sample: Request, acknowledge: Callable[[], None]) -> None:
+    async def send(self, sample: SampleHttpRequest, acknowledge: Callable[[], None]) -> None:
         path, _, query = sample.path.partition("?")
         scope: dict[str, Any] = {
             "type": "http",

@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import Any
 
 from bothends.errors import ConfigError
-from bothends.testing.guard import is_users
+from bothends.testing.guard import is_user_file
 
 __all__ = [
     "body_of",
@@ -38,7 +38,7 @@ def is_from(value: object, *packages: str) -> bool:
 
 
 def is_users_function(value: object) -> bool:
-    return type(value) is FunctionType and is_users(value.__code__.co_filename)
+    return type(value) is FunctionType and is_user_file(value.__code__.co_filename)
 
 
 def plain_function(code: Any) -> Any:

@@ -12,9 +12,9 @@ from bothends.errors import ConfigError, Permanent
 from bothends.explorer.functions.applications import application_of, protocol_of
 from bothends.explorer.functions.asgi import AsgiCaller
 from bothends.explorer.functions.callables import body_of, class_of, command_of, functions_in, is_command, is_from, is_task
-from bothends.explorer.functions.plain_caller import Caller
-from bothends.explorer.functions.samples import Arguments, Request, sample_of
-from bothends.explorer.functions.subscribers import Subscriber
+from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, sample_of
+from bothends.explorer.functions.subscribers import FastStreamSubscriberCaller
 from bothends.explorer.functions.wsgi import WsgiCaller
 
 __all__ = ["caller_of", "is_code"]
@@ -26,38 +26,38 @@ def is_code(value: object) -> bool:
     return callable(value) or is_from(value, "django.tasks", "django_tasks")
 
 
-def caller_of(code: Any, calls: Sequence[object]) -> Caller:
+def caller_of(code: Any, calls: Sequence[object]) -> FunctionCaller:
     """Chooses the caller that invokes ``code`` with the sample ``calls`` as its framework would. A ``FunctionCaller`` is
     returned unchanged. Raises ConfigError if the calls do not fit the code."""
-    if isinstance(code, Caller):
+    if isinstance(code, FunctionCaller):
         return code
     if isinstance(calls, str):
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
     samples: list[object] = [sample_of(call) for call in calls or [()]]
     if isinstance(code, partial) and all(
-        isinstance(sample, Arguments) for sample in samples
+        isinstance(sample, SampleCallArguments) for sample in samples
     ):  # its arguments may be connections
         calls = [
-            Arguments((*code.args, *sample.positional), {**code.keywords, **sample.named})
-            for sample in cast("list[Arguments]", samples)
+            SampleCallArguments((*code.args, *sample.positional), {**code.keywords, **sample.named})
+            for sample in cast("list[SampleCallArguments]", samples)
         ]
         return caller_of(code.func, calls)
-    if any(isinstance(sample, Request) for sample in samples) or (protocol_of(code) and not inspect.isroutine(code)):
+    if any(isinstance(sample, SampleHttpRequest) for sample in samples) or (protocol_of(code) and not inspect.isroutine(code)):
         return _web_caller(code, samples)
     if is_from(code, "celery.app.task"):
-        return CeleryTask(code, samples)
+        return CeleryTaskCaller(code, samples)
     if is_from(code, "faststream."):
-        return Subscriber(code, samples)
+        return FastStreamSubscriberCaller(code, samples)
     if is_from(code, "django.tasks", "django_tasks"):
-        return DjangoTask(code, samples)
+        return DjangoTaskCaller(code, samples)
     if is_command(code):
-        command = command_of(code, samples[0].positional if isinstance(samples[0], Arguments) else ())
-        return Caller(command, samples, command.__name__)
+        command = command_of(code, samples[0].positional if isinstance(samples[0], SampleCallArguments) else ())
+        return FunctionCaller(command, samples, command.__name__)
     if is_task(code):
-        caller = Caller(body_of(code), samples, _declared_name(code))
+        caller = FunctionCaller(body_of(code), samples, _declared_name(code))
         caller.notes.append(f"the task's body is checked, without its queue: {_RUN_AGAIN}")
         return caller
-    return Caller(code, samples)
+    return FunctionCaller(code, samples)
 
 
 def _declared_name(task: object) -> str:
@@ -66,8 +66,8 @@ def _declared_name(task: object) -> str:
     return next((name for name, value in names.items() if value is task), "")
 
 
-def _web_caller(code: Any, samples: list[object]) -> Caller:
-    if not all(isinstance(sample, Request) for sample in samples):
+def _web_caller(code: Any, samples: list[object]) -> FunctionCaller:
+    if not all(isinstance(sample, SampleHttpRequest) for sample in samples):
         raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
     if protocol_of(code):
         app = code
@@ -83,7 +83,7 @@ def _web_caller(code: Any, samples: list[object]) -> Caller:
     return (AsgiCaller if protocol_of(app) == "asgi" else WsgiCaller)(code, samples, app)
 
 
-class CeleryTask(Caller):
+class CeleryTaskCaller(FunctionCaller):
     """Calls a Celery task through Celery's own tracer, so that its retries, signals and failure handlers work."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
@@ -94,7 +94,7 @@ class CeleryTask(Caller):
             "again that it can run twice"
         )
         self.may_be_periodic = all(
-            isinstance(sample, Arguments) and not (sample.positional or sample.named) for sample in samples
+            isinstance(sample, SampleCallArguments) and not (sample.positional or sample.named) for sample in samples
         )
         if task.acks_late and not task.reject_on_worker_lost:
             self.notes.append("without reject_on_worker_lost=True, Celery drops a task if only its own process is killed")
@@ -111,7 +111,7 @@ class CeleryTask(Caller):
     def is_async(self) -> bool:
         return False
 
-    def send(self, sample: Arguments, acknowledge: Callable[[], None]) -> None:
+    def send(self, sample: SampleCallArguments, acknowledge: Callable[[], None]) -> None:
         result = self.function.apply(list(sample.positional), sample.named, task_id=sample.id, throw=False)
         if result.state == "REJECTED" and not result.result.requeue:
             raise Permanent(f"Reject({result.result.reason!r}) without requeue=True") from result.result
@@ -119,7 +119,7 @@ class CeleryTask(Caller):
             raise result.result
 
 
-class DjangoTask(Caller):
+class DjangoTaskCaller(FunctionCaller):
     """Calls the function of a task of Django's tasks framework, with a minimal context if it takes one."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
@@ -130,6 +130,6 @@ class DjangoTask(Caller):
     def written(self) -> Any:
         return inspect.unwrap(self.function.func)
 
-    def send(self, sample: Arguments, acknowledge: Callable[[], None]) -> object:
+    def send(self, sample: SampleCallArguments, acknowledge: Callable[[], None]) -> object:
         context = [SimpleNamespace(attempt=1, task_result=SimpleNamespace(id=sample.id))] if self.function.takes_context else []
         return self.function.func(*context, *sample.positional, **sample.named)

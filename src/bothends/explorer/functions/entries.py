@@ -9,10 +9,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-__all__ = ["Entry"]
+__all__ = ["FunctionEntryWatcher"]
 
 
-class Entry:
+class FunctionEntryWatcher:
     """Detects with a profile hook whether a function, or any method that a class defines, is ever called. It costs nothing once
     one of them has run."""
 

@@ -16,10 +16,10 @@ from typing import Any
 
 from bothends.errors import Permanent
 from bothends.explorer.functions.django_requests import has_django
-from bothends.testing.guard import is_users
+from bothends.testing.guard import is_user_file
 from bothends.testing.patches import replacing
 
-__all__ = ["Expression"]
+__all__ = ["CallArgumentExpression"]
 
 _USUAL = {"Decimal": "decimal", "UUID": "uuid", **dict.fromkeys(("date", "datetime", "timedelta", "UTC"), "datetime")}
 """Names that a ``--call`` may use without an import, with the module of each."""
@@ -27,7 +27,7 @@ _NO_ROW = frozenset({"ObjectDoesNotExist", "NoResultFound", "NotFound", "LookupE
 _KEEP, _FOUND, _ARGUMENTS = "__keep__", "__found__", "__arguments__"
 
 
-class Expression:
+class CallArgumentExpression:
     """The arguments of a ``--call`` that contain names or calls, compiled for evaluation with the globals of ``module``.
 
     Raises NameError for a name that is known nowhere, and ValueError for unquoted text that happens to be arithmetic, such as a
@@ -99,11 +99,11 @@ def _watched(argument: ast.expr) -> ast.expr:
     it is itself a call that returns None."""
     text = ast.Constant(ast.unparse(argument))
     is_call = isinstance(argument, ast.Call | ast.Await)
-    keeping: ast.expr = _Keeping().visit(argument)
+    keeping: ast.expr = _KeepCallResultsTransformer().visit(argument)
     return ast.Call(ast.Name(_FOUND, ast.Load()), [keeping, text], []) if is_call else keeping
 
 
-class _Keeping(ast.NodeTransformer):
+class _KeepCallResultsTransformer(ast.NodeTransformer):
     """Wraps each call and ``await`` in a syntax tree, so that its result is kept alive."""
 
     def visit_Call(self, node: ast.Call | ast.Await) -> ast.AST:
@@ -154,7 +154,7 @@ def _namespace_in_project(name: str) -> Mapping[str, Any] | None:
     that name. Returns None if the name is unknown or ambiguous."""
     modules = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
     homes: list[Mapping[str, Any]] = [
-        namespace for namespace in modules if name in namespace and is_users(namespace.get("__file__") or "<")
+        namespace for namespace in modules if name in namespace and is_user_file(namespace.get("__file__") or "<")
     ]
     if not homes and has_django():
         homes = [{name: model} for model in sys.modules["django.apps"].apps.get_models() if model.__name__ == name]

@@ -23,11 +23,11 @@ from unittest import mock
 from bothends.explorer.databases.connections import SETTING_UP
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.drivers import with_psycopg
-from bothends.explorer.functions.moved import Moved
-from bothends.explorer.functions.sources import Sources, has_class
+from bothends.explorer.functions.moved import ScratchConnectionProxy
+from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["Holders"]
+__all__ = ["UserConnectionRedirector"]
 
 _UNSEEN = ("psycopg2._psycopg", "MySQLdb._mysql", "pyodbc", "oracledb", "cx_Oracle")
 """Drivers that connect in C, where the guard cannot refuse them."""
@@ -42,14 +42,14 @@ _COPIED = {
 """Functions that the check replaces in their module, which misses a copy made by ``from ... import``."""
 
 
-class Holders:
+class UserConnectionRedirector:
     """Redirects the user's engines, sessions, pools and open connections to the scratch database during a check.
 
     ``is_second`` returns whether the second of two concurrent calls is running. ``refuse`` raises an error for the name of an
     unsupported driver.
     """
 
-    def __init__(self, sources: Sources, is_second: Callable[[], bool], refuse: Callable[[str], NoReturn]) -> None:
+    def __init__(self, sources: UserDatabaseFinder, is_second: Callable[[], bool], refuse: Callable[[str], NoReturn]) -> None:
         self._sources = sources
         self._is_second = is_second
         self._refuse = refuse
@@ -105,7 +105,7 @@ class Holders:
         if place is not None:
             return lambda *arguments, **options: getattr(*place)(*arguments, **options)
         make = self._maker(value)
-        return None if make is None else Moved(type(value), partial(self._twin, value, make))
+        return None if make is None else ScratchConnectionProxy(type(value), partial(self._twin, value, make))
 
     def _twin(self, value: Any, make: Callable[[], Any]) -> Any:
         key = id(value), self._is_second()

@@ -20,7 +20,7 @@ from unittest import mock
 from bothends.app import imported
 from bothends.errors import BothendsError, ConfigError
 from bothends.explorer.functions.django_requests import has_django
-from bothends.testing.guard import is_users
+from bothends.testing.guard import is_user_file
 
 __all__ = ["explaining", "module_named"]
 
@@ -49,7 +49,7 @@ def explaining(act: str) -> Iterator[None]:
     except (BothendsError, ImportError):
         raise
     except Exception as error:
-        user_frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_users(frame.filename)]
+        user_frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
         line = f" at {relpath(user_frames[-1].filename)}:{user_frames[-1].lineno}" if user_frames else ""
         text = " ".join(str(error).replace(";", ",").split())
         raise ConfigError(
@@ -118,7 +118,7 @@ def _prefer_settings(module: str) -> None:
         settings._wrapped = empty
 
 
-class _AtDjango(BaseException):
+class _StopManagePy(BaseException):
     """Raised to stop ``manage.py`` when it has made its preparations and hands over to Django."""
 
 
@@ -127,13 +127,13 @@ def _run_until_django(manage: Path) -> None:
     from django.apps import apps
 
     def stop(*_: object, **__: object) -> NoReturn:
-        raise _AtDjango
+        raise _StopManagePy
 
     _add_to_path(manage.parent)
     with (
         mock.patch("django.core.management.ManagementUtility.execute", stop),
         mock.patch.object(apps, "populate", stop),  # of ``django.setup()``
         mock.patch.object(sys, "argv", [str(manage), "check"]),
-        suppress(_AtDjango, SystemExit),
+        suppress(_StopManagePy, SystemExit),
     ):
         runpy.run_path(str(manage), run_name="__main__")

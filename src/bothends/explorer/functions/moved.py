@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-__all__ = ["Moved"]
+__all__ = ["ScratchConnectionProxy"]
 
 
-class Moved:
+class ScratchConnectionProxy:
     """Replaces a connection or session of the user's, and forwards everything to ``twin()``: its counterpart on the scratch
     database in the current simulated process."""
 

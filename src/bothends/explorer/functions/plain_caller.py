@@ -19,13 +19,13 @@ from itertools import islice
 from typing import Any
 
 from bothends.explorer.functions.callables import is_users_function
-from bothends.explorer.functions.entries import Entry
-from bothends.explorer.functions.expressions import Expression
-from bothends.explorer.functions.moved import Moved
-from bothends.explorer.functions.samples import Arguments
-from bothends.explorer.loops.code import Obstacle, OwnCode, Rejected
+from bothends.explorer.functions.entries import FunctionEntryWatcher
+from bothends.explorer.functions.expressions import CallArgumentExpression
+from bothends.explorer.functions.moved import ScratchConnectionProxy
+from bothends.explorer.functions.samples import SampleCallArguments
+from bothends.explorer.loops.code import Rejected, StandaloneUserCode, UnreachedCodeReason
 
-__all__ = ["Caller"]
+__all__ = ["FunctionCaller"]
 
 _DRIVERS = ("sqlalchemy.", "sqlite3", "psycopg", "aiosqlite")
 _ITEMS_MAX = 10_000
@@ -33,11 +33,11 @@ _ITEMS_MAX = 10_000
 _CUT = f"the generator was closed after {_ITEMS_MAX:,} items, so what it does later is not checked"
 
 
-class _Items(list[object]):
+class _ConsumedGeneratorItems(list[object]):
     """The items that were read from a generator which the checked function returned."""
 
 
-class Caller(OwnCode):
+class FunctionCaller(StandaloneUserCode):
     """Calls a plain function with sample arguments, and is the base class of the callers for frameworks.
 
     ``invoke`` is the same for all code: it enters ``within``, builds the arguments, and ends their transactions. Subclasses
@@ -79,7 +79,7 @@ class Caller(OwnCode):
 
     @property
     def is_async(self) -> bool:
-        awaits = any(isinstance(sample, Expression) and sample.awaits for sample in self.messages)
+        awaits = any(isinstance(sample, CallArgumentExpression) and sample.awaits for sample in self.messages)
         return awaits or inspect.iscoroutinefunction(self.written) or inspect.isasyncgenfunction(self.written)
 
     def __call__(self) -> Any:
@@ -87,7 +87,7 @@ class Caller(OwnCode):
         return self.invoke(self.messages[0], lambda: None)
 
     def in_context(self, function: Any) -> Callable[[], object]:
-        other = Caller(function, [Arguments()])
+        other = FunctionCaller(function, [SampleCallArguments()])
         other.within = self.within
         return update_wrapper(lambda: other(), function, updated=())
 
@@ -100,19 +100,19 @@ class Caller(OwnCode):
         return []
 
     @cached_property
-    def entry(self) -> Entry:
+    def entry(self) -> FunctionEntryWatcher:
         """Detects whether the user's own function is ever entered. It watches nothing if that function is called directly, or
         dispatches by type."""
         is_certain = self.function is self.written or (inspect.isfunction(self.function) and "dispatch" in vars(self.function))
-        return Entry(None if is_certain else self.written)
+        return FunctionEntryWatcher(None if is_certain else self.written)
 
-    def obstacle(self, *, has_failed: bool) -> Obstacle | None:
+    def obstacle(self, *, has_failed: bool) -> UnreachedCodeReason | None:
         for sample in self.messages:
-            if isinstance(sample, Expression) and sample.missing_row:
-                return Obstacle(sample.missing_row, "add that row to the database, or name one that is there")
+            if isinstance(sample, CallArgumentExpression) and sample.missing_row:
+                return UnreachedCodeReason(sample.missing_row, "add that row to the database, or name one that is there")
         if has_failed or not self.entry.is_awaited:
             return None
-        return Obstacle(
+        return UnreachedCodeReason(
             f"the body of {self.name} never ran: what wraps it has skipped it, or has only queued it",
             "give arguments and settings with which it runs, or name a function that calls the body itself",
         )
@@ -129,7 +129,7 @@ class Caller(OwnCode):
             return None  # a script has succeeded
 
     def _note_cut(self, result: object) -> object:
-        if isinstance(result, _Items) and len(result) == _ITEMS_MAX and _CUT not in self.notes:
+        if isinstance(result, _ConsumedGeneratorItems) and len(result) == _ITEMS_MAX and _CUT not in self.notes:
             self.notes.append(_CUT)
         return result
 
@@ -139,7 +139,7 @@ class Caller(OwnCode):
         created: list[Any] = []
         with self.within(), ExitStack() as stack:
             values = None
-            if isinstance(message, Expression):
+            if isinstance(message, CallArgumentExpression):
                 with message.reading():
                     values = message.evaluate(created)
             for resource in filter(inspect.isgenerator, created):
@@ -166,7 +166,7 @@ class Caller(OwnCode):
             else:
                 stack.enter_context(context)
             values = None
-            if isinstance(message, Expression):
+            if isinstance(message, CallArgumentExpression):
                 with message.reading():
                     values = await _awaited(message.evaluate(created))
             for resource in created:
@@ -191,9 +191,9 @@ class Caller(OwnCode):
         unchanged. ``values`` are the evaluated arguments of an expression."""
         id = f"00000000-0000-4000-8000-{[sample is message for sample in self.messages].index(True) + 1:012}"
         if values is not None:
-            return Arguments(*values, id)
-        if isinstance(message, Arguments):
-            return Arguments(self._fresh(message.positional), self._fresh(dict(message.named)), id)
+            return SampleCallArguments(*values, id)
+        if isinstance(message, SampleCallArguments):
+            return SampleCallArguments(self._fresh(message.positional), self._fresh(dict(message.named)), id)
         return message
 
     def _fresh(self, value: Any) -> Any:
@@ -209,8 +209,12 @@ class Caller(OwnCode):
 def _transactions(sample: object, created: list[Any]) -> list[Any]:
     """Returns the connections and sessions that a real caller would commit or roll back after the call: those among its
     arguments, and those that an expression has opened or has read a row from."""
-    arguments = [*sample.positional, *sample.named.values()] if isinstance(sample, Arguments) else []
-    owners = [value for value in arguments if type(value) is Moved and hasattr(value, "rollback") and hasattr(value, "commit")]
+    arguments = [*sample.positional, *sample.named.values()] if isinstance(sample, SampleCallArguments) else []
+    owners = [
+        value
+        for value in arguments
+        if type(value) is ScratchConnectionProxy and hasattr(value, "rollback") and hasattr(value, "commit")
+    ]
     for value in (*created, *arguments) if created else ():
         if hasattr(type(value), "_sa_class_manager"):
             value = value._sa_instance_state.async_session or value._sa_instance_state.session
@@ -230,13 +234,13 @@ def _read_out(result: Any) -> Any:
     if not inspect.isgenerator(result):
         return result
     with closing(result):
-        return _Items(islice(result, _ITEMS_MAX))
+        return _ConsumedGeneratorItems(islice(result, _ITEMS_MAX))
 
 
 async def _read_out_async(result: Any) -> Any:
     if not inspect.isasyncgen(result):
         return _read_out(result)
-    items = _Items()
+    items = _ConsumedGeneratorItems()
     async with aclosing(result):
         async for item in result:
             items.append(item)

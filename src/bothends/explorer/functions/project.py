@@ -21,28 +21,28 @@ from unittest import mock
 from urllib.parse import urlsplit
 
 from bothends.config.urls import mask
-from bothends.explorer.databases import ExploredDatabase
-from bothends.explorer.databases.connections import Scene
-from bothends.explorer.databases.snapshots import Snapshot
+from bothends.explorer.databases import ScratchDatabase
+from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.snapshots import UserDatabaseSnapshot
 from bothends.explorer.functions.django_requests import has_django
-from bothends.explorer.functions.holders import Holders
-from bothends.explorer.functions.plain_caller import Caller
-from bothends.explorer.functions.samples import Arguments
-from bothends.explorer.functions.sealed_connections import Sealed
-from bothends.explorer.functions.servers import Servers
-from bothends.explorer.functions.sources import Sources
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.functions.holders import UserConnectionRedirector
+from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.samples import SampleCallArguments
+from bothends.explorer.functions.sealed_connections import PreexistingConnectionBlocker
+from bothends.explorer.functions.servers import FakeHttpServers
+from bothends.explorer.functions.sources import UserDatabaseFinder
+from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.report_values import shown
 from bothends.service import Service
-from bothends.testing.guard import Action, Where, is_users
-from bothends.testing.stand_ins import Effect
+from bothends.testing.guard import SideEffectKind, SourceLocation, is_user_file
+from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["Project"]
+__all__ = ["CheckedProject"]
 
 _NAMES_MAX = 10
 
 
-class Project:
+class CheckedProject:
     """The user's project around a checked function: its modules, its database and its stand-ins. Implements
     ``FrameworkAdapter``.
 
@@ -50,17 +50,17 @@ class Project:
     ``scene`` is the current one.
     """
 
-    scene: Scene
+    scene: SimulationContext
 
-    def __init__(self, caller: Caller, named: Sequence[str]) -> None:
+    def __init__(self, caller: FunctionCaller, named: Sequence[str]) -> None:
         self._caller = caller
         self._named = named
-        self._sources, self.servers = Sources(), Servers()
-        self._holders = Holders(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
-        self._snapshot: Snapshot | None = None
+        self._sources, self.servers = UserDatabaseFinder(), FakeHttpServers()
+        self._holders = UserConnectionRedirector(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
+        self._snapshot: UserDatabaseSnapshot | None = None
         self.moved = caller.moved = self._holders.moved
         caller.unrecorded = self._unrecorded
-        self._sealed = Sealed()
+        self._sealed = PreexistingConnectionBlocker()
         self._imported_by = cache(lambda module: list(_imported_by(module)))
         """Returns the names that a module imports. It is cached, since parsing the modules of a large project takes a
         second."""
@@ -94,14 +94,14 @@ class Project:
         while waiting:
             name = waiting.popleft()
             module = sys.modules.get(name)
-            if module is None or name in modules or not is_users(getattr(module, "__file__", None) or "<"):
+            if module is None or name in modules or not is_user_file(getattr(module, "__file__", None) or "<"):
                 continue
             modules[name] = module
             waiting.extend(self._imported_by(module))
         return list(modules.values())
 
     def roots(self) -> list[object]:
-        samples = [sample for sample in self._caller.messages if isinstance(sample, Arguments)]
+        samples = [sample for sample in self._caller.messages if isinstance(sample, SampleCallArguments)]
         return [*self._caller.roots(), *(value for sample in samples for value in (*sample.positional, *sample.named.values()))]
 
     # The database
@@ -110,7 +110,9 @@ class Project:
         """Reads the database to which the code has connected, and returns its URL if that is PostgreSQL."""
         used = self._sources.used
         self._snapshot = (
-            Snapshot() if used is None else self._sources.read(frozenset(service.schema for service in self.services))
+            UserDatabaseSnapshot()
+            if used is None
+            else self._sources.read(frozenset(service.schema for service in self.services))
         )
         return used if self._sources.is_postgresql else None
 
@@ -125,7 +127,7 @@ class Project:
             return used is not None and place.startswith(used)
         return place.endswith(f":{urlsplit(used).port or 5432}")
 
-    def prepare(self, session: Any, opened: ExploredDatabase) -> None:
+    def prepare(self, session: Any, opened: ScratchDatabase) -> None:
         if self._snapshot is not None:
             self._snapshot.write(opened.anchor.driver)
 
@@ -161,12 +163,14 @@ class Project:
         recording = self.scene.recording
         if "was never awaited" not in str(message):
             show(message, kind, file, line, *more)
-        elif recording.running and not (recording.plan or recording.is_moot) and is_users(file):
-            self.scene.guard.note(Action.LEFT, str(message), "put `await` before it", Where(file, line, self._caller.name))
+        elif recording.running and not (recording.plan or recording.is_moot) and is_user_file(file):
+            self.scene.guard.note(
+                SideEffectKind.LEFT, str(message), "put `await` before it", SourceLocation(file, line, self._caller.name)
+            )
 
     def _refuse_preexisting_connection(self) -> NoReturn:
         self.scene.guard.refuse(
-            Action.WRITE,
+            SideEffectKind.WRITE,
             "a connection that was open before the check, and leads to your own database,",
             "the check replaces synchronous connections and sessions that are arguments, globals, or attributes of your own "
             "classes; keep it there, or connect in the function",
@@ -177,7 +181,7 @@ class Project:
 
     def _refuse(self, driver: str) -> NoReturn:
         self.scene.guard.refuse(
-            Action.CALL,
+            SideEffectKind.CALL,
             f"a connection by {driver}",
             "the check can copy SQLite, and PostgreSQL behind psycopg 3 or SQLAlchemy; give the code one of these",
         )
@@ -204,7 +208,7 @@ class Project:
         finally:
             recording.running = running
 
-    def notes(self, recording: Recording) -> Iterator[str]:
+    def notes(self, recording: RunRecording) -> Iterator[str]:
         used = self._sources.used
         if used is not None:
             name = (
@@ -217,7 +221,9 @@ class Project:
             yield f"not copied: {'; '.join(self._snapshot.left_out[:_NAMES_MAX])}"
         calls = [b.call for b in recording.boundaries if b.call is not None]
         servers = {server._name for server in self.servers.made.values()}
-        if names := dict.fromkeys(call.name for call in calls if call.scope in servers or call.effect is Effect.ONCE):
+        if names := dict.fromkeys(
+            call.name for call in calls if call.scope in servers or call.effect is RepeatedCallEffect.ONCE
+        ):
             yield f"stand-ins answer {', '.join(list(names)[:_NAMES_MAX])}"
         if fields := list(self.servers.asked)[:_NAMES_MAX]:
             yield f"their answers have made-up values for {', '.join(fields)}; --answer gives real ones"

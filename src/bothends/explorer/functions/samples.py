@@ -14,9 +14,9 @@ from unittest import mock
 from urllib.parse import parse_qsl, quote
 
 from bothends.errors import ConfigError
-from bothends.explorer.functions.expressions import Expression
+from bothends.explorer.functions.expressions import CallArgumentExpression
 
-__all__ = ["Arguments", "Request", "parsed", "sample_of"]
+__all__ = ["SampleCallArguments", "SampleHttpRequest", "parsed", "sample_of"]
 
 _NAME, _VALUE = r"[A-Za-z][\w-]*", r"(?:(?:Bearer|Basic|Token|JWT|Api-?Key) )?\S+"
 _REQUEST = re.compile(rf"\s*(GET|POST|PUT|PATCH|DELETE)\s+(/\S*)((?:\s+{_NAME}: ?{_VALUE})*)\s*(.*)", re.DOTALL)
@@ -29,7 +29,7 @@ _UPLOAD_MAX = 10_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Arguments:
+class SampleCallArguments:
     """The Python arguments of one sample call of the checked function."""
 
     positional: tuple[Any, ...] = ()
@@ -39,7 +39,7 @@ class Arguments:
 
 
 @dataclass(frozen=True, slots=True)
-class Request:
+class SampleHttpRequest:
     """An HTTP request that is sent to the checked view or application as a sample call."""
 
     verb: str
@@ -51,20 +51,22 @@ class Request:
     """The name of Django's user who is logged in."""
 
 
-def sample_of(given: object) -> Arguments | Expression | Request:
+def sample_of(given: object) -> SampleCallArguments | CallArgumentExpression | SampleHttpRequest:
     """Converts an item of the list given to ``explore`` into a sample call: arguments, an expression, or an HTTP request."""
-    if isinstance(given, Arguments | Expression | Request):
+    if isinstance(given, SampleCallArguments | CallArgumentExpression | SampleHttpRequest):
         return given
     if isinstance(given, type(mock.call)):
-        return Arguments(tuple(given.args), dict(given.kwargs))
+        return SampleCallArguments(tuple(given.args), dict(given.kwargs))
     if isinstance(given, str) and (match := _REQUEST.fullmatch(given)):
         verb, path, headers, body = match.groups()
         content_type = "application/json" if body.startswith(("{", "[")) else "application/x-www-form-urlencoded"
         named = {name.lower(): value for name, value in _HEADER.findall(headers)}
         if named.get("content-type") == _MULTIPART:
-            return Request(verb, path, {**named, "content-type": f"{_MULTIPART}; boundary={_BOUNDARY}"}, _multipart(body))
-        return Request(verb, path, {"content-type": content_type, **named}, body.strip().encode())
-    return Arguments(given if type(given) is tuple else (given,))
+            return SampleHttpRequest(
+                verb, path, {**named, "content-type": f"{_MULTIPART}; boundary={_BOUNDARY}"}, _multipart(body)
+            )
+        return SampleHttpRequest(verb, path, {"content-type": content_type, **named}, body.strip().encode())
+    return SampleCallArguments(given if type(given) is tuple else (given,))
 
 
 def _multipart(fields: str) -> bytes:
@@ -83,21 +85,23 @@ def _multipart(fields: str) -> bytes:
     return body + f"--{_BOUNDARY}--\r\n".encode()
 
 
-def parsed(text: str, user: str | None, module: ModuleType, option: str = "--call") -> Arguments | Expression | Request:
+def parsed(
+    text: str, user: str | None, module: ModuleType, option: str = "--call"
+) -> SampleCallArguments | CallArgumentExpression | SampleHttpRequest:
     """Reads the text of ``--call``, which may use the names of ``module``. Raises ConfigError."""
-    if isinstance(request := sample_of(text), Request):
+    if isinstance(request := sample_of(text), SampleHttpRequest):
         return replace(request, user=user)
     try:
-        call = _JsonWords().visit(ast.parse(f"f({text.strip()}\n)", mode="eval")).body
+        call = _JsonLiteralTransformer().visit(ast.parse(f"f({text.strip()}\n)", mode="eval")).body
         if not isinstance(call, ast.Call) or not isinstance(call.func, ast.Name):
             raise ValueError("these are no arguments")
         if any(not keyword.arg for keyword in call.keywords):
             raise ValueError("each named argument needs its name")
         try:
             named = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
-            return Arguments(tuple(map(ast.literal_eval, call.args)), named)
+            return SampleCallArguments(tuple(map(ast.literal_eval, call.args)), named)
         except ValueError:
-            return Expression(text, call, module)
+            return CallArgumentExpression(text, call, module)
     except NameError as error:
         raise ConfigError(
             f"{option} {text!r}: {module.__name__} does not know {error}; put text in quotes of its own, as in "
@@ -110,7 +114,7 @@ def parsed(text: str, user: str | None, module: ModuleType, option: str = "--cal
         ) from error
 
 
-class _JsonWords(ast.NodeTransformer):
+class _JsonLiteralTransformer(ast.NodeTransformer):
     """Replaces the names ``true``, ``false`` and ``null`` in a syntax tree by Python's constants."""
 
     def visit_Name(self, node: ast.Name) -> ast.AST:

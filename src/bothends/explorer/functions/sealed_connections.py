@@ -15,13 +15,13 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, NoReturn
 
 from bothends.errors import ConfigError
-from bothends.explorer.databases.sqlite.drivers import probed_sqlite
+from bothends.explorer.databases.sqlite.drivers import recording_sqlite_class
 from bothends.explorer.functions.sources import has_class
 from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused
 from bothends.testing.patches import replacing
 
-__all__ = ["Sealed"]
+__all__ = ["PreexistingConnectionBlocker"]
 
 _ASKED = ("database_list", "foreign_keys")
 """The pragmas that the check itself reads."""
@@ -35,7 +35,7 @@ _METHODS = {
 """The methods through which each class of connections sends everything."""
 
 
-class Sealed:
+class PreexistingConnectionBlocker:
     """Finds the database connections that are open now, so that ``refusing`` can block their use during the check.
 
     Raises ConfigError for those that cannot be blocked: a psycopg2 connection that SQLAlchemy does not hold, and an SQLite
@@ -95,7 +95,7 @@ class Sealed:
             sqlite3.Connection.backup(source, target, **options)
 
         with replacing() as put, ExitStack() as stack:
-            put(probed_sqlite(sqlite3.Connection), "backup", backup)
+            put(recording_sqlite_class(sqlite3.Connection), "backup", backup)
             for (module, name), methods in _METHODS.items():
                 for method in methods if (cls := getattr(sys.modules.get(module), name, None)) is not None else ():
                     put(cls, method, asking(getattr(cls, method)))

@@ -12,12 +12,12 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from bothends.errors import ConfigError
-from bothends.testing.guard import is_users
-from bothends.testing.http import Answering
+from bothends.testing.guard import is_user_file
+from bothends.testing.http import FakeHttpServer
 from bothends.testing.http_messages import Answer, parts_of
 from bothends.testing.patches import replacing
 
-__all__ = ["Servers", "given_answers"]
+__all__ = ["FakeHttpServers", "given_answers"]
 
 _MARK = "bothends_stand_in"
 _ABSENT = re.compile("err|fail|declin|next|more|cursor|page_?token|^detail$", re.IGNORECASE)
@@ -28,19 +28,19 @@ _HEADER = re.compile(r"\s+([A-Za-z]\w*(?:-\w+)+|(?i:location|etag|link|server|da
 _ANSWER = re.compile(r"\s*(https?://[^/\s]+)(\S*)(?:\s+([1-5]\d\d)(?=\s|$))?(.*)", re.DOTALL)
 
 
-class Servers:
+class FakeHttpServers:
     """Creates a fake HTTP server that answers with success, for each host that the checked code calls."""
 
     def __init__(self) -> None:
-        self.made: dict[tuple[str, int], Answering] = {}
+        self.made: dict[tuple[str, int], FakeHttpServer] = {}
         self.asked: dict[str, None] = {}
         """The names of the response fields that the code asked for, and whose values were made up."""
 
-    def find(self, host: str, port: int) -> Answering:
+    def find(self, host: str, port: int) -> FakeHttpServer:
         if (host, port) not in self.made:
             name = f"[{host}]" if ":" in host else host
             url = f"https://{name}" if port == 443 else f"http://{name}" + ("" if port == 80 else f":{port}")
-            self.made[host, port] = Answering(url, partial(_answer, ()))
+            self.made[host, port] = FakeHttpServer(url, partial(_answer, ()))
         return self.made[host, port]
 
     @contextmanager
@@ -51,7 +51,7 @@ class Servers:
 
         def decoded(decoder: json.JSONDecoder, text: str, *more: Any, **options: Any) -> Any:
             value = decode(decoder, text, *more, **options)
-            return _Fields(value, self.asked) if isinstance(value, dict) and _MARK in value else value
+            return _MadeUpJsonObject(value, self.asked) if isinstance(value, dict) and _MARK in value else value
 
         with replacing() as put:
             put(json.JSONDecoder, "decode", decoded)
@@ -66,7 +66,7 @@ class Servers:
         def get_item(copy: Any, key: str) -> Any:
             if key in copy or _MARK not in copy or not _is_asked_by_user():
                 return original(copy, key)
-            return _Fields({"id": original(copy, "id")}, self.asked)[key]
+            return _MadeUpJsonObject({"id": original(copy, "id")}, self.asked)[key]
 
         return get_item
 
@@ -75,10 +75,10 @@ def _is_asked_by_user() -> bool:
     asking = sys._getframe(2)
     if asking.f_code.co_name == "__getattr__" and asking.f_back is not None:
         asking = asking.f_back
-    return is_users(asking.f_code.co_filename)
+    return is_user_file(asking.f_code.co_filename)
 
 
-class _Given(NamedTuple):
+class _ConfiguredHttpResponse(NamedTuple):
     """The response that one ``--answer`` option configures for the paths that begin with ``start``."""
 
     start: str
@@ -87,9 +87,9 @@ class _Given(NamedTuple):
     headers: dict[str, str]
 
 
-def given_answers(texts: Sequence[str]) -> list[Answering]:
+def given_answers(texts: Sequence[str]) -> list[FakeHttpServer]:
     """Makes stand-ins from the texts of ``--answer``. Raises ConfigError."""
-    by_server: dict[str, list[_Given]] = {}
+    by_server: dict[str, list[_ConfiguredHttpResponse]] = {}
     for text in texts:
         if (match := _ANSWER.fullmatch(text)) is None:
             raise ConfigError(
@@ -103,11 +103,13 @@ def given_answers(texts: Sequence[str]) -> list[Answering]:
             rest = rest[header.end() :]
         parts_of((200, b"", headers))  # refuses a wrong header before any run
         answer = (int(status or 200), rest.lstrip().encode()) if status or rest.strip() or not headers else None
-        by_server.setdefault(server, []).append(_Given(path, answer, headers))
-    return [Answering(server, partial(_answer, answers)) for server, answers in by_server.items()]
+        by_server.setdefault(server, []).append(_ConfiguredHttpResponse(path, answer, headers))
+    return [FakeHttpServer(server, partial(_answer, answers)) for server, answers in by_server.items()]
 
 
-def _answer(configured: Sequence[_Given], verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
+def _answer(
+    configured: Sequence[_ConfiguredHttpResponse], verb: str, path: str, headers: Mapping[str, str], body: bytes
+) -> Answer:
     """Returns a fake server's response to a request: the configured one whose prefix matches most of ``path``, or else success
     with an id that equal requests share. Headers that were configured without a response are added to either."""
     fitting = sorted(
@@ -131,7 +133,7 @@ class MadeUpValue(str):
     def __getattr__(self, name: str) -> MadeUpValue:
         """Returns the placeholder itself for any attribute that the user's code reads. Libraries get AttributeError, since they
         probe attributes to learn what a value is."""
-        if name.startswith("_") or not is_users(sys._getframe(1).f_code.co_filename):
+        if name.startswith("_") or not is_user_file(sys._getframe(1).f_code.co_filename):
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
         return self
 
@@ -145,7 +147,7 @@ class MadeUpValue(str):
         return default if _ABSENT.search(str(key)) else self
 
 
-class _Fields(dict[str, Any]):
+class _MadeUpJsonObject(dict[str, Any]):
     """The decoded JSON of a fake HTTP response. It makes up a value for any missing key, except for those of errors and further
     pages."""
 

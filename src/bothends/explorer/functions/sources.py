@@ -12,13 +12,13 @@ from contextlib import closing, contextmanager
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from bothends.explorer.databases.snapshots import Snapshot
+from bothends.explorer.databases.snapshots import UserDatabaseSnapshot
 from bothends.explorer.databases.sqlite.snapshots import read as read_sqlite
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import sqlite_file
 from bothends.testing.patches import replacing
 
-__all__ = ["Sources", "has_class"]
+__all__ = ["UserDatabaseFinder", "has_class"]
 
 
 def has_class(value: object, module: str, name: str) -> bool:
@@ -28,7 +28,7 @@ def has_class(value: object, module: str, name: str) -> bool:
     return cls is not None and issubclass(type(value), cls)
 
 
-class Sources:
+class UserDatabaseFinder:
     """Detects which database the user's code connects to, and copies it. A database is identified by its SQLite path or URI, or
     its PostgreSQL URL."""
 
@@ -108,7 +108,7 @@ class Sources:
             if has_class(instance, driver, "Connection") and _is_same(self.name_of(instance), self.used)
         ]
 
-    def read(self, schemas: frozenset[str]) -> Snapshot:
+    def read(self, schemas: frozenset[str]) -> UserDatabaseSnapshot:
         """Reads the database, with the rows that an open transaction has written, as a test's fixture does. The tables of
         bothends (in ``schemas``) are left out. Raises ConfigError and StoreUnavailable."""
         name = self.used
@@ -130,10 +130,10 @@ class Sources:
         return snapshot
 
 
-def _read_file(name: str) -> Snapshot:
+def _read_file(name: str) -> UserDatabaseSnapshot:
     is_in_memory = "mode=memory" in name
     if not (is_in_memory or os.path.exists(name)):
-        return Snapshot()
+        return UserDatabaseSnapshot()
     with closing(sqlite3.connect(name if is_in_memory else f"file:{quote(name)}?mode=ro", uri=True)) as connection:
         connection.execute("begin")  # all tables as of one moment
         return read_sqlite(connection)

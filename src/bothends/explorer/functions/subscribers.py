@@ -15,13 +15,13 @@ from typing import Any
 
 from bothends.codecs.json import encode
 from bothends.errors import ConfigError
-from bothends.explorer.functions.plain_caller import Caller
-from bothends.explorer.functions.samples import Arguments
+from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.samples import SampleCallArguments
 
-__all__ = ["Subscriber"]
+__all__ = ["FastStreamSubscriberCaller"]
 
 
-class Subscriber(Caller):
+class FastStreamSubscriberCaller(FunctionCaller):
     """Delivers sample messages to a FastStream subscriber, as its broker would."""
 
     def __init__(self, handler: Any, samples: list[object]) -> None:
@@ -59,7 +59,7 @@ class Subscriber(Caller):
     def is_async(self) -> bool:
         return True
 
-    async def send(self, sample: Arguments, acknowledge: Callable[[], None]) -> None:
+    async def send(self, sample: SampleCallArguments, acknowledge: Callable[[], None]) -> None:
         from faststream import exceptions
         from faststream.message import StreamMessage
         from faststream.response import ensure_response

@@ -15,15 +15,15 @@ from urllib.parse import parse_qs, unquote, urlsplit
 from bothends.explorer.functions.applications import parts_of
 from bothends.explorer.functions.callables import class_of, functions_in, is_users_function
 from bothends.explorer.functions.django_requests import admitting, django_application
-from bothends.explorer.functions.entries import Entry
-from bothends.explorer.functions.plain_caller import Caller
-from bothends.explorer.functions.samples import Request
+from bothends.explorer.functions.entries import FunctionEntryWatcher
+from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.sources import has_class
-from bothends.explorer.loops.code import Obstacle, Rejected
+from bothends.explorer.loops.code import Rejected, UnreachedCodeReason
 from bothends.explorer.world.workers import defined_at
-from bothends.testing.guard import Where, is_users
+from bothends.testing.guard import SourceLocation, is_user_file
 
-__all__ = ["Response", "WebCaller"]
+__all__ = ["CapturedHttpResponse", "WebAppCaller"]
 
 _SHOWN_MAX = 200
 _ANNOUNCERS = ("django.core.signals", "flask.signals")
@@ -32,7 +32,7 @@ _CREDENTIALS = "add a header with credentials to the request, such as Cookie:ses
 
 
 @dataclass(slots=True)
-class Response:
+class CapturedHttpResponse:
     """The parts of an application's HTTP response that the check looks at."""
 
     status: int = 500
@@ -50,7 +50,7 @@ class Response:
         self.start = (self.start + body[:_SHOWN_MAX])[:_SHOWN_MAX]
 
 
-class WebCaller(Caller):
+class WebAppCaller(FunctionCaller):
     """Base class of the callers that send sample requests to a web application. ``code`` is the check's target: ``app`` itself,
     or one of its views."""
 
@@ -68,7 +68,7 @@ class WebCaller(Caller):
 
             get_resolver().url_patterns  # noqa: B018  (imports the views, whose memory must be known from the start)
             self._roots.append(sys.modules.get(str(get_resolver().urlconf_name)))
-        elif any(isinstance(sample, Request) and sample.user for sample in samples):
+        elif any(isinstance(sample, SampleHttpRequest) and sample.user for sample in samples):
             self.notes.append(f"--user is for Django; {_CREDENTIALS}")
 
     @cached_property
@@ -80,7 +80,7 @@ class WebCaller(Caller):
         return inspect.unwrap(held[0]) if held else function
 
     @property
-    def where(self) -> Where | None:
+    def where(self) -> SourceLocation | None:
         views = map(_written_view, self.reached if self.function is self.app else ())
         return next(filter(None, map(defined_at, filter(is_users_function, views))), None) or super().where
 
@@ -90,13 +90,13 @@ class WebCaller(Caller):
         return [*super().modules, *(name for name in dict.fromkeys(names) if _is_users_module(name))]
 
     @cached_property
-    def entry(self) -> Entry:
-        return Entry(None if self.function is self.app else self.written)
+    def entry(self) -> FunctionEntryWatcher:
+        return FunctionEntryWatcher(None if self.function is self.app else self.written)
 
     def roots(self) -> list[object]:
         return self._roots
 
-    def obstacle(self, *, has_failed: bool) -> Obstacle | None:
+    def obstacle(self, *, has_failed: bool) -> UnreachedCodeReason | None:
         if has_failed:
             return None
         if self.function is self.app:  # only Django always tells which view it has reached
@@ -109,27 +109,29 @@ class WebCaller(Caller):
         )
         if views and is_other and not any("<" in name or name == self.name for name in names):
             if self.entry.is_awaited or inspect.isclass(self.written):
-                return Obstacle(f"the requests lead to {', '.join(names)}, not to {self.name}", "correct the name or the path")
+                return UnreachedCodeReason(
+                    f"the requests lead to {', '.join(names)}, not to {self.name}", "correct the name or the path"
+                )
         elif self.entry.is_awaited and not (views and inspect.isclass(self.written)):
             return self._never_reach(self.name)
         return None
 
-    def _never_reach(self, view: str) -> Obstacle:
-        return Obstacle(f"the requests never reach {view}{self._redirect}", f"correct the path, or {self._login}")
+    def _never_reach(self, view: str) -> UnreachedCodeReason:
+        return UnreachedCodeReason(f"the requests never reach {view}{self._redirect}", f"correct the path, or {self._login}")
 
     @property
     def _login(self) -> str:
         return "name a user with --user" if self.is_django else _CREDENTIALS
 
-    def headers_of(self, request: Request) -> dict[str, str]:
+    def headers_of(self, request: SampleHttpRequest) -> dict[str, str]:
         host = "testserver" if self.is_django else "localhost"
         return {"host": host, "content-length": str(len(request.body)), **request.headers}
 
     @contextmanager
-    def answering(self, request: Request) -> Iterator[Response]:
+    def answering(self, request: SampleHttpRequest) -> Iterator[CapturedHttpResponse]:
         """Surrounds one request, and yields a response object to fill in. Afterwards it raises the application's error, or
         Rejected, unless the request succeeded."""
-        response = Response()
+        response = CapturedHttpResponse()
 
         def note_error(*_: object, **__: object) -> None:
             response.errors.extend(filter(None, [sys.exception()]))
@@ -151,10 +153,10 @@ class WebCaller(Caller):
             raise Rejected(response.status, f"to the login page; {self._login}")
         self._redirect = f", and are redirected to {response.location}" if response.location else ""
 
-    def is_success(self, request: Request, response: Response) -> bool:
+    def is_success(self, request: SampleHttpRequest, response: CapturedHttpResponse) -> bool:
         return response.status < 400 and not self._leads_to_login(request, response)
 
-    def _leads_to_login(self, request: Request, response: Response) -> bool:
+    def _leads_to_login(self, request: SampleHttpRequest, response: CapturedHttpResponse) -> bool:
         """Returns whether ``response`` redirects to a login page.
 
         Such a redirect has the request's path in its ``next`` parameter. So may a redirect that a view makes after its work, so
@@ -173,7 +175,7 @@ def _written_view(view: Any) -> Any:
 
 
 def _is_users_module(name: object) -> bool:
-    return isinstance(name, str) and is_users(getattr(sys.modules.get(name), "__file__", None) or "<")
+    return isinstance(name, str) and is_user_file(getattr(sys.modules.get(name), "__file__", None) or "<")
 
 
 def _roots_in(part: Any) -> list[object]:

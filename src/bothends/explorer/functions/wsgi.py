@@ -9,13 +9,13 @@ from contextlib import ExitStack
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
-from bothends.explorer.functions.samples import Request
-from bothends.explorer.functions.web import WebCaller
+from bothends.explorer.functions.samples import SampleHttpRequest
+from bothends.explorer.functions.web import WebAppCaller
 
 __all__ = ["WsgiCaller"]
 
 
-class WsgiCaller(WebCaller):
+class WsgiCaller(WebAppCaller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:
         super().__init__(code, samples, app)
         self.late_remedy = (
@@ -26,7 +26,7 @@ class WsgiCaller(WebCaller):
     def is_async(self) -> bool:
         return False
 
-    def send(self, sample: Request, acknowledge: Callable[[], None]) -> None:
+    def send(self, sample: SampleHttpRequest, acknowledge: Callable[[], None]) -> None:
         with self.answering(sample) as response, ExitStack() as stack:
 
             def start_response(status: str, headers: list[tuple[str, str]], *_: object, **__: object) -> object:
@@ -43,7 +43,7 @@ class WsgiCaller(WebCaller):
             if self.is_success(sample, response):
                 acknowledge()
 
-    def _environ(self, request: Request) -> dict[str, Any]:
+    def _environ(self, request: SampleHttpRequest) -> dict[str, Any]:
         path, _, query = request.path.partition("?")
         headers = {name.upper().replace("-", "_"): _as_latin(value) for name, value in self.headers_of(request).items()}
         return {

@@ -16,15 +16,15 @@ from typing import Any, NamedTuple, NoReturn
 
 from bothends.errors import ConfigError, PayloadConflict, Permanent
 from bothends.events import find_event_type
-from bothends.explorer.databases.connections import Scene
-from bothends.explorer.databases.saved_states import SavedState, texts
-from bothends.explorer.world.boundaries import Crash, Fault, Kind
+from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.saved_states import SavedRunState, texts
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
 from bothends.explorer.world.meetings import COPY
-from bothends.explorer.world.recorder import Runaway
+from bothends.explorer.world.recorder import EndlessRun
 from bothends.explorer.world.workers import DELIVERING_S, defined_at
-from bothends.testing.guard import Where
+from bothends.testing.guard import SourceLocation
 
-__all__ = ["PRODUCED", "Calls", "Obstacle", "OwnCode", "OwnRun", "Rejected"]
+__all__ = ["PRODUCED", "FunctionCallRunner", "UnreachedCodeReason", "StandaloneUserCode", "StandaloneCodeRunner", "Rejected"]
 
 DELIVERIES_MAX = 15
 """Deliveries of one message after which the code counts as stuck."""
@@ -60,7 +60,7 @@ def _status_of(error: BaseException) -> int:
     return 500
 
 
-class Obstacle(NamedTuple):
+class UnreachedCodeReason(NamedTuple):
     """The reason why the sample calls never reached the code to check, and how to fix that."""
 
     text: str
@@ -68,7 +68,7 @@ class Obstacle(NamedTuple):
 
 
 @dataclass
-class OwnCode:
+class StandaloneUserCode:
     """User code that no worker runs: the function of ``calls=`` or ``loop=``, with the messages that reach it without an
     outbox. Subclasses call it as a framework does."""
 
@@ -95,7 +95,7 @@ class OwnCode:
     def label(self, number: int) -> str:
         return f"message #{number}"
 
-    def obstacle(self, *, has_failed: bool) -> Obstacle | None:
+    def obstacle(self, *, has_failed: bool) -> UnreachedCodeReason | None:
         """Returns why the messages never reached this code, or None if they did. ``has_failed`` says that an error or a refusal
         already explains that."""
         return None
@@ -104,7 +104,7 @@ class OwnCode:
         """Drops the state that the framework keeps per process, because the simulated process has ended."""
 
     @classmethod
-    def of(cls, calls: Callable[..., object] | None, loop: Callable[..., object] | None) -> OwnCode | None:
+    def of(cls, calls: Callable[..., object] | None, loop: Callable[..., object] | None) -> StandaloneUserCode | None:
         if calls is not None and loop is not None:
             raise ConfigError("calls= and loop= are both given; write a case for each")
         function = loop if calls is None else calls
@@ -127,7 +127,7 @@ class OwnCode:
         return [self.written.__module__]
 
     @property
-    def where(self) -> Where | None:
+    def where(self) -> SourceLocation | None:
         return defined_at(self.written)
 
     def take(self, given: Sequence[object]) -> list[object]:
@@ -143,10 +143,10 @@ class OwnCode:
         return events
 
 
-class OwnRun(ABC):
+class StandaloneCodeRunner(ABC):
     """Base class of the runners that deliver messages to the user's own function or consumer loop during one run."""
 
-    def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]]) -> None:
+    def __init__(self, code: StandaloneUserCode, scene: SimulationContext, changed: Callable[[], Sequence[str]]) -> None:
         self.code = code
         self.scene = scene
         self.recording = scene.recording
@@ -159,7 +159,7 @@ class OwnRun(ABC):
         self.produced: dict[tuple[object, ...], None] = {}
         """Topic, key and value of sent records. Equal ones count once, since a reader must expect copies."""
         self._deliveries: Counter[str] = Counter()
-        self._runaway: Runaway | None = None
+        self._runaway: EndlessRun | None = None
 
     @abstractmethod
     def work(self) -> bool:
@@ -192,7 +192,7 @@ class OwnRun(ABC):
             raise self._runaway
         return error
 
-    def arrive(self, kind: Kind, name: str) -> Fault | None:
+    def arrive(self, kind: BoundaryKind, name: str) -> Fault | None:
         """Records a non-durable step of the message ``name``, such as receiving it, and returns the fault that is planned
         there."""
         self.recording.message = name
@@ -210,7 +210,7 @@ class OwnRun(ABC):
             self.give_up(f"{name} was delivered {DELIVERIES_MAX} times, and is still not done")
 
     def give_up(self, reason: str) -> NoReturn:
-        self._runaway = self._runaway or Runaway(reason)
+        self._runaway = self._runaway or EndlessRun(reason)
         raise self._runaway
 
     def send(self) -> None:
@@ -223,24 +223,24 @@ class OwnRun(ABC):
         self.reports.clear()
         self.code.forget()
 
-    def save(self, saved_state: SavedState) -> None:
+    def save(self, saved_state: SavedRunState) -> None:
         saved_state.put(PRODUCED, ("topic", "key", "value"), map(texts, self.produced))
 
 
 @dataclass(eq=False, slots=True)
-class _Waiting:
+class _PendingCall:
     name: str
     message: object
     was_rejected: bool = False
 
 
-class Calls(OwnRun):
+class FunctionCallRunner(StandaloneCodeRunner):
     """Delivers messages to a function as a task queue or a webhook's sender does: again and again, until the function has
     returned."""
 
-    def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]]) -> None:
+    def __init__(self, code: StandaloneUserCode, scene: SimulationContext, changed: Callable[[], Sequence[str]]) -> None:
         super().__init__(code, scene, changed)
-        self._waiting = deque(_Waiting(code.label(number), message) for number, message in enumerate(code.messages, 1))
+        self._waiting = deque(_PendingCall(code.label(number), message) for number, message in enumerate(code.messages, 1))
 
     def work(self) -> bool:
         moved = bool(self._waiting)
@@ -256,19 +256,21 @@ class Calls(OwnRun):
         """Delivers the message ``name`` as a second, concurrent call, while the first call is still in progress."""
         if name.startswith(COPY):
             labels = [self.code.label(number) for number in range(1, len(self.code.messages) + 1)]
-            self._waiting.append(_Waiting(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
+            self._waiting.append(_PendingCall(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
         self.recording.consumer = self.code.name
         self._deliver(next((call for call in self._waiting if call.name == name), None) or self.recording.give_up())
 
-    def _deliver(self, pending: _Waiting) -> None:
+    def _deliver(self, pending: _PendingCall) -> None:
         recording, code = self.recording, self.code
         self.count(pending.name)
-        fault = self.arrive(Kind.RECEIVE, pending.name)
+        fault = self.arrive(BoundaryKind.RECEIVE, pending.name)
         if fault is Fault.REORDER:
             self._waiting.rotate(-1)
             return
         if fault is not None:
-            self._waiting.insert(1 if fault is Fault.DUPLICATE else len(self._waiting), _Waiting(pending.name, pending.message))
+            self._waiting.insert(
+                1 if fault is Fault.DUPLICATE else len(self._waiting), _PendingCall(pending.name, pending.message)
+            )
         is_answered = False
 
         def acknowledge() -> None:
@@ -290,7 +292,7 @@ class Calls(OwnRun):
         elif code.acknowledges_first and pending not in self._waiting:  # the error is logged, and a person starts it again
             self._waiting.appendleft(pending)
 
-    def _is_final(self, pending: _Waiting, error: BaseException) -> bool:
+    def _is_final(self, pending: _PendingCall, error: BaseException) -> bool:
         """Records the ``error`` of a call, and returns whether the sender gives up. It tries once more after a rejection that a
         fault may have caused."""
         recording = self.recording
@@ -304,8 +306,8 @@ class Calls(OwnRun):
         recording.note_error(error)
         return False
 
-    def _acknowledge(self, pending: _Waiting) -> None:
-        fault = self.recording.arrive(Kind.ACK, pending.name, durable=True)
+    def _acknowledge(self, pending: _PendingCall) -> None:
+        fault = self.recording.arrive(BoundaryKind.ACK, pending.name, durable=True)
         if fault is not Fault.LOST_ACK:
             self._waiting.remove(pending)
         if fault is Fault.CRASH_AFTER:

@@ -16,12 +16,12 @@ import confluent_kafka
 from confluent_kafka import KafkaError, Message, TopicPartition
 
 from bothends.errors import ConfigError
-from bothends.explorer.loops.code import OwnCode, OwnRun
-from bothends.explorer.loops.loop import Loop
-from bothends.explorer.world.boundaries import Fault, Kind
+from bothends.explorer.loops.code import StandaloneCodeRunner, StandaloneUserCode
+from bothends.explorer.loops.loop import ConsumerLoopRunner
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from bothends.explorer.world.clock import EPOCH_S
 from bothends.testing.clients import opened_client
-from bothends.testing.guard import Action, OutsideGuard
+from bothends.testing.guard import SideEffectGuard, SideEffectKind
 from bothends.testing.patches import replacing
 
 __all__ = ["standing_in"]
@@ -31,10 +31,10 @@ _INSTEAD = "move the work for one message into a function, and check that one wi
 
 @contextmanager
 def standing_in(
-    code: OwnCode,
+    code: StandaloneUserCode,
     modules: Sequence[ModuleType],
-    guard: OutsideGuard,
-    current: Callable[[], OwnRun | None],
+    guard: SideEffectGuard,
+    current: Callable[[], StandaloneCodeRunner | None],
 ) -> Iterator[None]:
     """Replaces confluent-kafka's ``Producer`` and (for a loop) ``Consumer`` by fakes within the block, also Producers that
     global variables hold. ``guard`` must be ready.
@@ -42,17 +42,17 @@ def standing_in(
     Raises ConfigError if a loop's module has already created its Consumer, since its settings cannot be read.
     """
 
-    def running() -> OwnRun:
+    def running() -> StandaloneCodeRunner:
         run = current()
         if run is None or not run.is_running:
-            guard.refuse(Action.CALL, "a Kafka client of the handler's own", "publish with ctx.emit(event)")
+            guard.refuse(SideEffectKind.CALL, "a Kafka client of the handler's own", "publish with ctx.emit(event)")
         return run
 
     bound = {"_running": staticmethod(running)}
-    producer = type("Producer", (_Producer,), bound)
+    producer = type("Producer", (_FakeKafkaProducer,), bound)
     classes = {id(confluent_kafka.Producer): producer}
     if code.is_loop:
-        classes[id(confluent_kafka.Consumer)] = type("Consumer", (_Consumer,), bound)
+        classes[id(confluent_kafka.Consumer)] = type("Consumer", (_FakeKafkaConsumer,), bound)
     with replacing() as put:
         for module in (confluent_kafka, *modules):
             for name, value in list(vars(module).items()):
@@ -66,7 +66,7 @@ def standing_in(
         yield
 
 
-class _Client:
+class _FakeKafkaClient:
     """Base class of the fake Kafka consumer and producer. A call of a method that is not simulated is reported, and ends the
     run."""
 
@@ -84,14 +84,14 @@ class _Client:
         return lambda *_, **__: self._refuse(f"{type(self).__name__}.{name}")
 
     def _refuse(self, what: str) -> NoReturn:
-        run: OwnRun = self._running()
-        run.scene.guard.note(Action.CALL, f"{what}, which the check cannot simulate", _INSTEAD, None)
+        run: StandaloneCodeRunner = self._running()
+        run.scene.guard.note(SideEffectKind.CALL, f"{what}, which the check cannot simulate", _INSTEAD, None)
         run.give_up(what)
 
 
-class _Consumer(_Client):
+class _FakeKafkaConsumer(_FakeKafkaClient):
     def __init__(self, config: Mapping[str, Any] = {}, /, **more: Any) -> None:
-        self._loop: Loop = self._running()
+        self._loop: ConsumerLoopRunner = self._running()
         self._has_timer, self._stores = (
             str({**config, **more}.get(name, True)).lower() in ("true", "t", "1")
             for name in ("enable.auto.commit", "enable.auto.offset.store")
@@ -159,7 +159,7 @@ class _Consumer(_Client):
         loop = self._loop
         for topic, offset in offsets.items():
             self._stored[topic] = offset
-            if self._has_timer and loop.arrive(Kind.STORE, loop.name_before(topic, offset)) is Fault.TIMER:
+            if self._has_timer and loop.arrive(BoundaryKind.STORE, loop.name_before(topic, offset)) is Fault.TIMER:
                 loop.committed.update(self._stored)
                 loop.recording.die()
 
@@ -177,25 +177,25 @@ def _offsets(message: Any, offsets: Sequence[Any]) -> dict[str, int]:
     )
 
 
-class _Producer(_Client):
+class _FakeKafkaProducer(_FakeKafkaClient):
     def __init__(self, config: Mapping[str, Any] = {}, /, **more: Any) -> None:
         self._callback = {**config, **more}.get("on_delivery")
 
     def __len__(self) -> int:
-        run: OwnRun = self._running()
+        run: StandaloneCodeRunner = self._running()
         return len(run.unsent) + len(run.reports)
 
     def __bool__(self) -> bool:
         return True
 
     def produce(self, topic: str, value: Any = None, key: Any = None, partition: int = -1, **options: Any) -> None:
-        run: OwnRun = self._running()
+        run: StandaloneCodeRunner = self._running()
         callback = options.get("on_delivery") or options.get("callback") or self._callback
         key, value = (part.encode() if isinstance(part, str) else part for part in (key, value))
         run.unsent.append(functools.partial(_send, run, topic, key, value, callback))
 
     def poll(self, timeout: float = -1) -> int:
-        run: OwnRun = self._running()
+        run: StandaloneCodeRunner = self._running()
         if timeout != 0:
             run.send()
         count = len(run.reports)
@@ -211,10 +211,10 @@ class _Producer(_Client):
         self.flush()
 
 
-def _send(run: OwnRun, topic: str, key: bytes | None, value: bytes | None, callback: Any) -> None:
+def _send(run: StandaloneCodeRunner, topic: str, key: bytes | None, value: bytes | None, callback: Any) -> None:
     """Simulates sending one Kafka record, with the fault that is planned there. An error reaches only the delivery callback:
     ``flush`` does not raise."""
-    fault = run.recording.arrive(Kind.PUBLISH, f"a record to {topic}", users=True, durable=True)
+    fault = run.recording.arrive(BoundaryKind.PUBLISH, f"a record to {topic}", users=True, durable=True)
     if fault is not Fault.FAILS:
         run.produced[topic, key, value] = None
     if fault is Fault.CRASH_AFTER:

@@ -10,14 +10,14 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from bothends.codecs.json import encode
-from bothends.explorer.databases.connections import Scene
-from bothends.explorer.loops.code import OwnCode, OwnRun
-from bothends.explorer.world.boundaries import Crash, Fault, Kind
-from bothends.explorer.world.brokers import ExploredBroker, name_of
-from bothends.testing.guard import is_users
+from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.loops.code import StandaloneCodeRunner, StandaloneUserCode
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
+from bothends.testing.guard import is_user_file
 from bothends.testing.patches import replacing
 
-__all__ = ["Entry", "Loop"]
+__all__ = ["SimulatedKafkaRecord", "ConsumerLoopRunner"]
 
 EMPTY_POLLS = 5
 """Polls without a message before the loop is ended. A loop that collects messages needs some to finish its batch."""
@@ -25,11 +25,11 @@ EMPTY_S = 60.0
 _CAUGHT_MAX = 3
 
 
-class Idle(BaseException):
+class ConsumerLoopIdle(BaseException):
     """Raised from ``poll`` to end a consumer loop that has read all messages."""
 
 
-class Entry(NamedTuple):
+class SimulatedKafkaRecord(NamedTuple):
     """One record of the simulated Kafka log. Duplicates have the same ``name``."""
 
     name: str
@@ -37,20 +37,26 @@ class Entry(NamedTuple):
     value: bytes | None
     headers: Sequence[tuple[str, bytes | None]] = ()
 
-    def unreadable(self) -> Entry:
+    def unreadable(self) -> SimulatedKafkaRecord:
         """Returns another message of the same sender, whose body is neither JSON nor text."""
         headers = [(name, b"unreadable" if name == "ce_id" else value) for name, value in self.headers]
-        return Entry("an unreadable message", None if self.key is None else b"unreadable", b"\xff{", headers)
+        return SimulatedKafkaRecord("an unreadable message", None if self.key is None else b"unreadable", b"\xff{", headers)
 
 
-class Loop(OwnRun):
+class ConsumerLoopRunner(StandaloneCodeRunner):
     """Runs the user's Kafka consumer loop, and restarts it whenever it stops before the end of the log, as a supervisor
     would."""
 
-    def __init__(self, code: OwnCode, scene: Scene, changed: Callable[[], Sequence[str]], broker: ExploredBroker) -> None:
+    def __init__(
+        self,
+        code: StandaloneUserCode,
+        scene: SimulationContext,
+        changed: Callable[[], Sequence[str]],
+        broker: FaultInjectingBroker,
+    ) -> None:
         super().__init__(code, scene, changed)
         self._broker = broker
-        self._log: dict[str, list[Entry]] = {}
+        self._log: dict[str, list[SimulatedKafkaRecord]] = {}
         self._taken: dict[str, int] = {}
         """Number of the broker's records that are in the log, by topic."""
         self.committed: dict[str, int] = {}
@@ -83,7 +89,7 @@ class Loop(OwnRun):
             put(signal, "signal", lambda number, handler: signal.getsignal(number))  # the loop must not take over Ctrl-C
             try:
                 return self.call(self.code.function)
-            except Idle:
+            except ConsumerLoopIdle:
                 return None
             finally:
                 if self._caught > _CAUGHT_MAX:
@@ -94,7 +100,8 @@ class Loop(OwnRun):
         topic."""
         if topics and not self._log:
             self._log[topics[0]] = [
-                Entry(f"message #{number}", None, _value(message)) for number, message in enumerate(self.code.messages, 1)
+                SimulatedKafkaRecord(f"message #{number}", None, _value(message))
+                for number, message in enumerate(self.code.messages, 1)
             ]
         self.positions = {topic: self.committed.get(topic, 0) for topic in topics}
         self._fetch()
@@ -103,7 +110,7 @@ class Loop(OwnRun):
         for topic in self.positions:
             records = self._broker.records(topic) if topic in self._broker.log.topics() else []
             self._log.setdefault(topic, []).extend(
-                Entry(name_of(self.recording, record), record.key, record.value, record.headers)
+                SimulatedKafkaRecord(name_of(self.recording, record), record.key, record.value, record.headers)
                 for record in records[self._taken.get(topic, 0) :]
             )
             self._taken[topic] = len(records)
@@ -111,7 +118,7 @@ class Loop(OwnRun):
     def _next_topic(self) -> str | None:
         return next((topic for topic, offset in self.positions.items() if offset < len(self._log[topic])), None)
 
-    def next(self) -> tuple[str, int, Entry] | None:
+    def next(self) -> tuple[str, int, SimulatedKafkaRecord] | None:
         """Delivers the next record, with its topic and offset."""
         topic = self._next_topic()
         if topic is None:
@@ -122,7 +129,7 @@ class Loop(OwnRun):
             log.insert(offset, log[offset].unreadable())
         entry = log[offset]
         self.count(entry.name)
-        fault = self.arrive(Kind.POLL, entry.name)
+        fault = self.arrive(BoundaryKind.POLL, entry.name)
         if fault in (Fault.DUPLICATE, Fault.DELAYED_COPY):
             log.insert(offset + 1 if fault is Fault.DUPLICATE else len(log), entry)
         self.positions[topic], self._empty = offset + 1, 0
@@ -137,7 +144,7 @@ class Loop(OwnRun):
         """Raises out of the loop's ``poll`` if the process is dead, or if no message will come."""
         if not (self.recording.dead or self._runaway or self._empty >= EMPTY_POLLS):
             return
-        error = Crash() if self.recording.dead else self._runaway or Idle()
+        error = Crash() if self.recording.dead else self._runaway or ConsumerLoopIdle()
         self._empty, self._caught = EMPTY_POLLS + 1, self._caught + 1
         if self._caught > _CAUGHT_MAX:
             _raise_past_except(error)
@@ -151,7 +158,7 @@ class Loop(OwnRun):
     def commit(self, offsets: Mapping[str, int], how: str = "") -> None:
         """Commits offsets. If the commit is lost, the group rebalances, and the loop reads from the old offset."""
         for topic, offset in offsets.items():
-            fault = self.recording.arrive(Kind.ACK, self.name_before(topic, offset) + how, users=not how, durable=True)
+            fault = self.recording.arrive(BoundaryKind.ACK, self.name_before(topic, offset) + how, users=not how, durable=True)
             if fault is Fault.LOST_ACK:
                 self.positions[topic] = self.committed.get(topic, 0)
             else:
@@ -175,8 +182,8 @@ def _raise_past_except(error: BaseException) -> None:
         return trace
 
     frame: FrameType | None = sys._getframe(2)
-    while frame is not None and frame.f_code is not OwnRun.call.__code__:
-        if is_users(frame.f_code.co_filename):
+    while frame is not None and frame.f_code is not StandaloneCodeRunner.call.__code__:
+        if is_user_file(frame.f_code.co_filename):
             frame.f_trace = trace
         frame = frame.f_back
     sys.settrace(lambda *_: None)

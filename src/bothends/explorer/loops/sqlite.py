@@ -14,22 +14,22 @@ from typing import Any
 
 from bothends.config.resolving import resolve
 from bothends.errors import ConfigError
-from bothends.explorer.databases.connections import Scene
+from bothends.explorer.databases.connections import SimulationContext
 from bothends.service import Service
 from bothends.stores.sqlite.connection import location
 from bothends.testing.guard import sqlite_file
 from bothends.testing.patches import replacing
 
-__all__ = ["OwnSqlite", "files_of"]
+__all__ = ["SqliteConnectionRedirector", "files_of"]
 
 _END_S = 1.0
 
 
-class OwnSqlite:
+class SqliteConnectionRedirector:
     """Redirects connections to the SQLite databases ``names`` to the scratch database ``url``. Raises ConfigError if one of
     those files is already open."""
 
-    def __init__(self, names: Iterable[str], url: str, scene: Scene, open_before: Sequence[str]) -> None:
+    def __init__(self, names: Iterable[str], url: str, scene: SimulationContext, open_before: Sequence[str]) -> None:
         self._files = set(map(_path, names))
         self._url = url
         self._scene = scene

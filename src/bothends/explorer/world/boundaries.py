@@ -6,16 +6,16 @@ import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from bothends.testing.guard import Where
-from bothends.testing.stand_ins import OutsideCall
+from bothends.testing.guard import SourceLocation
+from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["FAULTS", "RELAY", "WORKER", "Boundary", "Crash", "Fault", "Kind", "Plan"]
+__all__ = ["FAULTS", "RELAY", "WORKER", "FaultBoundary", "Crash", "Fault", "BoundaryKind", "Plan"]
 
 RELAY, WORKER = "relay", "worker"
 """The two simulated processes. All consumers run in the worker."""
 
 
-class Kind(enum.Enum):
+class BoundaryKind(enum.Enum):
     """The kind of action that follows a boundary."""
 
     BEGIN = "begin"
@@ -75,20 +75,20 @@ class Fault(enum.Enum):
         return self in (Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.TIMER, Fault.CRASH_MEETS, Fault.CRASH_FOR_A_DAY)
 
 
-FAULTS: Mapping[Kind, tuple[Fault, ...]] = {
-    Kind.COMMIT: (Fault.HAPPENED, Fault.FAILS),
-    Kind.CALL: (Fault.HAPPENED, Fault.FAILS),
-    Kind.ACK: (Fault.LOST_ACK,),
-    Kind.DELIVER: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.REORDER),
-    Kind.PUBLISH: (Fault.HAPPENED, Fault.FAILS, Fault.DUPLICATE),
-    Kind.RECEIVE: (Fault.DUPLICATE, Fault.DELAYED_COPY),
-    Kind.POLL: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.UNREADABLE),
-    Kind.STORE: (Fault.TIMER,),
-    Kind.SQL: (Fault.FAILS,),
-    Kind.DUE: (Fault.LATE, Fault.MISSED),
-    Kind.PAUSE: (),
-    Kind.BEGIN: (),
-    Kind.ROLLBACK: (),
+FAULTS: Mapping[BoundaryKind, tuple[Fault, ...]] = {
+    BoundaryKind.COMMIT: (Fault.HAPPENED, Fault.FAILS),
+    BoundaryKind.CALL: (Fault.HAPPENED, Fault.FAILS),
+    BoundaryKind.ACK: (Fault.LOST_ACK,),
+    BoundaryKind.DELIVER: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.REORDER),
+    BoundaryKind.PUBLISH: (Fault.HAPPENED, Fault.FAILS, Fault.DUPLICATE),
+    BoundaryKind.RECEIVE: (Fault.DUPLICATE, Fault.DELAYED_COPY),
+    BoundaryKind.POLL: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.UNREADABLE),
+    BoundaryKind.STORE: (Fault.TIMER,),
+    BoundaryKind.SQL: (Fault.FAILS,),
+    BoundaryKind.DUE: (Fault.LATE, Fault.MISSED),
+    BoundaryKind.PAUSE: (),
+    BoundaryKind.BEGIN: (),
+    BoundaryKind.ROLLBACK: (),
 }
 """The possible faults by kind of boundary. Crashes are possible everywhere."""
 
@@ -102,12 +102,12 @@ class Crash(BaseException):
 
 
 @dataclass(frozen=True, slots=True)
-class Boundary:
+class FaultBoundary:
     """One recorded action of a run at which a fault can be injected, such as a statement, a delivery or an outside call.
     ``number`` counts from 0 over all processes."""
 
     number: int
-    kind: Kind
+    kind: BoundaryKind
     process: str
     text: str
     """The action, in words or as the text of the statement."""
@@ -118,10 +118,10 @@ class Boundary:
     """Whether the user's code causes the action."""
     durable: bool = False
     """Whether the action has an effect that a crash does not undo."""
-    where: Where | None = None
+    where: SourceLocation | None = None
     detail: Mapping[str, str] = field(default_factory=dict)
     """Always empty. It is kept because earlier releases exposed it."""
-    call: OutsideCall | None = None
+    call: RecordedExternalCall | None = None
     on_commit: bool = False
     """Whether the user's code causes the action after the handler has returned."""
     beside: bool = False

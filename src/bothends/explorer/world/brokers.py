@@ -10,25 +10,25 @@ from bothends.brokers.log.log import Records
 from bothends.brokers.memory import MemoryLog
 from bothends.codecs.cloudevents import from_record
 from bothends.errors import Blame, PublishError, Undecodable
-from bothends.explorer.world.boundaries import Fault, Kind
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.recorder import RunRecording
 from bothends.message import Record, RecordPosition
 
-__all__ = ["ExploredBroker", "ExploredLog", "name_of"]
+__all__ = ["FaultInjectingBroker", "FaultInjectingBrokerLog", "name_of"]
 
 PAGE = 1_000
 
 
-class ExploredLog(MemoryLog):
+class FaultInjectingBrokerLog(MemoryLog):
     """The in-memory broker log of one run. It records each publish, and injects the fault that is planned there."""
 
-    def __init__(self, recording: Recording) -> None:
+    def __init__(self, recording: RunRecording) -> None:
         super().__init__()
         self.recording = recording
 
-    def copy(self, recording: Recording) -> ExploredLog:
+    def copy(self, recording: RunRecording) -> FaultInjectingBrokerLog:
         """Returns a copy of this log for another run, with the records but without consumer groups."""
-        log = ExploredLog(recording)
+        log = FaultInjectingBrokerLog(recording)
         for name, topic in self._topics.items():
             log.create(name, len(topic.records))
             copied_topic = log._topics[name]
@@ -43,7 +43,7 @@ class ExploredLog(MemoryLog):
         names = ", ".join(
             name_of(self.recording, Record(RecordPosition(r.topic, 0, 0), r.key, r.value, tuple(r.headers), 0)) for r in records
         )
-        fault = self.recording.arrive(Kind.PUBLISH, names, durable=True)
+        fault = self.recording.arrive(BoundaryKind.PUBLISH, names, durable=True)
         if fault is Fault.FAILS:  # the client gives up and reports it
             return dict.fromkeys(range(len(records)), _unreachable())
         failures = super().append(records, timeout_s)
@@ -65,7 +65,7 @@ def _unreachable() -> PublishError:
     )
 
 
-def name_of(recording: Recording, record: Record) -> str:
+def name_of(recording: RunRecording, record: Record) -> str:
     """Returns the name that reports use for the event in a record."""
     try:
         message = from_record(record)
@@ -74,8 +74,8 @@ def name_of(recording: Recording, record: Record) -> str:
     return recording.name(message.source, message.id, message.type)
 
 
-class ExploredBroker(LogBroker):
-    def __init__(self, log: ExploredLog) -> None:
+class FaultInjectingBroker(LogBroker):
+    def __init__(self, log: FaultInjectingBrokerLog) -> None:
         super().__init__("memory://explored")
         self.log = log
 

@@ -25,11 +25,11 @@ from types import ModuleType
 from typing import Any
 
 from bothends import ids
-from bothends.explorer.world.sleeps import Sleeps
+from bothends.explorer.world.sleeps import AsyncSleepSimulator
 from bothends.telemetry import outages
-from bothends.testing.guard import is_users
+from bothends.testing.guard import is_user_file
 
-__all__ = ["EPOCH_S", "Clock", "IdleSelector", "installed", "lend_to_sqlite"]
+__all__ = ["EPOCH_S", "SimulatedClock", "ClockAdvancingSelector", "installed", "install_sqlite_clock"]
 
 EPOCH_S = 1_893_456_000.0
 """The start time of each run: 2030-01-01T00:00:00Z."""
@@ -45,7 +45,7 @@ _BUSY = threading.Lock()
 _LOGS = ("bothends", "sqlalchemy.pool")
 
 
-class Clock:
+class SimulatedClock:
     """The simulated clock of one run, in Unix time. It moves only by ``forward``, and by a tiny step with each reading."""
 
     def __init__(self, start_s: float = EPOCH_S) -> None:
@@ -91,7 +91,7 @@ class Clock:
 
 @contextmanager
 def installed(
-    clock: Clock,
+    clock: SimulatedClock,
     chance: random.Random,
     modules: Iterable[ModuleType],
     takes_part: Callable[[], bool] = lambda: True,
@@ -153,11 +153,11 @@ def installed(
         _BUSY.release()
 
 
-class IdleSelector(selectors.DefaultSelector):
+class ClockAdvancingSelector(selectors.DefaultSelector):
     """An event loop selector that advances the simulated clock while the loop waits for nothing but a timer, which would
     otherwise never be due."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: SimulatedClock) -> None:
         super().__init__()
         self._clock = clock
         self._idle_s = 0.0
@@ -173,21 +173,21 @@ class IdleSelector(selectors.DefaultSelector):
 
 
 def _install_sleep(
-    clock: Clock,
+    clock: SimulatedClock,
     modules: Iterable[ModuleType],
     put: Callable[[Any, str, Any], None],
     takes_part: Callable[[], bool],
     pause: Callable[[], None],
 ) -> None:
     original_sleep = asyncio.sleep
-    sleeps = Sleeps(lambda: original_sleep(0), lambda: clock.passed_s, clock.forward)
+    sleeps = AsyncSleepSimulator(lambda: original_sleep(0), lambda: clock.passed_s, clock.forward)
 
     async def sleep(delay: float, result: Any = None) -> Any:
         if not takes_part():
             return await (original_sleep if asyncio.sleep is sleep else asyncio.sleep)(
                 delay, result
             )  # that of a later exploration
-        if is_users(sys._getframe(1).f_code.co_filename):
+        if is_user_file(sys._getframe(1).f_code.co_filename):
             pause()
         await sleeps.sleep(delay)
         return result
@@ -198,7 +198,7 @@ def _install_sleep(
                 put(module, name, sleep)
 
 
-def _install_datetime(clock: Clock, modules: Iterable[ModuleType], put: Callable[[Any, str, Any], None]) -> None:
+def _install_datetime(clock: SimulatedClock, modules: Iterable[ModuleType], put: Callable[[Any, str, Any], None]) -> None:
     """Gives the user's modules ``datetime`` classes that use the clock, since ``datetime`` itself cannot be changed."""
     moment = _datetime_class(clock)
     day = _date_class(clock)
@@ -214,18 +214,18 @@ def _install_datetime(clock: Clock, modules: Iterable[ModuleType], put: Callable
                 put(module, name, patched_module)
 
 
-class _AsDatetime(type):
+class _SimulatedDatetimeMeta(type):
     def __instancecheck__(cls, instance: object) -> bool:
         return isinstance(instance, datetime)
 
 
-class _AsDate(type):
+class _SimulatedDateMeta(type):
     def __instancecheck__(cls, instance: object) -> bool:
         return isinstance(instance, date)
 
 
-def _datetime_class(clock: Clock) -> type[datetime]:
-    class SimulatedDatetime(datetime, metaclass=_AsDatetime):
+def _datetime_class(clock: SimulatedClock) -> type[datetime]:
+    class SimulatedDatetime(datetime, metaclass=_SimulatedDatetimeMeta):
         """A ``datetime`` class that reads the simulated clock. It creates ordinary ``datetime`` objects."""
 
         def __new__(cls, *arguments: Any, **options: Any) -> Any:
@@ -248,8 +248,8 @@ def _datetime_class(clock: Clock) -> type[datetime]:
     return SimulatedDatetime
 
 
-def _date_class(clock: Clock) -> type[date]:
-    class SimulatedDate(date, metaclass=_AsDate):
+def _date_class(clock: SimulatedClock) -> type[date]:
+    class SimulatedDate(date, metaclass=_SimulatedDateMeta):
         def __new__(cls, *arguments: Any, **options: Any) -> Any:
             return date(*arguments, **options)
 
@@ -268,7 +268,7 @@ _HELPER_FUNCTIONS = ("datetime", "date", "time", "strftime", "unixepoch")
 _WORDS = {"current_timestamp": "%Y-%m-%d %H:%M:%S", "current_date": "%Y-%m-%d", "current_time": "%H:%M:%S"}
 
 
-def lend_to_sqlite(driver: sqlite3.Connection, clock: Clock) -> None:
+def install_sqlite_clock(driver: sqlite3.Connection, clock: SimulatedClock) -> None:
     """Replaces the connection's time functions, so that they use ``clock`` instead of the system's time."""
     plain = clock.plain
 
@@ -284,7 +284,7 @@ def lend_to_sqlite(driver: sqlite3.Connection, clock: Clock) -> None:
         driver.create_function(name, 0, _time_keyword(format, clock))
 
 
-def _time_function(plain: sqlite3.Connection, name: str, clock: Clock) -> Callable[..., Any]:
+def _time_function(plain: sqlite3.Connection, name: str, clock: SimulatedClock) -> Callable[..., Any]:
     place = 1 if name == "strftime" else 0
 
     def ask(*values: Any) -> Any:
@@ -293,11 +293,11 @@ def _time_function(plain: sqlite3.Connection, name: str, clock: Clock) -> Callab
     return ask
 
 
-def _time_keyword(format: str, clock: Clock) -> Callable[[], str]:
+def _time_keyword(format: str, clock: SimulatedClock) -> Callable[[], str]:
     return lambda: datetime.fromtimestamp(clock.now_s(), UTC).strftime(format)
 
 
-def _without_now(values: tuple[Any, ...], place: int, clock: Clock) -> list[Any]:
+def _without_now(values: tuple[Any, ...], place: int, clock: SimulatedClock) -> list[Any]:
     arguments = list(values)
     if len(arguments) == place:
         arguments.append("now")

@@ -9,10 +9,10 @@ from typing import Any, Protocol
 
 from bothends.service import Service
 
-__all__ = ["Framework", "framework_of"]
+__all__ = ["FrameworkAdapter", "framework_of"]
 
 
-class Framework(Protocol):
+class FrameworkAdapter(Protocol):
     """The interface through which the checker handles the database connections of a framework such as Django."""
 
     def modules(self) -> list[ModuleType]:
@@ -29,5 +29,5 @@ class Framework(Protocol):
         """Makes the framework drop its references to connections that the checker has closed."""
 
 
-def framework_of(services: Iterable[Service]) -> Framework | None:
+def framework_of(services: Iterable[Service]) -> FrameworkAdapter | None:
     return next((make() for service in services if (make := getattr(service, "_framework", None)) is not None), None)

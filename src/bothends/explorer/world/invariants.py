@@ -13,9 +13,9 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
-from bothends.testing.guard import Where
+from bothends.testing.guard import SourceLocation
 
-__all__ = ["Violation", "violation_of"]
+__all__ = ["InvariantViolation", "violation_of"]
 
 _VALUES_MAX = 6
 _SHOWN = reprlib.Repr()
@@ -23,15 +23,15 @@ _SHOWN.maxstring = _SHOWN.maxother = 80
 
 
 @dataclass(frozen=True, slots=True)
-class Violation:
+class InvariantViolation:
     text: str
-    where: Where | None
+    where: SourceLocation | None
 
     def __str__(self) -> str:
         return self.text
 
 
-def violation_of(invariant: Callable[..., object], ask: Callable[[], object]) -> Violation | None:
+def violation_of(invariant: Callable[..., object], ask: Callable[[], object]) -> InvariantViolation | None:
     """Evaluates ``invariant`` by calling ``ask``, and returns a description of its violation, or None if it holds. The
     invariant's session must stay open until this returns."""
     code = getattr(inspect.unwrap(invariant), "__code__", None)
@@ -50,11 +50,13 @@ def violation_of(invariant: Callable[..., object], ask: Callable[[], object]) ->
     finally:
         sys.setprofile(before)
     if problem is None or not left:
-        return None if problem is None else Violation(problem, None)
+        return None if problem is None else InvariantViolation(problem, None)
     frame, line = left[0]
-    where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
+    where = SourceLocation(frame.f_code.co_filename, line, frame.f_code.co_name)
     values = ", ".join(list(dict.fromkeys(_values(frame, line)))[:_VALUES_MAX])
-    return Violation(f"{problem} ({where.function}, {Path(where.file).name}:{line}{': ' if values else ''}{values})", where)
+    return InvariantViolation(
+        f"{problem} ({where.function}, {Path(where.file).name}:{line}{': ' if values else ''}{values})", where
+    )
 
 
 def _values(frame: FrameType, line: int) -> Iterator[str]:

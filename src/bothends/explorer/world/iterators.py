@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import BuiltinMethodType, CodeType, FunctionType, GeneratorType, MethodWrapperType
 from typing import Any
 
-__all__ = ["Anew", "Iterators", "present"]
+__all__ = ["PerProcessValue", "IteratorRestorer", "present"]
 
 _MODULES = ("builtins", "itertools")
 
 
-class Anew:
+class PerProcessValue:
     """Holds a value, such as an iterator, that is created again for each simulated process."""
 
     __slots__ = ("_make", "_now")
@@ -48,12 +48,12 @@ class Anew:
         return isinstance(now, Iterator) and next(copy.copy(now), None) is not next(copy.copy(new), None)
 
 
-class Iterators:
+class IteratorRestorer:
     """Recreates the iterators in the user's memory for each simulated process. Each is recorded once, so that shared ones stay
     shared."""
 
     def __init__(self) -> None:
-        self._found: dict[int, Anew | None] = {}
+        self._found: dict[int, PerProcessValue | None] = {}
         self._keep: list[Any] = []
         self._lasting: set[int] = set()
 
@@ -77,7 +77,7 @@ class Iterators:
             self._keep.append(value)
             self._found[id(value)] = None  # ends the recursion if the value contains itself
             make = self._maker(value)
-            self._found[id(value)] = None if make is None else Anew(make)
+            self._found[id(value)] = None if make is None else PerProcessValue(make)
         return self._found[id(value)] or value
 
     def _maker(self, value: Any) -> Callable[[], Any] | None:
@@ -90,7 +90,7 @@ class Iterators:
             return functools.partial(copy.copy, kept)
         if isinstance(value, MethodWrapperType | BuiltinMethodType):
             owner = self.held(value.__self__)
-            return (lambda: getattr(owner.now, value.__name__)) if isinstance(owner, Anew) else None
+            return (lambda: getattr(owner.now, value.__name__)) if isinstance(owner, PerProcessValue) else None
         if isinstance(value, functools.partial):
             parts = self._parts(value.args)
             named = {name: self.held(part) for name, part in value.keywords.items()}
@@ -151,8 +151,8 @@ def _place(value: GeneratorType[Any, Any, Any]) -> tuple[int, str] | None:
 
 def present(value: Any) -> Any:
     """Unwraps a ``PerProcessValue`` to the value of the current simulated process. Any other value is returned unchanged."""
-    return value.now if isinstance(value, Anew) else value
+    return value.now if isinstance(value, PerProcessValue) else value
 
 
 def _any(values: Iterable[Any]) -> bool:
-    return any(isinstance(value, Anew) for value in values)
+    return any(isinstance(value, PerProcessValue) for value in values)

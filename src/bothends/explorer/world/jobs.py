@@ -7,13 +7,13 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from datetime import timedelta
 
-from bothends.core.schedule import Schedule
-from bothends.explorer.world.boundaries import Fault, Kind
-from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recorder import Recording
+from bothends.core.schedule import JobSchedule
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.recorder import RunRecording
 from bothends.service import Consumer, Service
 
-__all__ = ["Timetable", "job_of"]
+__all__ = ["SimulatedJobSchedule", "job_of"]
 
 
 def job_of(services: Sequence[Service], given: object) -> Consumer | None:
@@ -22,7 +22,7 @@ def job_of(services: Sequence[Service], given: object) -> Consumer | None:
     return next((job for job in jobs if any(handler.function is given for handler in job.handlers.values())), None)
 
 
-class Timetable:
+class SimulatedJobSchedule:
     """Makes scheduled jobs due at their planned times during one simulated run. ``plan`` parks what is due for a job at a given
     time, as a worker would.
 
@@ -32,8 +32,8 @@ class Timetable:
     def __init__(
         self,
         jobs: Sequence[Consumer],
-        recording: Recording,
-        clock: Clock,
+        recording: RunRecording,
+        clock: SimulatedClock,
         plan: Callable[[Consumer, int], None],
         after_s: float,
     ) -> None:
@@ -69,7 +69,7 @@ class Timetable:
             self._plan(job, time_s)
             return True
         self._plan(job, time_s - 1)  # The first call only records when the job's schedule began.
-        fault = recording.arrive(Kind.DUE, planned)
+        fault = recording.arrive(BoundaryKind.DUE, planned)
         if fault is not Fault.MISSED:
             self._plan(job, time_s)
         if fault is Fault.LATE:
@@ -82,7 +82,7 @@ class Timetable:
         self._clock.forward(time_s + self._after_s - self._clock.peek_s())
 
 
-def _around_midnight(schedule: Schedule, now_s: int) -> tuple[int, int]:
+def _around_midnight(schedule: JobSchedule, now_s: int) -> tuple[int, int]:
     """Returns two consecutive times of ``schedule`` with a midnight between them: the last one on the first day that has any,
     and the next."""
     first_s = schedule.after(now_s)

@@ -16,10 +16,10 @@ from weakref import WeakKeyDictionary
 
 from bothends.explorer.world.mail import answer_smtp, send_django_mail_by_smtp
 from bothends.explorer.world.queues import as_arguments, stand_in_for_queues
-from bothends.explorer.world.recorder import Recording
-from bothends.testing.guard import is_users
+from bothends.explorer.world.recorder import RunRecording
+from bothends.testing.guard import is_user_file
 from bothends.testing.patches import Put, replacing
-from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
+from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
 
 __all__ = ["ask_platform", "standing_in"]
 
@@ -31,7 +31,7 @@ def ask_platform() -> None:
 
 
 @contextmanager
-def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
+def standing_in(recording: Callable[[], RunRecording]) -> Iterator[None]:
     with replacing() as put:
         answer_smtp(put)
         _drop_exit_functions(put, recording)
@@ -45,12 +45,12 @@ def standing_in(recording: Callable[[], Recording]) -> Iterator[None]:
         yield
 
 
-def _drop_exit_functions(put: Put, recording: Callable[[], Recording]) -> None:
+def _drop_exit_functions(put: Put, recording: Callable[[], RunRecording]) -> None:
     """Makes ``atexit.register`` ignore the functions of the checked code. They would run after the check, on the real files."""
     original = atexit.register
 
     def register(function: Callable[..., object], /, *arguments: object, **options: object) -> object:
-        if not (recording().running and is_users(sys._getframe(1).f_code.co_filename)):
+        if not (recording().running and is_user_file(sys._getframe(1).f_code.co_filename)):
             return original(function, *arguments, **options)
         recording().note("atexit", "leaves work for the end of the process")
         return function
@@ -63,7 +63,9 @@ def _faststream(put: Put) -> None:
         for body in command.batch_bodies:
             fields = body.model_dump() if hasattr(body, "model_dump") else body
             shown = as_arguments(fields if isinstance(fields, Mapping) else {"body": fields})
-            make_call(OutsideCall(f"publish to {command.destination}", None, shown, False, effect=Effect.ONCE))
+            make_call(
+                RecordedExternalCall(f"publish to {command.destination}", None, shown, False, effect=RepeatedCallEffect.ONCE)
+            )
 
     for module, name in (("broker.pub_base", "BrokerPublishMixin"), ("endpoint.publisher.usecase", "PublisherUsecase")):
         if owner := getattr(sys.modules.get(f"faststream._internal.{module}"), name, None):  # else the guard refuses it
@@ -71,13 +73,13 @@ def _faststream(put: Put) -> None:
             put(owner, "_basic_publish_batch", publish)
 
 
-def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
+def _django_cache(put: Put, recording: Callable[[], RunRecording]) -> None:
     """Replaces each Django cache that is not a database table by a recorded in-memory cache, which is empty at the start of a
     run and survives crashes."""
     from django.core.cache import CacheHandler
     from django.core.cache.backends.locmem import LocMemCache
 
-    class Cache(LocMemCache):
+    class RecordedDjangoCache(LocMemCache):
         def __init__(self, alias: str) -> None:
             super().__init__("bothends-check", {})
             vars(self).update(_cache=OrderedDict(), _expire_info={})  # else all caches of one name share them
@@ -86,21 +88,21 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
             """The keys that were set with ``add``, which are locks or markers. Their consequences are compared, but not the
             keys themselves."""
 
-    def recorded(verb: str, effect: Effect) -> Callable[..., Any]:
-        def method(cache: Cache, key: str, *arguments: Any, **options: Any) -> Any:
+    def recorded(verb: str, effect: RepeatedCallEffect) -> Callable[..., Any]:
+        def method(cache: RecordedDjangoCache, key: str, *arguments: Any, **options: Any) -> Any:
             if verb == "add":
                 cache._markers.add(key)
             is_marker = key in cache._markers
             values = {"key": key} | ({"value": arguments[0]} if verb == "set" and arguments else {})
             return make_call(
-                OutsideCall(
+                RecordedExternalCall(
                     f"{cache._name}.{verb}",
                     None,
                     as_arguments(values),
                     verb == "get",
-                    effect=Effect.NONE if is_marker else effect,
-                    target=f"{cache._name} {key}" if effect is Effect.LAST else "",
-                    role=Role.EVICTION if verb == "delete" and not is_marker else None,
+                    effect=RepeatedCallEffect.NONE if is_marker else effect,
+                    target=f"{cache._name} {key}" if effect is RepeatedCallEffect.LAST else "",
+                    role=AfterCommitCallKind.EVICTION if verb == "delete" and not is_marker else None,
                 ),
                 lambda: getattr(LocMemCache, verb)(cache, key, *arguments, **options),
             )
@@ -108,19 +110,19 @@ def _django_cache(put: Put, recording: Callable[[], Recording]) -> None:
         return method
 
     for verb, effect in (
-        ("get", Effect.NONE),
-        ("add", Effect.NONE),
-        ("set", Effect.LAST),
-        ("delete", Effect.LAST),
-        ("incr", Effect.NONE),
+        ("get", RepeatedCallEffect.NONE),
+        ("add", RepeatedCallEffect.NONE),
+        ("set", RepeatedCallEffect.LAST),
+        ("delete", RepeatedCallEffect.LAST),
+        ("incr", RepeatedCallEffect.NONE),
     ):
-        setattr(Cache, verb, recorded(verb, effect))
-    caches: WeakKeyDictionary[Recording, dict[str, Cache]] = WeakKeyDictionary()
+        setattr(RecordedDjangoCache, verb, recorded(verb, effect))
+    caches: WeakKeyDictionary[RunRecording, dict[str, RecordedDjangoCache]] = WeakKeyDictionary()
     original = CacheHandler.__getitem__
 
     def cache_of(handler: Any, alias: str) -> Any:
         if handler.settings.get(alias, {"BACKEND": "DatabaseCache"})["BACKEND"].endswith("DatabaseCache"):
             return original(handler, alias)
-        return caches.setdefault(recording(), {}).setdefault(alias, Cache(alias))
+        return caches.setdefault(recording(), {}).setdefault(alias, RecordedDjangoCache(alias))
 
     put(CacheHandler, "__getitem__", cache_of)

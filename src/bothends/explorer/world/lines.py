@@ -10,18 +10,18 @@ from itertools import islice
 from types import FrameType
 from typing import Any
 
-from bothends.testing.guard import Where
+from bothends.testing.guard import SourceLocation
 
 __all__ = ["Place", "users_line", "users_place"]
 
-Place = tuple[Where, ...]
+Place = tuple[SourceLocation, ...]
 """A line of the user's code, followed by the user's lines that called it. One helper with two callers makes two places."""
 
 _FRAMES_MAX = 400
 _ASK_S = 1.0
 
 
-def users_line(is_users: Callable[[str], bool], loop: asyncio.AbstractEventLoop | None) -> Where | None:
+def users_line(is_users: Callable[[str], bool], loop: asyncio.AbstractEventLoop | None) -> SourceLocation | None:
     """Returns the innermost line of the user's code on the stack. In the thread of aiosqlite or of ``sync_to_async``, returns
     the line at which a coroutine of ``loop`` waits."""
     frames = list(islice(_stack(), _FRAMES_MAX))
@@ -32,7 +32,7 @@ def users_line(is_users: Callable[[str], bool], loop: asyncio.AbstractEventLoop 
     loop = asgiref_frame.f_locals.get("loop") if asgiref_frame else loop
     if loop is None or not loop.is_running() or asyncio._get_running_loop() is loop:
         return None
-    answer: Future[Where | None] = Future()
+    answer: Future[SourceLocation | None] = Future()
     loop.call_soon_threadsafe(lambda: answer.set_result(_waiting(is_users)))  # by then the coroutine waits
     try:
         return answer.result(_ASK_S)
@@ -56,10 +56,10 @@ def _stack() -> Iterator[FrameType]:
             frame = greenlet.gr_frame
 
 
-def _waiting(is_users: Callable[[str], bool]) -> Where | None:
+def _waiting(is_users: Callable[[str], bool]) -> SourceLocation | None:
     """Returns the innermost line of the user's code at which an asyncio task is suspended. A task that waits for other tasks is
     chosen last."""
-    candidates: list[tuple[bool, int, Where]] = []
+    candidates: list[tuple[bool, int, SourceLocation]] = []
     for task in asyncio.all_tasks():
         step: Any = task.get_coro()
         where = None
@@ -71,5 +71,5 @@ def _waiting(is_users: Callable[[str], bool]) -> Where | None:
     return min(candidates, key=lambda candidate: candidate[:2])[2] if candidates else None
 
 
-def _where(frame: FrameType) -> Where:
-    return Where(frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name)
+def _where(frame: FrameType) -> SourceLocation:
+    return SourceLocation(frame.f_code.co_filename, frame.f_lineno, frame.f_code.co_name)

@@ -12,7 +12,7 @@ from email.parser import BytesHeaderParser
 from typing import Any
 
 from bothends.testing.patches import Put
-from bothends.testing.stand_ins import OutsideCall, make_call
+from bothends.testing.stand_ins import RecordedExternalCall, make_call
 
 __all__ = ["answer_smtp", "send_django_mail_by_smtp"]
 
@@ -28,7 +28,7 @@ _REPLIES = {
 _OK = b"250 OK"
 
 
-class _Session:
+class _FakeSmtpSession:
     """A fake SMTP server session that accepts every command. For ``smtplib`` it is both the socket and the file from which
     replies are read."""
 
@@ -41,7 +41,7 @@ class _Session:
     def sendall(self, data: bytes) -> None:
         self._sent += data
 
-    def makefile(self, *_: object) -> _Session:
+    def makefile(self, *_: object) -> _FakeSmtpSession:
         return self
 
     def readline(self, _: int = -1) -> bytes:
@@ -69,7 +69,7 @@ class _Session:
     def _deliver(self, message: bytes) -> None:
         self._is_in_data = False
         subject = str(BytesHeaderParser(policy=policy.default).parsebytes(message).get("subject", ""))
-        make_call(OutsideCall("send_mail", None, (("to", repr(self._recipients)), ("subject", repr(subject))), False))
+        make_call(RecordedExternalCall("send_mail", None, (("to", repr(self._recipients)), ("subject", repr(subject))), False))
         self._replies.append(_OK)
 
     def close(self) -> None:
@@ -83,9 +83,9 @@ def answer_smtp(put: Put) -> None:
     wrap_socket = ssl.SSLContext.wrap_socket
 
     def wrap(context: ssl.SSLContext, sock: Any, *arguments: Any, **options: Any) -> object:
-        return sock if isinstance(sock, _Session) else wrap_socket(context, sock, *arguments, **options)
+        return sock if isinstance(sock, _FakeSmtpSession) else wrap_socket(context, sock, *arguments, **options)
 
-    put(smtplib.SMTP, "_get_socket", lambda *_: _Session())
+    put(smtplib.SMTP, "_get_socket", lambda *_: _FakeSmtpSession())
     put(ssl.SSLContext, "wrap_socket", wrap)
     put(socket, "getfqdn", lambda name="": name or f"{socket.gethostname()}.localdomain")  # else each client asks the DNS
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from bothends.explorer.world.boundaries import Boundary, Fault, Kind
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
+from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.statements import writes
 
 __all__ = [
@@ -19,10 +19,10 @@ __all__ = [
     "TASK",
     "COPY",
     "GETS",
-    "Forgetting",
-    "Handling",
-    "InOrder",
-    "Meeting",
+    "MemoryResetPlan",
+    "ConsumerMessagePair",
+    "FixedDeliveryOrderPlan",
+    "MessageRacePlan",
     "early_tasks",
     "kind_of_message",
     "meetings",
@@ -32,7 +32,7 @@ COPY = "a copy of "
 """The prefix in the name of a duplicate that races with its original message."""
 TASK, AFTERWARDS = "its task", "afterwards"
 """The names of messages whose code is not disturbed: a queued task, and the function of ``then=``."""
-GETS = (Kind.DELIVER, Kind.RECEIVE)
+GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE)
 
 
 def kind_of_message(name: str) -> str:
@@ -40,7 +40,7 @@ def kind_of_message(name: str) -> str:
     return name.rpartition(" #")[0]
 
 
-class Handling(NamedTuple):
+class ConsumerMessagePair(NamedTuple):
     """Identifies one message at one consumer, by the names of both."""
 
     consumer: str
@@ -51,11 +51,13 @@ class Handling(NamedTuple):
         return self.consumer, kind_of_message(self.message)
 
 
-class Meeting(dict[int, Fault]):
+class MessageRacePlan(dict[int, Fault]):
     """A fault plan for a race: the message ``other`` runs right after the boundary with the fault ``MEETS`` or
     ``CRASH_MEETS``."""
 
-    def __init__(self, faults: Mapping[int, Fault], other: Handling, *, task: int | None = None, sweeps: int = 1) -> None:
+    def __init__(
+        self, faults: Mapping[int, Fault], other: ConsumerMessagePair, *, task: int | None = None, sweeps: int = 1
+    ) -> None:
         super().__init__(faults)
         self.other = other
         self.task = task
@@ -69,26 +71,26 @@ class Meeting(dict[int, Fault]):
         return self.task is not None and len(self) > 1
 
 
-class InOrder(dict[int, Fault]):
+class FixedDeliveryOrderPlan(dict[int, Fault]):
     """A plan without faults, in which messages are delivered in ``order``. Those that it leaves out come last."""
 
-    def __init__(self, order: Iterable[Handling], *, jobs: bool = True, sweeps: int = 1) -> None:
+    def __init__(self, order: Iterable[ConsumerMessagePair], *, jobs: bool = True, sweeps: int = 1) -> None:
         super().__init__()
         self.order, self.jobs = tuple(order), jobs
         """``jobs`` says whether scheduled jobs run."""
         self.sweeps = sweeps
 
 
-class Forgetting(dict[int, Fault]):
+class MemoryResetPlan(dict[int, Fault]):
     """A fault plan in which, from the first fault on, each attempt begins with the memory of a new process."""
 
 
 def meetings(
-    recording: Recording,
+    recording: RunRecording,
     lossy: Set[str],
     closely: Set[str],
-    only: Handling | None = None,
-) -> Iterator[tuple[Meeting, Meeting]]:
+    only: ConsumerMessagePair | None = None,
+) -> Iterator[tuple[MessageRacePlan, MessageRacePlan]]:
     """Yields a plan for each race that is possible in a recorded run, with the plan in which the same two messages run one
     after the other.
 
@@ -98,19 +100,19 @@ def meetings(
     delivered = _deliveries(recording.boundaries)
     held = {n: fault for n, fault in recording.plan.items() if fault is Fault.REORDER}
     for boundary, following in zip(recording.boundaries, recording.boundaries[1:], strict=False):
-        handling = Handling(boundary.consumer, boundary.message)
+        handling = ConsumerMessagePair(boundary.consumer, boundary.message)
         is_step = boundary.consumer in closely and following.users and boundary.kind not in GETS
         if handling not in delivered or boundary.consumer in lossy or not (is_step or _is_race_point(boundary)):
             continue
         for other in _others(recording, delivered, boundary, only):
             if other.consumer not in lossy:
-                after = Meeting(held | {delivered[handling].number: Fault.MEETS}, other)
-                yield Meeting(held | {boundary.number: Fault.MEETS}, other), after
-                if boundary.kind is Kind.CALL and boundary.durable and not other.message.startswith(COPY):
-                    yield Meeting(held | {boundary.number: Fault.CRASH_MEETS}, other), after
+                after = MessageRacePlan(held | {delivered[handling].number: Fault.MEETS}, other)
+                yield MessageRacePlan(held | {boundary.number: Fault.MEETS}, other), after
+                if boundary.kind is BoundaryKind.CALL and boundary.durable and not other.message.startswith(COPY):
+                    yield MessageRacePlan(held | {boundary.number: Fault.CRASH_MEETS}, other), after
 
 
-def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
+def early_tasks(recording: RunRecording) -> Iterator[tuple[MessageRacePlan, MessageRacePlan]]:
     """Yields a plan in which a queued task runs at once, and one in which it runs after all else, for the first task of each
     name and line that is followed by a commit."""
     seen: set[tuple[str, object]] = set()
@@ -120,27 +122,27 @@ def early_tasks(recording: Recording) -> Iterator[tuple[Meeting, Meeting]]:
         if (b.call.name, b.where) in seen or b.message == AFTERWARDS:
             continue
         rest = (step for step in recording.boundaries[b.number :] if (step.consumer, step.message) == (b.consumer, b.message))
-        if any(step.durable and step.kind in (Kind.COMMIT, Kind.SQL) for step in rest):
+        if any(step.durable and step.kind in (BoundaryKind.COMMIT, BoundaryKind.SQL) for step in rest):
             seen.add((b.call.name, b.where))
-            other = Handling(b.call.name.removesuffix(".delay"), TASK)
-            yield Meeting({b.number: Fault.MEETS}, other, task=b.number), Meeting({}, other, task=b.number)
+            other = ConsumerMessagePair(b.call.name.removesuffix(".delay"), TASK)
+            yield MessageRacePlan({b.number: Fault.MEETS}, other, task=b.number), MessageRacePlan({}, other, task=b.number)
 
 
 def _others(
-    recording: Recording,
-    delivered: Mapping[Handling, Boundary],
-    boundary: Boundary,
-    only: Handling | None,
-) -> Iterator[Handling]:
-    handling = Handling(boundary.consumer, boundary.message)
-    is_call = delivered[handling].kind is Kind.RECEIVE
+    recording: RunRecording,
+    delivered: Mapping[ConsumerMessagePair, FaultBoundary],
+    boundary: FaultBoundary,
+    only: ConsumerMessagePair | None,
+) -> Iterator[ConsumerMessagePair]:
+    handling = ConsumerMessagePair(boundary.consumer, boundary.message)
+    is_call = delivered[handling].kind is BoundaryKind.RECEIVE
     if is_call and only is None:
-        yield Handling(handling.consumer, COPY + handling.message)
+        yield ConsumerMessagePair(handling.consumer, COPY + handling.message)
     met: set[tuple[str, str]] = set()
     for other, delivery in delivered.items():
         if delivery.number <= boundary.number or other == handling or only not in (None, other):
             continue
-        if is_call or delivery.kind is Kind.RECEIVE:
+        if is_call or delivery.kind is BoundaryKind.RECEIVE:
             if other.consumer == handling.consumer:
                 yield other
         elif other.kind not in met and (only is None or other.kind != handling.kind) and _may_meet(recording, boundary, other):
@@ -148,26 +150,30 @@ def _others(
             yield other
 
 
-def _deliveries(boundaries: Sequence[Boundary]) -> dict[Handling, Boundary]:
+def _deliveries(boundaries: Sequence[FaultBoundary]) -> dict[ConsumerMessagePair, FaultBoundary]:
     """Returns the last delivery of each message to each consumer."""
-    return {Handling(b.consumer, b.message): b for b in boundaries if b.kind in GETS}
+    return {ConsumerMessagePair(b.consumer, b.message): b for b in boundaries if b.kind in GETS}
 
 
-def _is_race_point(boundary: Boundary) -> bool:
+def _is_race_point(boundary: FaultBoundary) -> bool:
     """Returns whether the handler reads or sends data at this boundary, or lets other coroutines run.
 
     That includes the end of ``ctx.reading()``, the only rollback of an undisturbed run. Within it, SQLite in memory lets no
     other connection write.
     """
-    if boundary.kind in (Kind.ROLLBACK, Kind.PAUSE):
+    if boundary.kind in (BoundaryKind.ROLLBACK, BoundaryKind.PAUSE):
         return True
-    return boundary.users and (boundary.kind is Kind.CALL or (boundary.kind is Kind.SQL and not writes(boundary.text)))
+    return boundary.users and (
+        boundary.kind is BoundaryKind.CALL or (boundary.kind is BoundaryKind.SQL and not writes(boundary.text))
+    )
 
 
-def _may_meet(recording: Recording, boundary: Boundary, other: Handling) -> bool:
+def _may_meet(recording: RunRecording, boundary: FaultBoundary, other: ConsumerMessagePair) -> bool:
     """Returns whether the message ``other`` is already published at ``boundary``, and can run concurrently with the message
     there. Messages with the same key and consumer cannot."""
-    if not any(b.kind is Kind.PUBLISH and other.message in b.text.split(", ") for b in recording.boundaries[: boundary.number]):
+    if not any(
+        b.kind is BoundaryKind.PUBLISH and other.message in b.text.split(", ") for b in recording.boundaries[: boundary.number]
+    ):
         return False
     if boundary.consumer != other.consumer:
         return True

@@ -32,13 +32,13 @@ from types import (
 )
 from typing import Any
 
-from bothends.explorer.world.iterators import Anew, Iterators, present
-from bothends.explorer.world.reached import Reached
+from bothends.explorer.world.iterators import IteratorRestorer, PerProcessValue, present
+from bothends.explorer.world.reached import StandInDataFinder
 from bothends.service import Consumer, Handler, Service
-from bothends.testing.guard import is_users
-from bothends.testing.stand_ins import RecordedPort
+from bothends.testing.guard import is_user_file
+from bothends.testing.stand_ins import CallRecordingProxy
 
-__all__ = ["OBJECTS_MAX", "Memory", "modules_of"]
+__all__ = ["OBJECTS_MAX", "ProcessMemorySnapshot", "modules_of"]
 
 OBJECTS_MAX = 100_000
 """Largest number of recorded objects. Those further away from the modules are not restored."""
@@ -58,7 +58,7 @@ def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[M
     modules = dict.fromkeys(first)
     for module in list(sys.modules.values()):
         file = getattr(module, "__file__", None)
-        if file and module not in modules and str(Path(file).parent) in folders and is_users(file):
+        if file and module not in modules and str(Path(file).parent) in folders and is_user_file(file):
             modules[module] = None
     return list(modules)
 
@@ -67,7 +67,7 @@ def _handlers_of(consumer: Consumer) -> list[Handler]:
     return [*consumer.handlers.values(), *consumer.on_dead_handlers.values()]
 
 
-class _Note:
+class _ObjectSnapshot:
     """A snapshot of one object's content. ``put(owner, held)`` restores it."""
 
     __slots__ = ("held", "name", "owner", "put", "unblamed")
@@ -81,20 +81,20 @@ class _Note:
         """The names of attributes that are restored, but whose changes are a library's doing and are not reported."""
 
 
-class Memory:
+class ProcessMemorySnapshot:
     """Takes a snapshot of the data in the user's modules when it is created. ``forget`` restores it, as after a restart;
     ``changed`` lists the differences."""
 
     def __init__(self, modules: Iterable[ModuleType], services: Iterable[Service], functions: Iterable[Any] = ()) -> None:
-        self._notes: list[_Note] = []
+        self._notes: list[_ObjectSnapshot] = []
         self._caches: list[Any] = []
-        self.ports: list[RecordedPort] = []
+        self.ports: list[CallRecordingProxy] = []
         """Ports of ``recorded`` that were found. They belong to the outside world, and survive a crash."""
         self.lasting: list[str] = []
         """The names of generators that cannot be restored."""
         self._seen: set[int] = set()
         self._keep: list[Any] = []
-        self._iterators = Iterators()
+        self._iterators = IteratorRestorer()
         self._is_importing = False
         self._roots = {module.__name__ for module in modules}
         waiting: deque[tuple[str, Any]] = deque()
@@ -133,7 +133,7 @@ class Memory:
                 held = before[note] if note in before else {key: present(part) for key, part in _held(note).items()}
                 self._keep_changes(note, held, _content(note))
 
-    def _keep_changes(self, note: _Note, before: Mapping[Any, Any], now: Mapping[Any, Any]) -> None:
+    def _keep_changes(self, note: _ObjectSnapshot, before: Mapping[Any, Any], now: Mapping[Any, Any]) -> None:
         """Applies the changes between ``before`` and ``now``, which an import made, to the snapshot ``note``. What the run had
         changed earlier stays out."""
         fresh = {key: part for key, part in now.items() if key not in before or not _same(part, before[key])}
@@ -170,11 +170,11 @@ class Memory:
                 self._keep.append(value)
                 waiting.extend(self._note(name, value))
 
-    def _split(self) -> list[_Note]:
+    def _split(self) -> list[_ObjectSnapshot]:
         """Removes the data of stand-ins from the process's snapshots, since it survives a crash, and returns separate snapshots
         of it."""
         held = {id(held) for port in self.ports if (held := port.held()) is not None}
-        reached = Reached([port._port for port in self.ports], self._roots)
+        reached = StandInDataFinder([port._port for port in self.ports], self._roots)
         outside = [note for note in self._notes if id(note.owner) in reached.ids - held]
         self._notes = [note for note in self._notes if id(note.owner) not in reached.ids | held]
         for note in self._notes:
@@ -182,7 +182,7 @@ class Memory:
                 names = vars(note.owner)
                 assigned = {name: note.held[name] for name in reached.assigned.get(id(names), ()) if name in note.held}
                 if assigned:
-                    outside.append(_Note(note.name, names, assigned, _put_some))
+                    outside.append(_ObjectSnapshot(note.name, names, assigned, _put_some))
                     note.held.update(dict.fromkeys(assigned, _OUTSIDE))
         return outside
 
@@ -229,7 +229,7 @@ class Memory:
     def _note(self, name: str, value: Any) -> Iterator[tuple[str, Any]]:
         if not isinstance(getattr(value, "__class__", None), type):  # ``isinstance`` would fail for it
             return
-        if isinstance(value, RecordedPort):
+        if isinstance(value, CallRecordingProxy):
             self.ports.append(value)
         elif isinstance(value, ModuleType):
             if value.__name__ in self._roots:
@@ -248,7 +248,7 @@ class Memory:
             yield name, value.func
             yield from ((name, part) for part in (*value.args, *value.keywords.values()))
         elif isinstance(value, random.Random) and not isinstance(value, random.SystemRandom):
-            self._notes.append(_Note(name, value, value.getstate(), random.Random.setstate))
+            self._notes.append(_ObjectSnapshot(name, value, value.getstate(), random.Random.setstate))
         elif hasattr(type(value), "cache_clear") and hasattr(value, "__wrapped__"):
             if not str(getattr(value, "__module__", "")).startswith("bothends.django."):  # that has the project's one Service
                 self._caches.append(value)
@@ -264,7 +264,7 @@ class Memory:
             yield from self._collection(name, value)
 
     def _hold(self, name: str, owner: Any, held: Mapping[Any, Any], put: Callable[[Any, Any], None]) -> None:
-        self._notes.append(_Note(name, owner, {key: self._iterators.held(part) for key, part in held.items()}, put))
+        self._notes.append(_ObjectSnapshot(name, owner, {key: self._iterators.held(part) for key, part in held.items()}, put))
 
     def _names(self, name: str, owner: Any, put: Callable[[Any, Any], None]) -> Iterator[tuple[str, Any]]:
         held = {
@@ -327,7 +327,7 @@ def _framework_attributes(cls: type[Any]) -> frozenset[str]:
     """Returns the names of the attributes that a library keeps in a callable object which it runs itself, such as an instance
     of a ``Flask`` subclass."""
     library_bases = [
-        base for base in cls.__mro__ if not is_users(getattr(sys.modules.get(base.__module__), "__file__", "") or "<")
+        base for base in cls.__mro__ if not is_user_file(getattr(sys.modules.get(base.__module__), "__file__", "") or "<")
     ]
     if not any("__call__" in vars(base) for base in library_bases):
         return frozenset()
@@ -359,11 +359,11 @@ def _now(owner: Any) -> Mapping[Any, Any]:
     return dict(enumerate(owner))
 
 
-def _held(note: _Note) -> Mapping[Any, Any]:
+def _held(note: _ObjectSnapshot) -> Mapping[Any, Any]:
     return {} if isinstance(note.owner, random.Random) else note.held
 
 
-def _content(note: _Note) -> dict[Any, Any]:
+def _content(note: _ObjectSnapshot) -> dict[Any, Any]:
     """Returns a copy of the current content of the snapshot's object, in the same form as the snapshot."""
     if note.put is _put_attributes or isinstance(note.owner, random.Random):
         return {name: _attribute(note.owner, name) for name in _held(note)}
@@ -371,7 +371,7 @@ def _content(note: _Note) -> dict[Any, Any]:
     return {key: part for key, part in _now(note.owner).items() if not (is_module and key.startswith("__"))}
 
 
-def _differs(note: _Note) -> bool:
+def _differs(note: _ObjectSnapshot) -> bool:
     owner = note.owner
     held = note.held
     if isinstance(owner, random.Random):
@@ -391,7 +391,7 @@ def _differs(note: _Note) -> bool:
 def _same(now: Any, held: Any) -> bool:
     if held is _OUTSIDE:
         return True
-    if isinstance(held, Anew):
+    if isinstance(held, PerProcessValue):
         return not held.has_moved()
     return now is held or (isinstance(now, int | float | str | bytes) and bool(now == held))
 

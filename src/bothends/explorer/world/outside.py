@@ -6,31 +6,31 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from bothends.explorer.world.boundaries import Fault, Kind
-from bothends.explorer.world.recorder import Recording
+from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.report_values import shown
-from bothends.testing.stand_ins import CallFailed, CallTimedOut, Effect, OutsideCall
+from bothends.testing.stand_ins import CallFailed, CallTimedOut, RecordedExternalCall, RepeatedCallEffect
 
-__all__ = ["OutsideWorld"]
+__all__ = ["OutsideCallRecorder"]
 
 _TOO_LATE = "the answer did not come in time (made by the crash explorer)"
 
 
-class OutsideWorld:
+class OutsideCallRecorder:
     """Records the calls that the checked code makes to other systems in one run, in order, and injects faults into them."""
 
-    def __init__(self, recording: Recording) -> None:
+    def __init__(self, recording: RunRecording) -> None:
         self.recording = recording
-        self.calls: list[OutsideCall] = []
-        self._told: set[OutsideCall] = set()
+        self.calls: list[RecordedExternalCall] = []
+        self._told: set[RecordedExternalCall] = set()
         """Calls that had an effect."""
-        self._last: dict[str, OutsideCall] = {}
+        self._last: dict[str, RecordedExternalCall] = {}
         """The last call for each target."""
 
     def is_handling(self) -> bool:
         return self.recording.running
 
-    def _happened(self, call: OutsideCall, before: bytes | None, after: bytes | None) -> None:
+    def _happened(self, call: RecordedExternalCall, before: bytes | None, after: bytes | None) -> None:
         """Records the call, unless it repeats an idempotency key that the other system honours: such a call changes
         nothing."""
         if before != after:
@@ -41,11 +41,11 @@ class OutsideWorld:
             adds_up = self._last.get(call.target) == call and before != after
             self._last[call.target] = call
             subtracts = adds_up and call.role is not None and len(call.arguments) > 1 and call.arguments[-1][1].isdigit()
-            if subtracts or (call.effect is Effect.LAST_IF_SEEN and (adds_up or call not in self._told)):
-                call = replace(call, effect=Effect.EACH, target="")
+            if subtracts or (call.effect is RepeatedCallEffect.LAST_IF_SEEN and (adds_up or call not in self._told)):
+                call = replace(call, effect=RepeatedCallEffect.EACH, target="")
         self.calls.append(call)
 
-    def call(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None] = lambda: None) -> Any:
+    def call(self, call: RecordedExternalCall, do: Callable[[], Any], held: Callable[[], bytes | None] = lambda: None) -> Any:
         """Makes an outside call by calling ``do``, with the fault that the plan has for it. ``held`` returns the stand-in's
         data, which shows whether the call changed anything."""
         fault = self._arrive(call)
@@ -55,22 +55,26 @@ class OutsideWorld:
         result = do()
         return self._leave(call, fault, before, held(), result)
 
-    async def call_async(self, call: OutsideCall, do: Callable[[], Any], held: Callable[[], bytes | None]) -> Any:
+    async def call_async(self, call: RecordedExternalCall, do: Callable[[], Any], held: Callable[[], bytes | None]) -> Any:
         fault = self._arrive(call)
         before = held()
         result = await do()
         return self._leave(call, fault, before, held(), result)
 
-    def _arrive(self, call: OutsideCall) -> Fault | None:
+    def _arrive(self, call: RecordedExternalCall) -> Fault | None:
         description = ", ".join(f"{name}={shown(name, value)}" for name, value in call.arguments)
-        fault = self.recording.arrive(Kind.CALL, f"{call.name}({description})", users=True, durable=not call.reads, call=call)
+        fault = self.recording.arrive(
+            BoundaryKind.CALL, f"{call.name}({description})", users=True, durable=not call.reads, call=call
+        )
         if fault is Fault.FAILS:
             raise CallFailed("the connection was reset (made by the crash explorer)")
         if fault is Fault.TIMES_OUT:
             raise CallTimedOut(_TOO_LATE)
         return fault
 
-    def _leave(self, call: OutsideCall, fault: Fault | None, before: bytes | None, after: bytes | None, result: Any) -> Any:
+    def _leave(
+        self, call: RecordedExternalCall, fault: Fault | None, before: bytes | None, after: bytes | None, result: Any
+    ) -> Any:
         if not (call.scope and 400 <= result[0] < 500):  # a server that refuses has done nothing
             self._happened(call, before, after)
         if fault is Fault.CRASH_AFTER:

@@ -20,10 +20,10 @@ from textwrap import shorten
 from typing import Any
 from weakref import WeakKeyDictionary
 
-from bothends.explorer.world.meetings import Meeting
-from bothends.explorer.world.recorder import Recording, Runaway
+from bothends.explorer.world.meetings import MessageRacePlan
+from bothends.explorer.world.recorder import EndlessRun, RunRecording
 from bothends.testing.patches import Put
-from bothends.testing.stand_ins import Effect, OutsideCall, Role, make_call
+from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
 
 __all__ = ["as_arguments", "stand_in_for_queues"]
 
@@ -35,7 +35,7 @@ _Shown = tuple[tuple[str, str], ...]
 _Arguments = tuple[Any, Any]
 
 
-def stand_in_for_queues(put: Put, recording: Callable[[], Recording]) -> None:
+def stand_in_for_queues(put: Put, recording: Callable[[], RunRecording]) -> None:
     """Only touches the libraries that have been imported."""
     if "celery" in sys.modules:
         _celery(put, recording)
@@ -63,8 +63,10 @@ def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay
     ``run`` executes the task: as a follow-up, or to see whether it may start before the commit. ``obstacle`` says why its real
     queue would not simply run it, or is empty.
     """
-    role = Role.TASK if delay_s < _SOON_S else None
-    call = OutsideCall(f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=Effect.ONCE, role=role, task=run)
+    role = AfterCommitCallKind.TASK if delay_s < _SOON_S else None
+    call = RecordedExternalCall(
+        f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=RepeatedCallEffect.ONCE, role=role, task=run
+    )
     make_call(replace(call, delay_s=max(delay_s, 0.0), obstacle="its body is elsewhere" if run is None else obstacle))
 
 
@@ -107,12 +109,12 @@ def _celery_time(value: Any) -> Any:
     return moment.replace(tzinfo=UTC) if isinstance(moment, datetime) and moment.tzinfo is None else moment
 
 
-def _is_early_follow_up(recording: Recording) -> bool:
-    return isinstance(recording.plan, Meeting) and recording.plan.is_of_follow_up and recording.is_beside
+def _is_early_follow_up(recording: RunRecording) -> bool:
+    return isinstance(recording.plan, MessageRacePlan) and recording.plan.is_of_follow_up and recording.is_beside
 
 
 def _retried(
-    name: str, run: Callable[[], object], retries: Callable[[Exception], object], recording: Callable[[], Recording]
+    name: str, run: Callable[[], object], retries: Callable[[Exception], object], recording: Callable[[], RunRecording]
 ) -> Callable[[], object]:
     """Wraps the task function ``run``. If it runs as an early follow-up and fails, it is queued again, provided that its queue
     ``retries`` that error."""
@@ -130,7 +132,7 @@ def _retried(
     return retried
 
 
-def _celery(put: Put, recording: Callable[[], Recording]) -> None:
+def _celery(put: Put, recording: Callable[[], RunRecording]) -> None:
     from celery import Celery
     from celery.app.task import Task
     from celery.backends.cache import CacheBackend
@@ -170,7 +172,7 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
 
     def applying(task: Any, *arguments: Any, **options: Any) -> Any:
         if options.get("retries", 0) > _RETRIES_MAX:
-            raise Runaway(f"{task.name} has retried {_RETRIES_MAX} times, and is still not done")
+            raise EndlessRun(f"{task.name} has retried {_RETRIES_MAX} times, and is still not done")
         if options.get("retries"):
             recording().note("retries", "the task is retried")
             time.sleep(options.get("countdown") or 0)
@@ -186,13 +188,13 @@ def _celery(put: Put, recording: Callable[[], Recording]) -> None:
     put(Celery, "backend", property(functools.cache(lambda app: CacheBackend(app=app, backend="memory"))))
 
 
-def _huey(put: Put, recording: Callable[[], Recording]) -> None:
+def _huey(put: Put, recording: Callable[[], RunRecording]) -> None:
     """Replaces Huey's ``enqueue``, so that tasks are recorded and not sent. Huey's storage, which has the locks and results, is
     empty at the start of a run."""
     api = import_module("huey.api")
     in_memory = import_module("huey.storage").MemoryStorage
     original = api.Huey.enqueue
-    storages: WeakKeyDictionary[Recording, dict[str, object]] = WeakKeyDictionary()
+    storages: WeakKeyDictionary[RunRecording, dict[str, object]] = WeakKeyDictionary()
 
     def storage_of(huey: Any) -> object:
         return storages.setdefault(recording(), {}).setdefault(huey.name, in_memory(huey.name))
@@ -213,7 +215,7 @@ def _huey(put: Put, recording: Callable[[], Recording]) -> None:
     put(api.Huey, "enqueue", enqueue)
 
 
-def _rq(put: Put, recording: Callable[[], Recording]) -> None:
+def _rq(put: Put, recording: Callable[[], RunRecording]) -> None:
     def noting(original: Any, *, is_soon: bool) -> Callable[..., object]:
         def enqueue(queue: Any, job: Any, *more: Any, **options: Any) -> object:
             if not queue.is_async:
@@ -233,7 +235,7 @@ def _rq(put: Put, recording: Callable[[], Recording]) -> None:
     put(queue_class, "schedule_job", noting(queue_class.schedule_job, is_soon=False))
 
 
-def _dramatiq(put: Put, recording: Callable[[], Recording]) -> None:
+def _dramatiq(put: Put, recording: Callable[[], RunRecording]) -> None:
     def enqueue(broker: Any, message: Any, *, delay: int | None = None) -> object:
         actor = broker.actors.get(message.actor_name)
         function = getattr(actor, "fn", None)

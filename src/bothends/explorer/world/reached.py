@@ -12,13 +12,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-__all__ = ["Reached"]
+__all__ = ["StandInDataFinder"]
 
 _LOADS = frozenset({"LOAD_GLOBAL", "LOAD_NAME"})
 _OBJECTS_MAX = 10_000
 
 
-class Reached:
+class StandInDataFinder:
     """Finds the objects and globals that the stand-ins ``ports`` use, as far as they are defined in the modules ``roots``."""
 
     def __init__(self, ports: Iterable[Any], roots: Collection[str]) -> None:

@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NoReturn, TypeVar
 
-from bothends.explorer.world.boundaries import RELAY, Boundary, Crash, Fault, Kind, Plan
+from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Crash, Fault, FaultBoundary, Plan
 from bothends.explorer.world.lines import Place, users_line, users_place
-from bothends.explorer.world.turns import Beside
-from bothends.testing.guard import Where
-from bothends.testing.stand_ins import OutsideCall
+from bothends.explorer.world.turns import ConcurrentMessageThread
+from bothends.testing.guard import SourceLocation
+from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["BOUNDARIES_MAX", "ENDS_AN_ATTEMPT", "GivenUp", "Occurrence", "Recording", "Runaway"]
+__all__ = ["BOUNDARIES_MAX", "ENDS_AN_ATTEMPT", "RecordedDeadLetter", "RunTimelineEvent", "RunRecording", "EndlessRun"]
 
 T = TypeVar("T")
 
@@ -25,12 +25,12 @@ ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone", "waits", "starts")
 """The kinds of timeline events after which the user's code begins a new attempt."""
 
 
-class Runaway(BaseException):
+class EndlessRun(BaseException):
     """Raised to stop a simulated run that does not come to an end."""
 
 
 @dataclass(frozen=True, slots=True)
-class Occurrence:
+class RunTimelineEvent:
     """An event in a run's timeline that is not a fault boundary, such as a crash, a restart or a message's outcome. ``after``
     is the number of boundaries before it."""
 
@@ -46,18 +46,18 @@ class Occurrence:
 
 
 @dataclass(frozen=True, slots=True)
-class GivenUp:
+class RecordedDeadLetter:
     """Describes why a message became a dead letter during a run."""
 
     reason: str
     error: str
-    where: Where | None
+    where: SourceLocation | None
     """The line of the user's code that raised."""
     refused: bool
     """Whether the handler raised ``Permanent`` or ``Transient`` itself."""
 
 
-class Recording:
+class RunRecording:
     """Records the boundaries and events of one run, and decides where a fault is injected. ``plan`` holds the faults by number
     of boundary.
 
@@ -68,22 +68,22 @@ class Recording:
     def __init__(self, plan: Plan, *, detailed: bool = False, is_users: Callable[[str], bool] = lambda _: False) -> None:
         self.plan = plan
         self.most = BOUNDARIES_MAX
-        self.boundaries: list[Boundary] = []
+        self.boundaries: list[FaultBoundary] = []
         self.places: dict[int, Place] = {}
         """The user's call stack at each boundary that has a source line, by boundary number."""
-        self.occurrences: list[Occurrence] = []
-        self.applied: list[Boundary] = []
+        self.occurrences: list[RunTimelineEvent] = []
+        self.applied: list[FaultBoundary] = []
         """The boundaries at which a fault has happened."""
         self.process = RELAY
         self.consumer = self.message = ""
-        self.handler: Where | None = None
+        self.handler: SourceLocation | None = None
         """The line at which the running handler is defined."""
         self.running = False
         """Whether a handler runs. Statements then come from the user's code."""
         self.dead = self.over = False
-        self.given_up: dict[tuple[str, str], GivenUp] = {}
+        self.given_up: dict[tuple[str, str], RecordedDeadLetter] = {}
         """Dead letters by (consumer, message)."""
-        self.raised_at: Where | None = None
+        self.raised_at: SourceLocation | None = None
         """The line at which a loop or a function of the user's last raised an error."""
         self._detailed = detailed
         self._is_users = is_users
@@ -113,11 +113,11 @@ class Recording:
         """A hook that is called between two attempts, from the first fault on."""
         self.loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         """Returns the event loop of the message whose turn it is."""
-        self.beside: Beside | None = None
+        self.beside: ConcurrentMessageThread | None = None
         """The thread of the second message of a race, once it has begun."""
         self.is_beside = False
         """Whether it is the second message's turn."""
-        self._aside: tuple[str, str, bool, Where | None] = ("", "", False, None)
+        self._aside: tuple[str, str, bool, SourceLocation | None] = ("", "", False, None)
         """The ``consumer``, ``message``, ``running`` and ``handler`` of the message that is waiting for its turn."""
         self.is_moot = False
         """Whether the run is abandoned, as when the second message has to wait for the first, so that the two cannot run
@@ -132,7 +132,7 @@ class Recording:
         self._names: dict[tuple[str, str], str] = {}
         self._members: dict[str, tuple[str, ...]] = {}
 
-    def resume(self, before: Recording) -> None:
+    def resume(self, before: RunRecording) -> None:
         """Continues from the recording ``before``: copies its boundaries, events and message names into this one."""
         self.boundaries = list(before.boundaries)
         self.reached_s = dict(before.reached_s)
@@ -163,7 +163,7 @@ class Recording:
 
     def through(
         self,
-        kind: Kind,
+        kind: BoundaryKind,
         text: str,
         do: Callable[[], T],
         fail: Callable[[], BaseException],
@@ -189,12 +189,12 @@ class Recording:
 
     def arrive(
         self,
-        kind: Kind,
+        kind: BoundaryKind,
         text: str,
         *,
         users: bool = False,
         durable: bool = False,
-        call: OutsideCall | None = None,
+        call: RecordedExternalCall | None = None,
         connection: int = 0,
     ) -> Fault | None:
         """Records that a boundary is reached. Returns the fault that the caller must carry out, or None. Raises Crash."""
@@ -203,10 +203,10 @@ class Recording:
         self.take_turns()
         number = len(self.boundaries)
         if number >= self.most:
-            raise Runaway(f"a run of this case passes more than {self.most} boundaries; give it fewer events")
+            raise EndlessRun(f"a run of this case passes more than {self.most} boundaries; give it fewer events")
         is_task = call is not None and call.task is not None
         where = self._where() if is_task or (self._detailed and users) else None
-        boundary = Boundary(
+        boundary = FaultBoundary(
             number,
             kind,
             self.process,
@@ -225,7 +225,7 @@ class Recording:
         self.reached_s[number] = self.passed_s()
         if where is not None:
             self.places[number] = (where, *users_place(self._is_users))
-        if self.applied and kind in (Kind.DELIVER, Kind.RECEIVE, Kind.POLL):
+        if self.applied and kind in (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL):
             self.between_attempts()
         fault = self.plan.get(number)
         if fault is not None:
@@ -248,7 +248,7 @@ class Recording:
         if self.is_beside or self.dead or self.over:
             return
         if self._is_meeting:
-            self._is_meeting, self.beside = False, Beside(self.meet)
+            self._is_meeting, self.beside = False, ConcurrentMessageThread(self.meet)
         elif self.beside is None or self.beside.is_done or (self.beside.is_blocked() and not to_the_end):
             return
         self._swap()
@@ -292,7 +292,7 @@ class Recording:
         if self.applied and kind in ENDS_AN_ATTEMPT:
             self.between_attempts()
         self.occurrences.append(
-            Occurrence(len(self.boundaries), self.process, kind, text, self.consumer, self.message, self.is_beside)
+            RunTimelineEvent(len(self.boundaries), self.process, kind, text, self.consumer, self.message, self.is_beside)
         )
 
     def note_error(self, error: BaseException) -> None:
@@ -301,7 +301,7 @@ class Recording:
         first_line = str(error).partition("\n")[0]
         self.note("raises", f"{type(error).__name__}: {first_line}")
 
-    def in_order(self) -> Iterator[Boundary | Occurrence]:
+    def in_order(self) -> Iterator[FaultBoundary | RunTimelineEvent]:
         """Returns boundaries and occurrences in the order in which they happened."""
         index = 0
         for boundary in self.boundaries:
@@ -311,13 +311,13 @@ class Recording:
             yield boundary
         yield from self.occurrences[index:]
 
-    def line_of(self, error: BaseException) -> Where | None:
+    def line_of(self, error: BaseException) -> SourceLocation | None:
         """Returns the innermost line of the user's code in the traceback of ``error``."""
         where = None
         for frame, line in traceback.walk_tb(error.__traceback__):
             if self._is_users(frame.f_code.co_filename):
-                where = Where(frame.f_code.co_filename, line, frame.f_code.co_name)
+                where = SourceLocation(frame.f_code.co_filename, line, frame.f_code.co_name)
         return where
 
-    def _where(self) -> Where | None:
+    def _where(self) -> SourceLocation | None:
         return users_line(self._is_users, self.loop()) or self.handler

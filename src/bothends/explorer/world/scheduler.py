@@ -21,11 +21,11 @@ from types import FrameType
 from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import Crash
-from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recorder import Recording, Runaway
-from bothends.testing.guard import is_users
+from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.testing.guard import is_user_file
 
-__all__ = ["Actor", "Scheduler", "Until", "frames_from"]
+__all__ = ["ScheduledThread", "DeterministicThreadScheduler", "WaitTimeoutKind", "frames_from"]
 
 TURN_S = 1.0
 """Real seconds after which a thread that neither waits nor ends has to share its turn."""
@@ -47,7 +47,7 @@ _DIRECTING = {__file__, os.path.join(_EXPLORER, "runs.py"), os.path.join(_EXPLOR
 run."""
 
 
-class Until(enum.Enum):
+class WaitTimeoutKind(enum.Enum):
     """The kind of time limit that ends a thread's wait if its condition is not met first."""
 
     SLEPT = enum.auto()
@@ -58,8 +58,8 @@ class Until(enum.Enum):
     TURN = enum.auto()
 
 
-class _Wait(NamedTuple):
-    until: Until
+class _ThreadWaitState(NamedTuple):
+    until: WaitTimeoutKind
     is_met: Callable[[], bool]
     timeout_s: float = math.inf
     due_s: float = math.inf
@@ -69,11 +69,11 @@ class _Wait(NamedTuple):
 
 
 @dataclass(eq=False, slots=True)
-class Actor:
+class ScheduledThread:
     """A thread, or a job of a thread pool, that takes turns under the scheduler. It runs while it has no ``wait``."""
 
     ident: int | None = None
-    wait: _Wait | None = None
+    wait: _ThreadWaitState | None = None
     is_done: bool = False
     gate: threading.Lock = field(default_factory=threading.Lock)
     """A lock that is released to wake the thread."""
@@ -90,63 +90,63 @@ def frames_from(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-class Scheduler:
+class DeterministicThreadScheduler:
     """Lets the threads of one handler run one at a time in a fixed order. ``first`` is the handler's own thread, which has the
     first turn. ``_lock`` guards the other fields."""
 
-    def __init__(self, clock: Clock, recording: Recording) -> None:
+    def __init__(self, clock: SimulatedClock, recording: RunRecording) -> None:
         self._clock = clock
         self._recording = recording
         self._is_beside = recording.is_beside
         self._lock = threading.Lock()
-        self.first = Actor(threading.get_ident())
+        self.first = ScheduledThread(threading.get_ident())
         self.polls = 0
         """How often ``first`` has let the others run without saying what it waits for."""
         self.error: BaseException | None = None
         """The error to raise in each thread that waits, once the run must end."""
         self._queue = [self.first]
-        self._holder: Actor | None = self.first
+        self._holder: ScheduledThread | None = self.first
         self._since_s = perf_counter()
         self._waits = 0
         self._is_ending = self._has_others = False
         self._unscheduled_positions: tuple[object, float] = (None, 0.0)
 
-    def add(self, may_begin: Callable[[], bool]) -> Actor:
-        actor = Actor(wait=_Wait(Until.TURN, may_begin))
+    def add(self, may_begin: Callable[[], bool]) -> ScheduledThread:
+        actor = ScheduledThread(wait=_ThreadWaitState(WaitTimeoutKind.TURN, may_begin))
         with self._lock:
             self._queue.append(actor)
             self._has_others = True
             self._since_s = perf_counter()
         return actor
 
-    def begin(self, actor: Actor) -> None:
+    def begin(self, actor: ScheduledThread) -> None:
         """Blocks the calling thread, ``actor``, until its first turn. Raises Crash and EndlessRun."""
         actor.ident = threading.get_ident()
         self._await_turn(actor)
 
-    def finish(self, actor: Actor) -> None:
+    def finish(self, actor: ScheduledThread) -> None:
         with self._lock:
             actor.is_done = True
             self._leave(actor)
             self._choose()
 
-    def wait(self, actor: Actor, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
+    def wait(self, actor: ScheduledThread, until: WaitTimeoutKind, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
         """Gives up the thread's turn until ``is_met()`` or the timeout, and returns whether the condition is met. Raises Crash
         and EndlessRun."""
         timeout_s = math.inf if timeout_s is None else max(0.0, timeout_s)
-        due_s = self._clock.passed_s + timeout_s if until in (Until.SLEPT, Until.TIMEOUT) else math.inf
+        due_s = self._clock.passed_s + timeout_s if until in (WaitTimeoutKind.SLEPT, WaitTimeoutKind.TIMEOUT) else math.inf
         with self._lock:
             if actor is self.first:
-                if until is Until.SLEPT:
+                if until is WaitTimeoutKind.SLEPT:
                     self.polls += 1
                 self._waits += 1
             if self._waits > WAITS_MAX:
-                self.error = self.error or Runaway(
+                self.error = self.error or EndlessRun(
                     f"the code has waited {WAITS_MAX:,} times, for a thread that does not answer"
                 )
             self._leave(actor)
             self._queue.append(actor)
-            actor.wait = _Wait(until, is_met, timeout_s, due_s, perf_counter())
+            actor.wait = _ThreadWaitState(until, is_met, timeout_s, due_s, perf_counter())
             self._unscheduled_positions = (None, 0.0)
         self._await_turn(actor)
         return is_met()
@@ -156,18 +156,18 @@ class Scheduler:
         time. Raises Crash and EndlessRun."""
         self._is_ending = True
         self.first.ident = threading.get_ident()
-        self.wait(self.first, Until.TURN, self._is_at_rest, LAST_TURN_S)
+        self.wait(self.first, WaitTimeoutKind.TURN, self._is_at_rest, LAST_TURN_S)
 
     def _is_at_rest(self) -> bool:
         others = (actor for actor in self._queue if actor is not self.first)
         return not any(actor.wait is None or self._is_ready(actor) or self._due_s(actor) < math.inf for actor in others)
 
-    def _leave(self, actor: Actor) -> None:
+    def _leave(self, actor: ScheduledThread) -> None:
         self._queue.remove(actor)
         if self._holder is actor:
             self._holder = None
 
-    def _await_turn(self, actor: Actor) -> None:
+    def _await_turn(self, actor: ScheduledThread) -> None:
         while True:
             with self._lock:
                 if self.error is not None or self._recording.dead or self._recording.over:
@@ -192,7 +192,7 @@ class Scheduler:
                 self.polls += 1
         chosen = next(filter(self._is_ready, self._queue), None) or self._pass_time()
         if chosen is not None:
-            chosen.may_sleep &= not (self._is_ending and chosen.wait is not None and chosen.wait.until is Until.SLEPT)
+            chosen.may_sleep &= not (self._is_ending and chosen.wait is not None and chosen.wait.until is WaitTimeoutKind.SLEPT)
             chosen.wait = None
             self._holder = chosen
             self._since_s = perf_counter()
@@ -201,32 +201,32 @@ class Scheduler:
             if chosen.gate.locked():
                 chosen.gate.release()
 
-    def _is_ready(self, actor: Actor) -> bool:
+    def _is_ready(self, actor: ScheduledThread) -> bool:
         if (wait := actor.wait) is None:
             return False
-        is_real = wait.until in (Until.REAL_TIMEOUT, Until.TURN)
+        is_real = wait.until in (WaitTimeoutKind.REAL_TIMEOUT, WaitTimeoutKind.TURN)
         is_over = perf_counter() - wait.began_s >= wait.timeout_s if is_real else self._due_s(actor) <= self._clock.passed_s
         return is_over or wait.is_met()
 
-    def _due_s(self, actor: Actor) -> float:
+    def _due_s(self, actor: ScheduledThread) -> float:
         wait = actor.wait
-        if wait is None or (self._is_ending and not (wait.until is Until.SLEPT and actor.may_sleep)):
+        if wait is None or (self._is_ending and not (wait.until is WaitTimeoutKind.SLEPT and actor.may_sleep)):
             return math.inf
         return wait.due_s
 
-    def _pass_time(self) -> Actor | None:
+    def _pass_time(self) -> ScheduledThread | None:
         """Advances the simulated clock to the earliest timeout, and returns the thread that waits for it. Returns None if
         another thread may still do something before then."""
-        running = [actor for actor in self._queue if actor.wait is None or actor.wait.until is Until.REAL_TIMEOUT]
+        running = [actor for actor in self._queue if actor.wait is None or actor.wait.until is WaitTimeoutKind.REAL_TIMEOUT]
         actor = min(self._queue, key=self._due_s)
         wait = actor.wait
         if wait is None or self._due_s(actor) == math.inf:
             if self._has_others and not running and not self._is_ending and not self._unscheduled_threads_work(is_patient=True):
-                self.error = Runaway("the code waits for ever, for a thread that has ended or waits too")
+                self.error = EndlessRun("the code waits for ever, for a thread that has ended or waits too")
             return None
         waited_s = perf_counter() - wait.began_s
-        if wait.until is Until.TIMEOUT:
-            has_sleeper = any(other.wait is not None and other.wait.until is Until.SLEPT for other in self._queue)
+        if wait.until is WaitTimeoutKind.TIMEOUT:
+            has_sleeper = any(other.wait is not None and other.wait.until is WaitTimeoutKind.SLEPT for other in self._queue)
             is_patient = self._has_others and not has_sleeper  # Only a thread outside of the scheduler can still end this wait.
             is_early = waited_s < wait.timeout_s and (bool(running) or self._unscheduled_threads_work(is_patient=is_patient))
         elif not all(other.wait is None and _is_locked_out(other) for other in running):
@@ -245,7 +245,7 @@ class Scheduler:
         is_busy = False
         for top in sys._current_frames().values():
             files = [frame.f_code.co_filename for frame in frames_from(top)]
-            has_users = any(map(is_users, files))
+            has_users = any(map(is_user_file, files))
             is_left_out = not has_users and (only_users or any(file.startswith(_EXPLORER) for file in files))
             if _DIRECTING.isdisjoint(files) and not is_left_out:
                 tops.append(top)
@@ -266,7 +266,7 @@ def _waits(top: FrameType) -> bool:
     return top.f_code.co_filename in (threading.__file__, selectors.__file__) or _is_at(top, _LOCKING)
 
 
-def _is_locked_out(actor: Actor) -> bool:
+def _is_locked_out(actor: ScheduledThread) -> bool:
     """Returns whether a thread seems blocked: it stays at a line that takes a lock, or in an idle event loop. This is a guess,
     since Python does not expose which threads wait."""
     if (frame := sys._current_frames().get(actor.ident or 0)) is None or frame.f_code.co_filename.startswith(_EXPLORER):

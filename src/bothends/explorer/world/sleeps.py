@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable
 from time import perf_counter
 from typing import Any
 
-from bothends.testing.guard import is_users
+from bothends.testing.guard import is_user_file
 
-__all__ = ["Sleeps"]
+__all__ = ["AsyncSleepSimulator"]
 
 _PATIENCE_S = 1.0
 """Real seconds after which a sleep ends although another task still works."""
@@ -21,7 +21,7 @@ _BETWEEN_TASKS = tuple(
 )
 
 
-class Sleeps:
+class AsyncSleepSimulator:
     """Implements ``asyncio.sleep`` on the simulated clock. ``pass_on`` lets the other tasks run once. ``passed_s`` reads the
     clock, and ``forward`` advances it."""
 
@@ -67,7 +67,7 @@ def _works(task: asyncio.Task[Any]) -> bool:
         name = frame.f_code.co_qualname
         step = getattr(step, "cr_await", None) or getattr(step, "gi_yieldfrom", None)
     if getattr(task, "_fut_waiter", None) is None:
-        return any(map(is_users, files)) or files == [os.path.join(os.path.dirname(__file__), "clock.py")]
+        return any(map(is_user_file, files)) or files == [os.path.join(os.path.dirname(__file__), "clock.py")]
     if name == "TaskGroup.__aexit__":  # also that of anyio
         return False
-    return any(map(is_users, files)) and not (is_users(files[-1]) or files[-1] in _BETWEEN_TASKS)
+    return any(map(is_user_file, files)) and not (is_user_file(files[-1]) or files[-1] in _BETWEEN_TASKS)

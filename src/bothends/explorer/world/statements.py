@@ -5,11 +5,25 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from bothends.explorer.world.boundaries import Kind
+from bothends.explorer.world.boundaries import BoundaryKind
 
-__all__ = ["is_formatting", "is_housekeeping", "kind_of", "may_write", "said", "tables_in", "touches_timer", "writes"]
+__all__ = [
+    "is_formatting",
+    "is_housekeeping",
+    "kind_of",
+    "may_write",
+    "describe_statement",
+    "tables_in",
+    "touches_timer",
+    "writes",
+]
 
-_KINDS = {"begin": Kind.BEGIN, "commit": Kind.COMMIT, "end": Kind.COMMIT, "rollback": Kind.ROLLBACK}
+_KINDS = {
+    "begin": BoundaryKind.BEGIN,
+    "commit": BoundaryKind.COMMIT,
+    "end": BoundaryKind.COMMIT,
+    "rollback": BoundaryKind.ROLLBACK,
+}
 _WRITING = re.compile(
     r"\b(insert|(?<!for )(?<!key )update|delete|replace(?!\s*\()|create|drop|alter|truncate|copy)\b|^\s*(call|do)\b",
     re.IGNORECASE,
@@ -70,15 +84,15 @@ _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
 
 
 @lru_cache(maxsize=4096)
-def kind_of(text: str) -> Kind:
+def kind_of(text: str) -> BoundaryKind:
     """Returns the kind of a statement: COMMIT, ROLLBACK, BEGIN, or a plain statement. Savepoints are plain statements."""
     words = _COMMENT.sub("", text[:200]).split(None, 2)
     if not words:
-        return Kind.SQL
+        return BoundaryKind.SQL
     first = words[0].rstrip(";").lower()
     if first == "rollback" and len(words) > 1 and words[1].lower() in ("to", "transaction"):
-        return Kind.SQL
-    return _KINDS.get(first, Kind.SQL)
+        return BoundaryKind.SQL
+    return _KINDS.get(first, BoundaryKind.SQL)
 
 
 @lru_cache(maxsize=4096)
@@ -104,7 +118,7 @@ def is_formatting(text: str) -> bool:
 
 def touches_timer(text: str) -> bool:
     """Returns whether a statement is that of ``timers.set`` or ``timers.cancel``."""
-    return said(text, users=True) in (_SETS, _CANCELS)
+    return describe_statement(text, users=True) in (_SETS, _CANCELS)
 
 
 def tables_in(text: str) -> set[str]:
@@ -113,11 +127,13 @@ def tables_in(text: str) -> set[str]:
 
 
 @lru_cache(maxsize=4096)
-def said(text: str, *, users: bool) -> str:
+def describe_statement(text: str, *, users: bool) -> str:
     """Describes a statement for a report: one of bothends in words, one of the user's code by its shortened text."""
     kind = kind_of(text)
-    if kind is not Kind.SQL:
-        return {Kind.BEGIN: "begins a transaction", Kind.COMMIT: "COMMIT", Kind.ROLLBACK: "ROLLBACK"}[kind]
+    if kind is not BoundaryKind.SQL:
+        return {BoundaryKind.BEGIN: "begins a transaction", BoundaryKind.COMMIT: "COMMIT", BoundaryKind.ROLLBACK: "ROLLBACK"}[
+            kind
+        ]
     plain = " ".join(text.split())
     if not users or _JOINED.search(plain):
         for pattern, words in _OURS:

@@ -22,12 +22,18 @@ from types import FrameType, ModuleType
 from typing import Any, Protocol
 
 from bothends.explorer.world.boundaries import Crash
-from bothends.explorer.world.clock import Clock
-from bothends.explorer.world.recorder import Recording, Runaway
-from bothends.explorer.world.scheduler import LAST_TURN_S, Actor, Scheduler, Until, frames_from
+from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.scheduler import (
+    LAST_TURN_S,
+    DeterministicThreadScheduler,
+    ScheduledThread,
+    WaitTimeoutKind,
+    frames_from,
+)
 from bothends.testing import clients, leftovers
-from bothends.testing.guard import Action, OutsideGuard, Where, is_users
-from bothends.testing.leftovers import Job
+from bothends.testing.guard import SideEffectGuard, SideEffectKind, SourceLocation, is_user_file
+from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.patches import replacing
 
 __all__ = ["THREAD_ENDS", "scheduling"]
@@ -41,22 +47,22 @@ _POOLS = "/concurrent/futures/"
 _LOOK_S = 0.05
 
 
-class Scene(Protocol):
+class ThreadSimulationContext(Protocol):
     """The parts of a simulation that thread scheduling needs."""
 
-    recording: Recording
+    recording: RunRecording
     """The recording of the current run."""
-    clock: Clock
-    guard: OutsideGuard
+    clock: SimulatedClock
+    guard: SideEffectGuard
 
 
 @dataclass(eq=False, slots=True)
-class _Started:
+class _StartedUserThread:
     """A thread, or a job of a thread pool, that the user's code has started."""
 
-    work: threading.Thread | Job
-    actor: Actor
-    where: Where
+    work: threading.Thread | AbortableThreadJob
+    actor: ScheduledThread
+    where: SourceLocation
     polls: int
     """The scheduler's ``polls`` count when this thread was started."""
     pool: ThreadPoolExecutor | None = None
@@ -68,28 +74,28 @@ class _Started:
 
 
 @dataclass(eq=False, slots=True)
-class _Team:
+class _HandlerThreadGroup:
     """The threads that one run of a handler has started, with their scheduler."""
 
-    scheduler: Scheduler
-    started: list[_Started] = field(default_factory=list)
+    scheduler: DeterministicThreadScheduler
+    started: list[_StartedUserThread] = field(default_factory=list)
     dying: list[threading.Thread] = field(default_factory=list)
     """Threads that are done, and may still be alive for a moment."""
 
 
-class _OfThread(threading.local):
-    team: _Team | None = None
-    started: _Started | None = None
+class _SchedulerThreadLocal(threading.local):
+    team: _HandlerThreadGroup | None = None
+    started: _StartedUserThread | None = None
     is_starting = False
     skipped_s = 0.0
     """Simulated seconds that this thread has waited. Python's own loops around a wait must see them pass."""
 
 
 @contextmanager
-def scheduling(scene: Scene, modules: Iterable[ModuleType]) -> Iterator[None]:
+def scheduling(scene: ThreadSimulationContext, modules: Iterable[ModuleType]) -> Iterator[None]:
     """Patches ``threading`` and ``time.sleep`` within the block, so that the user's threads take turns under a scheduler. Enter
     it before ``clients.watched``, which must see the user's own calls."""
-    threads = _Threads(scene)
+    threads = _ThreadingInterceptor(scene)
     with replacing() as put:
         for module in (time, *modules):
             for name in [name for name, value in vars(module).items() if value is threads.plain_sleep]:
@@ -117,20 +123,20 @@ def _with_plain(method: Callable[..., Any], original: Callable[..., Any]) -> Cal
     return lambda *arguments, **options: method(original, *arguments, **options)
 
 
-class _Threads:
+class _ThreadingInterceptor:
     """The replacements for the methods that start threads and wait for them, which put the user's threads under a scheduler."""
 
-    def __init__(self, scene: Scene) -> None:
+    def __init__(self, scene: ThreadSimulationContext) -> None:
         self._scene = scene
         self.plain_sleep = time.sleep
         self.is_over = False
         self._has_ended_worker = False
         self._plain_join = threading.Thread.join
-        self._own = _OfThread()
-        self._teams: dict[bool, _Team] = {}
+        self._own = _SchedulerThreadLocal()
+        self._teams: dict[bool, _HandlerThreadGroup] = {}
         """The thread groups, by whether they serve the second of two concurrent messages."""
 
-    def _find_team(self) -> _Team | None:
+    def _find_team(self) -> _HandlerThreadGroup | None:
         local = self._own
         return local.team if local.started is not None or local.team in self._teams.values() else None
 
@@ -139,7 +145,9 @@ class _Threads:
 
     # Starting
 
-    def _add(self, work: threading.Thread | Job, may_begin: Callable[[], bool]) -> tuple[_Team, _Started] | None:
+    def _add(
+        self, work: threading.Thread | AbortableThreadJob, may_begin: Callable[[], bool]
+    ) -> tuple[_HandlerThreadGroup, _StartedUserThread] | None:
         """Registers a thread or pool job with the handler's scheduler, and returns its group and its record. Returns None
         unless a handler's synchronous code starts ``work`` directly."""
         recording = self._scene.recording
@@ -147,18 +155,20 @@ class _Threads:
             return None
         caller = next(frame for frame in _callers() if _POOLS not in frame.f_code.co_filename)
         team = self._find_team()
-        if not is_users(caller.f_code.co_filename) or (team is None and recording.is_beside in self._teams):
+        if not is_user_file(caller.f_code.co_filename) or (team is None and recording.is_beside in self._teams):
             return None
         if team is None:
-            team = self._own.team = self._teams[recording.is_beside] = _Team(Scheduler(self._scene.clock, recording))
-        where = Where(caller.f_code.co_filename, caller.f_lineno, caller.f_code.co_name)
-        started = _Started(work, team.scheduler.add(may_begin), where, team.scheduler.polls)
+            team = self._own.team = self._teams[recording.is_beside] = _HandlerThreadGroup(
+                DeterministicThreadScheduler(self._scene.clock, recording)
+            )
+        where = SourceLocation(caller.f_code.co_filename, caller.f_lineno, caller.f_code.co_name)
+        started = _StartedUserThread(work, team.scheduler.add(may_begin), where, team.scheduler.polls)
         started.ended.acquire()
         team.started.append(started)
         return team, started
 
     @contextmanager
-    def _starting(self, team: _Team, started: _Started) -> Iterator[None]:
+    def _starting(self, team: _HandlerThreadGroup, started: _StartedUserThread) -> Iterator[None]:
         self._own.is_starting = True
         try:
             yield
@@ -172,7 +182,7 @@ class _Threads:
         if thread.ident is not None or (added := self._add(thread, lambda: True)) is None:
             plain(thread)
             return
-        vars(thread)["run"] = Job(partial(self._run_thread, *added, thread.run))
+        vars(thread)["run"] = AbortableThreadJob(partial(self._run_thread, *added, thread.run))
         with self._starting(*added):
             plain(thread)
 
@@ -181,7 +191,7 @@ class _Threads:
         ahead = (
             [started.actor for started in team.started if started.pool is pool and not started.actor.is_done] if team else []
         )
-        added = self._add(job, lambda: _is_free(pool, ahead)) if isinstance(job, Job) else None
+        added = self._add(job, lambda: _is_free(pool, ahead)) if isinstance(job, AbortableThreadJob) else None
         if added is None:
             return plain(pool, job, *more, **named)
         added[1].pool = pool
@@ -191,7 +201,7 @@ class _Threads:
         future.add_done_callback(partial(self._end_job, *added))
         return future
 
-    def _end_job(self, team: _Team, started: _Started, future: Any) -> None:
+    def _end_job(self, team: _HandlerThreadGroup, started: _StartedUserThread, future: Any) -> None:
         """Ends the turn of a finished pool job. It calls the future's other callbacks first, since they belong to that turn."""
         local = self._own
         before = local.team, local.started
@@ -201,13 +211,13 @@ class _Threads:
         del future._done_callbacks[1:]
         try:
             for callback in callbacks:
-                with suppress(Crash, Runaway):  # it would end the pool's thread
+                with suppress(Crash, EndlessRun):  # it would end the pool's thread
                     future.add_done_callback(callback)
         finally:
             local.team, local.started = before
             _finish(team, started)
 
-    def _run(self, team: _Team, started: _Started, function: Callable[[], object]) -> object:
+    def _run(self, team: _HandlerThreadGroup, started: _StartedUserThread, function: Callable[[], object]) -> object:
         local = self._own
         local.team = team
         local.started = started
@@ -215,7 +225,7 @@ class _Threads:
         try:
             team.scheduler.begin(started.actor)
             return function()
-        except Runaway as error:
+        except EndlessRun as error:
             team.scheduler.error = error
             raise
         except Exception as error:
@@ -227,7 +237,7 @@ class _Threads:
         finally:
             local.team = local.started = None
 
-    def _run_thread(self, team: _Team, started: _Started, function: Callable[[], object]) -> None:
+    def _run_thread(self, team: _HandlerThreadGroup, started: _StartedUserThread, function: Callable[[], object]) -> None:
         recording = self._scene.recording
 
         def run() -> None:
@@ -238,7 +248,7 @@ class _Threads:
                 started.is_awaited |= steps == len(recording.boundaries)
 
         try:
-            with suppress(Crash, Runaway):  # the recording or the scheduler knows
+            with suppress(Crash, EndlessRun):  # the recording or the scheduler knows
                 self._run(team, started, run)
         except Exception as error:
             _call_users_hook(error)
@@ -251,14 +261,14 @@ class _Threads:
     def monotonic_s(self) -> float:
         return time.perf_counter() + self._own.skipped_s
 
-    def _wait(self, until: Until, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
+    def _wait(self, until: WaitTimeoutKind, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
         local = self._own
         clock = self._scene.clock
         # A thread that has no group waits on an empty recording, so that no simulated crash ends its wait.
-        team = self._find_team() or _Team(Scheduler(clock, Recording({})))
+        team = self._find_team() or _HandlerThreadGroup(DeterministicThreadScheduler(clock, RunRecording({})))
         began_s = clock.passed_s
         has_met = team.scheduler.wait(local.started.actor if local.started else team.scheduler.first, until, is_met, timeout_s)
-        if until is Until.TIMEOUT:
+        if until is WaitTimeoutKind.TIMEOUT:
             local.skipped_s += clock.passed_s - began_s if has_met else timeout_s or 0.0
         while team.dying:
             self._plain_join(team.dying.pop(), LAST_TURN_S)
@@ -268,14 +278,16 @@ class _Threads:
         files = [frame.f_code.co_filename for frame in frames_from(sys._getframe(1))]
         if self.is_over:  # a module that was imported during the check has kept this function
             time.sleep(seconds)
-        elif not self._takes_part() or not any(is_users(file) or file.startswith(_PACKAGE) for file in files):
+        elif not self._takes_part() or not any(is_user_file(file) or file.startswith(_PACKAGE) for file in files):
             self.plain_sleep(seconds)
-        elif self._find_team() is not None or (self._scene.recording.running and is_users(next(_callers()).f_code.co_filename)):
-            self._wait(Until.SLEPT, lambda: False, seconds)
+        elif self._find_team() is not None or (
+            self._scene.recording.running and is_user_file(next(_callers()).f_code.co_filename)
+        ):
+            self._wait(WaitTimeoutKind.SLEPT, lambda: False, seconds)
         else:
             self._scene.clock.forward(seconds)
 
-    def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> Until | None:
+    def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> WaitTimeoutKind | None:
         """Returns which kind of timeout ends a wait of this thread, or None if the wait is left to Python.
 
         If the handler has started no threads, only a thread outside of the scheduler can end the wait, so its timeout is real.
@@ -286,13 +298,13 @@ class _Threads:
             return None
         files = (frame.f_code.co_filename for frame in _callers())
         file = next((file for file in files if "-packages" in file or not file.startswith(_STANDARD)), None)
-        is_direct = file is None or is_users(file)
+        is_direct = file is None or is_user_file(file)
         if not has_team:
             is_main = threading.current_thread() is threading.main_thread()
-            return Until.TIMEOUT if is_main or (is_direct and self._scene.guard.is_handling()) else None
+            return WaitTimeoutKind.TIMEOUT if is_main or (is_direct and self._scene.guard.is_handling()) else None
         if is_direct:
-            return Until.TIMEOUT
-        return None if (file or "").startswith(_PACKAGE) else Until.REAL_TIMEOUT
+            return WaitTimeoutKind.TIMEOUT
+        return None if (file or "").startswith(_PACKAGE) else WaitTimeoutKind.REAL_TIMEOUT
 
     def wait(self, plain: Callable[..., bool], condition: Any, timeout: float | None = None) -> bool:
         is_event = sys._getframe(2).f_code is threading.Event.wait.__code__
@@ -320,7 +332,7 @@ class _Threads:
         if timeout_s is not None or not (self._takes_part() and self._scene.guard.is_handling()):
             return False
         files = (frame.f_code.co_filename for frame in _callers())
-        return is_users(next((file for file in files if is_users(file) or file.startswith(_PACKAGE)), __file__))
+        return is_user_file(next((file for file in files if is_user_file(file) or file.startswith(_PACKAGE)), __file__))
 
     def _wait_while_alive(self, wait_a_little: Callable[[], bool]) -> None:
         """Waits for a thread outside of the scheduler by calling ``wait_a_little`` until it returns True. Raises Crash if the
@@ -333,7 +345,7 @@ class _Threads:
                 dead_s += _LOOK_S
             if dead_s >= LAST_TURN_S:
                 recording.has_lost_thread = True
-                guard.note(Action.LASTS, "waits for a thread that the check has ended", "", None)
+                guard.note(SideEffectKind.LASTS, "waits for a thread that the check has ended", "", None)
                 recording.give_up()
 
     def notify(self, plain: Callable[..., None], condition: threading.Condition, n: int = 1) -> None:
@@ -353,8 +365,8 @@ class _Threads:
                 plain(thread, timeout)
         elif (started := next((entry for entry in team.started if entry.work is thread), None)) is not None:
             started.is_awaited = True
-            self._wait(Until.TIMEOUT, lambda: started.actor.is_done, timeout)
-        elif thread.ident is None or self._wait(Until.REAL_TIMEOUT, lambda: not thread.is_alive(), timeout):
+            self._wait(WaitTimeoutKind.TIMEOUT, lambda: started.actor.is_done, timeout)
+        elif thread.ident is None or self._wait(WaitTimeoutKind.REAL_TIMEOUT, lambda: not thread.is_alive(), timeout):
             plain(thread, timeout)
 
     def shut_down(self, plain: Callable[..., None], pool: ThreadPoolExecutor, wait: bool = True, **options: bool) -> None:
@@ -363,7 +375,7 @@ class _Threads:
             plain(pool, wait, **options)
             return
         plain(pool, False, **options)
-        self._wait(Until.TIMEOUT, lambda: all(job.is_done for job in reversed(jobs)), None)
+        self._wait(WaitTimeoutKind.TIMEOUT, lambda: all(job.is_done for job in reversed(jobs)), None)
         for thread in list(pool._threads):
             self._plain_join(thread)
 
@@ -385,7 +397,7 @@ class _Threads:
         ]
         steps = len(recording.boundaries)
         was_running, recording.running = recording.running, True
-        with suppress(Crash, Runaway):  # the handler's caller asks the recording
+        with suppress(Crash, EndlessRun):  # the handler's caller asks the recording
             scheduler.give_last_turns()
         recording.running = was_running
         left = [started for started in unfinished if not started.actor.is_done or len(recording.boundaries) > steps]
@@ -393,23 +405,23 @@ class _Threads:
         if not (guard.is_disturbed or recording.is_moot or scheduler.error):
             for started in (*forgotten, *left):
                 if _is_idle(started) and len(recording.boundaries) == steps:
-                    guard.note(Action.LASTS, "a thread that waits for more work", "", started.where)
+                    guard.note(SideEffectKind.LASTS, "a thread that waits for more work", "", started.where)
                 else:
                     guard.note_left(started.work, started.where)
         scheduler.error = Crash()
         self._teams = {key: other for key, other in self._teams.items() if other is not team}
         for started in team.started:
-            job = started.work if isinstance(started.work, Job) else started.work.run
-            if not started.ended.acquire(timeout=LAST_TURN_S) and isinstance(job, Job):
+            job = started.work if isinstance(started.work, AbortableThreadJob) else started.work.run
+            if not started.ended.acquire(timeout=LAST_TURN_S) and isinstance(job, AbortableThreadJob):
                 job.end()
             if isinstance(started.work, threading.Thread) and started.work.ident is not None:
                 started.work.join(LAST_TURN_S if started.actor.is_done else 0.0)
 
 
-def _is_idle(started: _Started) -> bool:
+def _is_idle(started: _StartedUserThread) -> bool:
     """Returns whether a thread has exchanged a signal with the others, and waits for the next one."""
     wait = started.actor.wait
-    return started.has_signalled and wait is not None and wait.until is Until.TIMEOUT
+    return started.has_signalled and wait is not None and wait.until is WaitTimeoutKind.TIMEOUT
 
 
 def _unless_crash(hook: Callable[[Any], object], ended: threading.ExceptHookArgs) -> None:
@@ -423,16 +435,16 @@ def _call_users_hook(error: Exception) -> None:
     hook = threading.excepthook
     if isinstance(hook, partial) and hook.func is _unless_crash:
         hook = hook.args[0]
-    if is_users(getattr(getattr(hook, "__code__", None), "co_filename", "<")):
+    if is_user_file(getattr(getattr(hook, "__code__", None), "co_filename", "<")):
         hook(threading.ExceptHookArgs((type(error), error, error.__traceback__, threading.current_thread())))
 
 
-def _finish(team: _Team, started: _Started) -> None:
+def _finish(team: _HandlerThreadGroup, started: _StartedUserThread) -> None:
     team.scheduler.finish(started.actor)
     started.ended.release()
 
 
-def _is_free(pool: ThreadPoolExecutor, ahead: list[Actor]) -> bool:
+def _is_free(pool: ThreadPoolExecutor, ahead: list[ScheduledThread]) -> bool:
     """Returns whether ``pool`` has a free thread for a job that is queued behind the jobs ``ahead``."""
     ahead[:] = [actor for actor in ahead if not actor.is_done]
     return len(ahead) < len(pool._threads)

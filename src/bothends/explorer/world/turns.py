@@ -14,29 +14,29 @@ from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import Crash
 
-__all__ = ["Beside", "Statement"]
+__all__ = ["ConcurrentMessageThread", "InFlightSqlStatement"]
 
 MEETING_S = 5.0
 """Real seconds that one turn of the second message may take. It takes longer if it waits for a lock outside of the database."""
 _LOOK_S = 0.002
 
 
-class Statement(NamedTuple):
+class InFlightSqlStatement(NamedTuple):
     """An SQL statement that is running on the server, with functions to see whether it waits for a lock and to cancel it."""
 
     is_blocked: Callable[[], bool]
     cancel: Callable[[], object]
 
 
-class Beside:
+class ConcurrentMessageThread:
     """Runs the second of two concurrent messages in a thread that takes turns with the first. ``_changed`` guards all fields.
     The first message's thread calls every method except ``asking``."""
 
     def __init__(self, handle: Callable[[], None]) -> None:
         self._handle = handle
         self._changed = threading.Condition()
-        self._thread = threading.Thread(target=self._run, name="bothends-beside", daemon=True)
-        self._statement: Statement | None = None
+        self._thread = threading.Thread(target=self._run, name="bothends-concurrent-message", daemon=True)
+        self._statement: InFlightSqlStatement | None = None
         self._has_turn = self._is_over = self.is_done = False
         self._error: BaseException | None = None
 
@@ -77,7 +77,7 @@ class Beside:
         return True
 
     @contextmanager
-    def asking(self, statement: Statement) -> Iterator[None]:
+    def asking(self, statement: InFlightSqlStatement) -> Iterator[None]:
         """Surrounds an SQL statement of the second message. If the message lost its turn while the statement was blocked, it
         then waits for its next turn."""
         with self._changed:

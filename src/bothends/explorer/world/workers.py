@@ -19,20 +19,27 @@ from typing import Any, TypeVar
 from bothends import wiring
 from bothends.brokers.contract import StartAt, Subscription
 from bothends.core.retry import Retry
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import Permanent, StoreUnavailable, Transient
-from bothends.explorer.world.boundaries import Crash, Fault, Kind
-from bothends.explorer.world.brokers import ExploredBroker, name_of
-from bothends.explorer.world.clock import Clock
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
+from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.frameworks import framework_of
-from bothends.explorer.world.recorder import GivenUp, Recording, Runaway
-from bothends.handling.running.async_runner import AsyncRunner
-from bothends.handling.running.runner import Runner
-from bothends.handling.transactions.batch import Batch
-from bothends.handling.transactions.commands import Commands, Commit, Control, HandlerCall, HandlerResult, Released
+from bothends.explorer.world.recorder import EndlessRun, RecordedDeadLetter, RunRecording
+from bothends.handling.running.async_runner import AsyncHandlerRunner
+from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.handling.transactions.commands import (
+    CallHandlerCommand,
+    Commands,
+    CommitCommand,
+    ControlCommand,
+    HandlerResult,
+    Released,
+)
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, read
-from bothends.handling.transactions.key_retry import KeyRetry
+from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.message import Record
 from bothends.relay import Relay, RelaySettings
@@ -41,11 +48,11 @@ from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.contract import SessionSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.restores import Restore
-from bothends.stores.steps import Executor, Steps, run
-from bothends.testing.guard import OutsideGuard, Where
+from bothends.stores.restores import DatabaseRestoreRecord
+from bothends.stores.steps import SqlExecutor, Steps, run
+from bothends.testing.guard import SideEffectGuard, SourceLocation
 
-__all__ = ["ExploredIntake", "Relaying", "defined_at", "is_outage"]
+__all__ = ["SimulatedConsumer", "SimulatedRelay", "defined_at", "is_outage"]
 
 T = TypeVar("T")
 
@@ -69,20 +76,20 @@ def _is_locked_out(error: BaseException | None, store: Store) -> bool:
     return error is not None and fault_of(error) is StoreFault.CONTENTION and not store.dialect.many_writers
 
 
-def defined_at(function: Any) -> Where | None:
+def defined_at(function: Any) -> SourceLocation | None:
     """Returns the first line of a function as the user has written it, below decorators and a framework's wrapper."""
     code = getattr(inspect.unwrap(function.func if isinstance(function, functools.partial) else function), "__code__", None)
-    return Where(code.co_filename, code.co_firstlineno, code.co_name) if code else None
+    return SourceLocation(code.co_filename, code.co_firstlineno, code.co_name) if code else None
 
 
 def is_outage(error: BaseException) -> bool:
     return isinstance(error, StoreUnavailable) or fault_of(error) is StoreFault.UNAVAILABLE
 
 
-class _NoWakeUp:
-    """Replaces a relay's WakeUp: no notification ever comes, and waiting moves the virtual clock."""
+class _NeverNotifiedRelayWakeUp:
+    """Replaces a relay's RelayWakeUpListener: no notification ever comes, and waiting moves the virtual clock."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self, clock: SimulatedClock) -> None:
         self._clock = clock
 
     def wait(self, timeout_s: float) -> bool:
@@ -93,13 +100,13 @@ class _NoWakeUp:
         return False
 
 
-class _UntilIdle(threading.Event):
+class _StopRelayWhenIdleEvent(threading.Event):
     """An event that counts as set as soon as no work is due. Waiting for it moves the virtual clock. Raises Runaway if work
     never ends."""
 
     LOOKS_MAX = 400
 
-    def __init__(self, idle: Callable[[], bool], clock: Clock) -> None:
+    def __init__(self, idle: Callable[[], bool], clock: SimulatedClock) -> None:
         super().__init__()
         self._idle = idle
         self._clock = clock
@@ -108,7 +115,7 @@ class _UntilIdle(threading.Event):
     def is_set(self) -> bool:
         self._looks += 1
         if self._looks > self.LOOKS_MAX:
-            raise Runaway("the outbox does not get empty: is a topic refused, or does an event come back for ever?")
+            raise EndlessRun("the outbox does not get empty: is a topic refused, or does an event come back for ever?")
         return self._idle()
 
     def wait(self, timeout: float | None = None) -> bool:
@@ -116,10 +123,10 @@ class _UntilIdle(threading.Event):
         return self.is_set()
 
 
-class Relaying(Relay):
+class SimulatedRelay(Relay):
     """Runs the real relay in the explorer's thread, until no event waits."""
 
-    def __init__(self, store: Store, broker: ExploredBroker, publish: Retry, clock: Clock) -> None:
+    def __init__(self, store: Store, broker: FaultInjectingBroker, publish: Retry, clock: SimulatedClock) -> None:
         settings = RelaySettings(publish=publish, adopt=True, fires_timers=False)
         super().__init__(store, broker, name="explored", settings=settings, hooks=wiring.relay_hooks)
         self._clock = clock
@@ -127,35 +134,35 @@ class Relaying(Relay):
 
     def relay(self, idle: Callable[[], bool]) -> None:
         """Publishes until ``idle()`` returns True. Raises Crash."""
-        wake_up: Any = _NoWakeUp(self._clock)
-        self._publish_until_stopped(_UntilIdle(idle, self._clock), 60.0, wake_up)
+        wake_up: Any = _NeverNotifiedRelayWakeUp(self._clock)
+        self._publish_until_stopped(_StopRelayWhenIdleEvent(idle, self._clock), 60.0, wake_up)
 
     def _check_tables(self, connection: Connection) -> None:
         """Skips the relay's check of its tables: the checker has created them itself, and each statement would be one more
         place to crash."""
 
-    def _load_restores(self, executor: Executor) -> list[Restore]:
+    def _load_restores(self, executor: SqlExecutor) -> list[DatabaseRestoreRecord]:
         """Reports no database restores to the relay, since resetting the database between runs is not a restore from a
         backup."""
         return []
 
 
-class ExploredIntake:
+class SimulatedConsumer:
     """One consumer in a simulated worker process. It runs the real handling code step by step, and injects delivery faults."""
 
     def __init__(
         self,
         consumer: Consumer,
         store: Store,
-        broker: ExploredBroker,
-        recording: Recording,
-        clock: Clock,
+        broker: FaultInjectingBroker,
+        recording: RunRecording,
+        clock: SimulatedClock,
         life: int,
         *,
         lease_s: float,
         resources: Any,
         run_async: Callable[[Coroutine[Any, Any, Any]], Any],
-        guard: OutsideGuard,
+        guard: SideEffectGuard,
         changed: Callable[[], Sequence[str]],
     ) -> None:
         self.consumer = consumer
@@ -192,7 +199,9 @@ class ExploredIntake:
         )
         self.ask(store.inbox.wake_schema(self.plan.number))
         self.plan.suspects.load(self.ask(self.plan.open_runs()))
-        self.runner: Runner | AsyncRunner = (AsyncRunner if consumer.is_async else Runner)(self.plan, resources=resources)
+        self.runner: SyncHandlerRunner | AsyncHandlerRunner = (AsyncHandlerRunner if consumer.is_async else SyncHandlerRunner)(
+            self.plan, resources=resources
+        )
         self._most = min(TOGETHER_MAX, consumer.batch_max) if consumer.has_batch_handlers else 1
         self.waiting: deque[Record] = deque()
         """Records that were taken from the broker and not handled yet."""
@@ -202,7 +211,7 @@ class ExploredIntake:
         """(topic, key) of held-back records. Later records of the same key must not overtake them."""
         self._calls_back = framework_of([consumer.service]) is not None
         """Whether the user's code may run right after a commit, as Django's ``on_commit`` does."""
-        self._raised: dict[str, tuple[Where | None, bool]] = {}
+        self._raised: dict[str, tuple[SourceLocation | None, bool]] = {}
         """The last error of each message: its line, and whether the handler raised it on purpose."""
         self._subscription: Subscription = broker.subscribe(
             consumer.name,
@@ -245,7 +254,7 @@ class ExploredIntake:
     def _handle(self, deliveries: Sequence[tuple[Delivery, str]]) -> None:
         self._recording.versions |= {(self.consumer.name, label) for delivery, label in deliveries if delivery.sequence}
         self._recording.message = self._recording.together([label for _, label in deliveries])
-        self._drive(Batch(self.plan, [delivery for delivery, _ in deliveries]))
+        self._drive(NewMessageBatch(self.plan, [delivery for delivery, _ in deliveries]))
         self._recording.take_turns(to_the_end=True)
         self._settle_all(deliveries)
 
@@ -271,7 +280,7 @@ class ExploredIntake:
             if not beside.deliver(message):
                 self._recording.give_up()
         finally:
-            if isinstance(beside.runner, AsyncRunner):
+            if isinstance(beside.runner, AsyncHandlerRunner):
                 self._run_async(beside.runner.close())
             else:
                 beside.runner.close()
@@ -282,7 +291,7 @@ class ExploredIntake:
         recording = self._recording
         recording.consumer = self.consumer.name
         label = recording.message = name_of(recording, record)
-        fault = recording.arrive(Kind.DELIVER, label)
+        fault = recording.arrive(BoundaryKind.DELIVER, label)
         key = recording.keys[label] = (record.origin.topic, record.key)
         if fault is Fault.REORDER:
             self.held.add(key)
@@ -331,7 +340,7 @@ class ExploredIntake:
     def _settle(self, delivery: Delivery, label: str) -> bool:
         """Acknowledges a message, unless the plan has a fault here. Returns False if the broker will deliver it again."""
         origin = delivery.record.origin
-        fault = self._recording.arrive(Kind.ACK, label, durable=True)
+        fault = self._recording.arrive(BoundaryKind.ACK, label, durable=True)
         if fault is Fault.LOST_ACK:
             self._again_from(delivery.record)
             return False
@@ -360,7 +369,7 @@ class ExploredIntake:
             self.store.inbox.lease_due(self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX)
         )
         for lease in leases:
-            retry = KeyRetry(self.plan, lease)
+            retry = ParkedKeyRetry(self.plan, lease)
             self._drive(retry)
             for delivery in retry.done:
                 self._tell(delivery, self._label(delivery))
@@ -376,20 +385,24 @@ class ExploredIntake:
         failure = delivery.failure
         self._recording.message = label
         self._recording.note("outcome", outcome if failure is None else f"{outcome}: {failure.error}")
-        if delivery.outcome is Outcome.DEAD and failure is not None:
+        if delivery.outcome is DeliveryOutcome.DEAD and failure is not None:
             where, refused = self._raised.get(label, (None, False))
-            self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, failure.error, where, refused)
+            self._recording.given_up[self.consumer.name, label] = RecordedDeadLetter(
+                failure.reason, failure.error, where, refused
+            )
             report = None if delivery.on_dead is None else delivery.on_dead.report
             if report is not None and report["state"] == "failed":
                 error_text = f"its on_dead function fails: {report['error']}"
-                self._recording.given_up[self.consumer.name, label] = GivenUp(failure.reason, error_text, where, False)
+                self._recording.given_up[self.consumer.name, label] = RecordedDeadLetter(
+                    failure.reason, error_text, where, False
+                )
 
-    def _drive(self, work: Batch | KeyRetry) -> None:
+    def _drive(self, work: NewMessageBatch | ParkedKeyRetry) -> None:
         """Runs a batch or a key's retry to its end, again on a new connection if the database was unavailable."""
         for _ in range(DRIVES_MAX):
             runner = self.runner
             try:
-                if isinstance(runner, AsyncRunner):
+                if isinstance(runner, AsyncHandlerRunner):
                     self._run_async(runner.drive(self._watched(work.commands())))
                 else:
                     runner.drive(self._watched(work.commands()))
@@ -401,7 +414,7 @@ class ExploredIntake:
                     raise
                 self._recording.note("waits", "the database was away; the work is done again")
                 self._clock.forward(_PAUSE_S)
-        raise Runaway(f"{self.consumer.name}: a batch does not get through")
+        raise EndlessRun(f"{self.consumer.name}: a batch does not get through")
 
     def _watched(self, commands: Commands[None]) -> Commands[None]:
         """Passes on ``commands``, and tells the recording which message is being handled while its handler runs."""
@@ -412,13 +425,13 @@ class ExploredIntake:
             while True:
                 command = commands.throw(error) if error is not None else commands.send(answer)
                 labels: list[str] = []
-                if command is Control.ROLLBACK:
+                if command is ControlCommand.ROLLBACK:
                     recording.note("undone", "what ran since the last commit")
-                if isinstance(command, HandlerCall):
+                if isinstance(command, CallHandlerCommand):
                     labels = [self._label(delivery) for delivery in command.deliveries]
                     self._before(command.deliveries[0], labels)
-                commits = command is Control.COMMIT or isinstance(command, Commit)
-                recording.running = isinstance(command, HandlerCall) or (commits and self._calls_back)
+                commits = command is ControlCommand.COMMIT or isinstance(command, CommitCommand)
+                recording.running = isinstance(command, CallHandlerCommand) or (commits and self._calls_back)
                 try:
                     answer = yield command
                     error = None
@@ -426,11 +439,11 @@ class ExploredIntake:
                     answer = None
                     error = raised
                 recording.running = False
-                if isinstance(command, HandlerCall):
+                if isinstance(command, CallHandlerCommand):
                     self._guard.end()
                 if recording.is_beside and _is_locked_out(error or getattr(answer, "error", None), self.store):
                     recording.give_up()
-                if isinstance(command, HandlerCall):
+                if isinstance(command, CallHandlerCommand):
                     recording.handler = None
                     self._after(answer, labels)
         except StopIteration:
@@ -453,10 +466,10 @@ class ExploredIntake:
         """Cleans up after the death of the process: drops connections that SQLAlchemy still holds. Does nothing on the
         database."""
         with contextlib.suppress(Exception, Crash):
-            if isinstance(self.runner, AsyncRunner):
-                self._run_async(self.runner.perform(Control.ROLLBACK))
+            if isinstance(self.runner, AsyncHandlerRunner):
+                self._run_async(self.runner.perform(ControlCommand.ROLLBACK))
             else:
-                self.runner.perform(Control.ROLLBACK)
+                self.runner.perform(ControlCommand.ROLLBACK)
 
     def _after(self, called: HandlerResult | None, labels: Sequence[str]) -> None:
         """Records the end of a handler's run: its outcome, and changes that it has left in memory."""

@@ -15,16 +15,23 @@ from bothends.core.consuming import HandlerTimeout
 from bothends.errors import Permanent, RetryAfter, Transient
 from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
-from bothends.handling.running.missing_awaits import WatchedContext, note_unfinished
-from bothends.handling.running.orm import Orm
-from bothends.handling.running.runner_core import RunnerCore
-from bothends.handling.transactions.commands import Command, Commands, Control, ExtraConnectionFailed, HandlerCall, Released
+from bothends.handling.running.missing_awaits import AwaitTrackingContext, note_unfinished
+from bothends.handling.running.orm import OrmAdapter
+from bothends.handling.running.runner_core import HandlerRunnerBase
+from bothends.handling.transactions.commands import (
+    CallHandlerCommand,
+    Command,
+    Commands,
+    ControlCommand,
+    ExtraConnectionFailed,
+    Released,
+)
 from bothends.handling.transactions.delivery import Delivery
-from bothends.stores.connection import AsyncConnection, TransactionIs
+from bothends.stores.connection import AsyncConnection, DriverTransactionState
 from bothends.stores.guard import Guard
-from bothends.stores.steps import AsyncExecutor, Calls, Executor, Sql, Steps, drive_async, run_async
+from bothends.stores.steps import AsyncSqlExecutor, Calls, Sql, SqlExecutor, Steps, drive_async, run_async
 
-__all__ = ["AsyncRunner"]
+__all__ = ["AsyncHandlerRunner"]
 
 
 async def _call_and_await(call: Callable[[], Any]) -> Any:
@@ -54,14 +61,14 @@ def _await_step_by_step(coroutine: Coroutine[Any, Any, None], run: Callable[...,
 
 
 def _has_lost_transaction(guard: Guard) -> bool:
-    return guard.guarded and (guard.rolled_back or guard.state() is not TransactionIs.OPEN)
+    return guard.guarded and (guard.rolled_back or guard.state() is not DriverTransactionState.OPEN)
 
 
-class AsyncRunner(RunnerCore[AsyncConnection]):
+class AsyncHandlerRunner(HandlerRunnerBase[AsyncConnection]):
     """Runs coroutine handlers. All calls must be made on one event loop, ``cancel`` and ``close`` included."""
 
     is_async = True
-    contexts = (WatchedContext, AsyncBatchContext)
+    contexts = (AwaitTrackingContext, AsyncBatchContext)
 
     cancelled = False
     """Whether ``cancel`` has ended the current work item, so that the failure is not attributed to the handler."""
@@ -104,14 +111,14 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             self.cancelled = self._task.cancel()
 
     async def perform(self, command: Command) -> Any:
-        if command is Control.FENCE:
+        if command is ControlCommand.FENCE:
             return self._check_fence()
         attached = self.attached
         try:
             if attached is not None and not self._must_borrow:
                 if isinstance(command, Sql):
                     return await attached.connection.execute(command)
-                if isinstance(command, HandlerCall):
+                if isinstance(command, CallHandlerCommand):
                     with self._add_log_fields(command.deliveries):
                         return await drive_async(self._call_handler_traced(command, attached), _call_and_await)
             return await drive_async(self._execute_command(command), _call_and_await)
@@ -127,7 +134,9 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             task.uncancel()
         return Released("the process is stopping, or the partition was given up")
 
-    async def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
+    async def _run_user_code(
+        self, call: Callable[[], Any], orm: OrmAdapter, culprits: Sequence[Delivery]
+    ) -> BaseException | None:
         """Awaits a handler, and returns its error or None. The handler is cancelled at its timeout, so it registers no culprits
         with the clock thread, and its work item never moves to another thread.
 
@@ -164,7 +173,7 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
             timeout_handle.cancel()
         self.permit.leave()
 
-    async def _call_and_finish(self, call: Callable[[], Any], orm: Orm) -> None:
+    async def _call_and_finish(self, call: Callable[[], Any], orm: OrmAdapter) -> None:
         try:
             try:
                 await call()
@@ -215,8 +224,8 @@ class AsyncRunner(RunnerCore[AsyncConnection]):
     async def wait_for(self, calls: Calls[Any]) -> Any:
         return await drive_async(calls, _call_and_await)
 
-    def ask(self, steps: Steps[Any], executor: Executor | AsyncConnection) -> Any:
-        return run_async(steps, cast(AsyncExecutor, executor))  # a scope's ``execute`` returns coroutines here
+    def ask(self, steps: Steps[Any], executor: SqlExecutor | AsyncConnection) -> Any:
+        return run_async(steps, cast(AsyncSqlExecutor, executor))  # a scope's ``execute`` returns coroutines here
 
     async def pause(self, seconds: float) -> None:
         await asyncio.sleep(seconds)

@@ -8,11 +8,11 @@ from contextvars import Context, copy_context
 from functools import partial
 
 from bothends.core.message_names import TASK_TYPE, message_name
-from bothends.core.states import Outcome
-from bothends.handling.transactions.delivery import Delivery, OwedCall, hide_all, log_fields
+from bothends.core.states import DeliveryOutcome
+from bothends.handling.transactions.delivery import Delivery, PendingOnDeadCall, hide_all, log_fields
 from bothends.service import name_of
 from bothends.telemetry import sentry
-from bothends.telemetry.sentry_redaction import Hiding
+from bothends.telemetry.sentry_redaction import SentryEventRedactor
 
 __all__ = ["create_run_context", "report_dead"]
 
@@ -34,22 +34,22 @@ def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context
     return context
 
 
-def report_dead(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> None:
+def report_dead(reporting: sentry.SentryReporter, consumer: str, deliveries: Sequence[Delivery]) -> None:
     """Reports the messages that have become dead letters to Sentry, each in the scopes of its last run. Their outcomes must
     have been committed."""
     for delivery in deliveries:
         scopes, delivery.scopes = delivery.scopes, None
         error, delivery.error = delivery.error, None
-        if delivery.outcome in (Outcome.DEAD, Outcome.CONFLICT):
+        if delivery.outcome in (DeliveryOutcome.DEAD, DeliveryOutcome.CONFLICT):
             reason, error_text, fingerprint = delivery.why
             with sentry.guarded():
                 scopes = scopes or _create_sentry_scopes(reporting, consumer, [delivery])
                 reporting.dead(scopes, reason, error_text if error is None else error, f"{consumer} {reason} {fingerprint}")
-        if delivery.on_dead is not None and delivery.outcome is Outcome.DEAD:
+        if delivery.on_dead is not None and delivery.outcome is DeliveryOutcome.DEAD:
             _report_failed_on_dead(reporting, consumer, delivery.on_dead)
 
 
-def _report_failed_on_dead(reporting: sentry.Sentry, consumer: str, call: OwedCall) -> None:
+def _report_failed_on_dead(reporting: sentry.SentryReporter, consumer: str, call: PendingOnDeadCall) -> None:
     """Reports the failure of an ``on_dead`` function as an event of its own, beside that of the dead letter."""
     scopes, call.stand_in.scopes = call.stand_in.scopes, None
     error, call.error = call.error, None
@@ -59,9 +59,11 @@ def _report_failed_on_dead(reporting: sentry.Sentry, consumer: str, call: OwedCa
             reporting.dead(scopes, "on_dead_failed", call.report["error"] if error is None else error, scopes.name)
 
 
-def _create_sentry_scopes(reporting: sentry.Sentry, consumer: str, deliveries: Sequence[Delivery]) -> sentry.Scopes:
+def _create_sentry_scopes(
+    reporting: sentry.SentryReporter, consumer: str, deliveries: Sequence[Delivery]
+) -> sentry.SentryScopes:
     first = deliveries[0]
-    hiding = Hiding(first.redactor, partial(hide_all, deliveries)) if first.redactor else None
+    hiding = SentryEventRedactor(first.redactor, partial(hide_all, deliveries)) if first.redactor else None
     return reporting.scopes(_get_handler_name(first) or consumer, log_fields(consumer, deliveries), hiding)
 
 

@@ -12,17 +12,17 @@ from typing import Any, ClassVar, Protocol, cast
 
 from msgspec.structs import asdict
 
-from bothends.asking.run_requests import ASKING, BLOCKS, RunRequests
+from bothends.asking.run_requests import ASKING, BLOCKS, HandlerRunRequests
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
-from bothends.codecs.timer_calls import TimerCall
-from bothends.contexts import RUNNING, Causes, not_allowed, second_reply
+from bothends.codecs.timer_calls import SetTimerArguments
+from bothends.contexts import RUNNING, BatchCausationTracker, not_allowed, second_reply
 from bothends.core.consuming import OutcomeUnknown, describe_error
 from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
-from bothends.handling.running.once import Effects, RunIsVoid
-from bothends.handling.running.permit import Permit
-from bothends.handling.running.runner_connections import AttachedConnection
+from bothends.handling.running.once import OnceCallExecutor, RunIsVoid
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.running.runner_connections import OrmAttachedConnection
 from bothends.handling.running.spans import traced_once
-from bothends.handling.transactions.commands import Pause, Superseded
+from bothends.handling.transactions.commands import SleepCommand, Superseded
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.key_digests import digest_keys
@@ -31,29 +31,29 @@ from bothends.ids import derived_id
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import StoreFault, cannot_work, fault_of
 from bothends.stores.guard import too_late
-from bothends.stores.rows import EffectKey
-from bothends.stores.steps import Calls, Executor, Sql, Steps
+from bothends.stores.rows import ExternalCallKey
+from bothends.stores.steps import Calls, Sql, SqlExecutor, Steps
 from bothends.telemetry import traces
 from bothends.timers import Timers, cancel_on, set_on
 
-__all__ = ["BatchHandlerScope", "EffectsScope", "HandlerScope"]
+__all__ = ["BatchHandlerScope", "EffectsHandlerScope", "HandlerScope"]
 
 
-class ScopeRunner(Protocol):
+class HandlerRunnerProtocol(Protocol):
     """The part of a runner's interface that a ``HandlerScope`` uses. On an asynchronous runner the methods return
     coroutines."""
 
     is_async: ClassVar[bool]
     config: ConsumerConfig
-    permit: Permit
+    permit: HandlerRunPermit
 
     def wait_for(self, calls: Calls[Any]) -> Any: ...
 
-    def ask(self, steps: Steps[Any], executor: Executor) -> Any: ...
+    def ask(self, steps: Steps[Any], executor: SqlExecutor) -> Any: ...
 
     def pause(self, seconds: float) -> Any: ...
 
-    def acquire_connection(self) -> Calls[AttachedConnection[Connection | AsyncConnection]]: ...
+    def acquire_connection(self) -> Calls[OrmAttachedConnection[Connection | AsyncConnection]]: ...
 
     def release_connection(self) -> Calls[None]: ...
 
@@ -72,11 +72,11 @@ class HandlerScope:
     has_used_transaction = False
     """Whether the handler has accessed its session or connection, or has left something to be written at the commit. Statements
     that reach the connection in another way are counted by the connection's guard."""
-    requests: RunRequests | None = None
+    requests: HandlerRunRequests | None = None
     _replied = False
 
     def __init__(
-        self, runner: ScopeRunner, attached: AttachedConnection[Connection | AsyncConnection], delivery: Delivery
+        self, runner: HandlerRunnerProtocol, attached: OrmAttachedConnection[Connection | AsyncConnection], delivery: Delivery
     ) -> None:
         self.runner = runner
         self._attached = attached
@@ -94,7 +94,7 @@ class HandlerScope:
         """Executes statements of bothends itself on the worker's connection: in the run's transaction, or outside a transaction
         if none has begun."""
         self.has_used_transaction = True
-        return self.runner.ask(steps, cast("Executor", self._attached.connection))
+        return self.runner.ask(steps, cast("SqlExecutor", self._attached.connection))
 
     def _require_handler_running(self, what: str) -> None:
         if self.over:
@@ -133,7 +133,7 @@ class HandlerScope:
         self._buffer_outbox_row(row)
         return row.id
 
-    def set_timer(self, call: TimerCall, source: str | None = None) -> Any:
+    def set_timer(self, call: SetTimerArguments, source: str | None = None) -> Any:
         return set_on(self._require_timers(source), self.connection(), call, self._make_next_row(call.event, call.options))
 
     def cancel_timer(self, name: str, source: str | None = None) -> Any:
@@ -223,10 +223,15 @@ class BatchHandlerScope(HandlerScope):
     its cause."""
 
     def __init__(
-        self, runner: ScopeRunner, attached: AttachedConnection[Connection | AsyncConnection], deliveries: Sequence[Delivery]
+        self,
+        runner: HandlerRunnerProtocol,
+        attached: OrmAttachedConnection[Connection | AsyncConnection],
+        deliveries: Sequence[Delivery],
     ) -> None:
         super().__init__(runner, attached, deliveries[0])
-        self._causes = Causes([delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries])
+        self._causes = BatchCausationTracker(
+            [delivery.event for delivery in deliveries], [delivery.message for delivery in deliveries]
+        )
         self._deliveries = deliveries
 
     def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
@@ -239,7 +244,7 @@ class BatchHandlerScope(HandlerScope):
         return row
 
 
-class EffectsScope(HandlerScope):
+class EffectsHandlerScope(HandlerScope):
     """Implements the ``ctx`` of a handler with ``effects=True``, which starts without a transaction.
 
     ``enter`` begins the transaction and returns its connection. Until then the runner needs a connection only for each
@@ -248,10 +253,10 @@ class EffectsScope(HandlerScope):
 
     def __init__(
         self,
-        runner: ScopeRunner,
-        attached: AttachedConnection[Connection | AsyncConnection],
+        runner: HandlerRunnerProtocol,
+        attached: OrmAttachedConnection[Connection | AsyncConnection],
         delivery: Delivery,
-        enter: Callable[[], Calls[AttachedConnection[Connection | AsyncConnection]]],
+        enter: Callable[[], Calls[OrmAttachedConnection[Connection | AsyncConnection]]],
     ) -> None:
         super().__init__(runner, attached, delivery)
         self._enter_transaction = enter
@@ -260,7 +265,7 @@ class EffectsScope(HandlerScope):
         """What the handler has emitted while it had no transaction."""
         self._is_reading = False
         config = runner.config
-        self._effects = Effects(
+        self._effects = OnceCallExecutor(
             config.store.effects,
             consumer=config.number,
             consumer_name=config.id_name,
@@ -275,8 +280,8 @@ class EffectsScope(HandlerScope):
             retains_doubt=bool(config.consumer.on_dead_handlers),
             key_digest=(digest := digest_keys(delivery)),
         )
-        message = EffectKey(config.number, *delivery.name, "")
-        self.requests = RunRequests(
+        message = ExternalCallKey(config.number, *delivery.name, "")
+        self.requests = HandlerRunRequests(
             config.store, config.consumer.service.name, message, digest, lambda: self.over, runner.permit.may_commit
         )
         delivery.asked = self.requests.names
@@ -352,7 +357,7 @@ class EffectsScope(HandlerScope):
             return self._build_too_late_error(f"once({name!r})")
         return None if void_reason is None else RunIsVoid(void_reason)
 
-    def _acquire_connection(self) -> Calls[AttachedConnection[Connection | AsyncConnection]]:
+    def _acquire_connection(self) -> Calls[OrmAttachedConnection[Connection | AsyncConnection]]:
         """Gets the connection for statements before ``begin``. ``runner.release_connection`` must follow."""
         try:
             return (yield from self.runner.acquire_connection())
@@ -369,17 +374,17 @@ class EffectsScope(HandlerScope):
         if cannot_work(error):
             self.failed = StoreUnavailable(f"the database cannot do its work: {describe_error(error, self._delivery.hide)}")
 
-    def execute(self, wanted: Sql | Pause | Callable[[], Any], /) -> Any:
+    def execute(self, wanted: Sql | SleepCommand | Callable[[], Any], /) -> Any:
         """Executes one step of ``ctx.once``: a statement, a pause, or the user's call. Statements run on the worker's
         connection, outside a transaction."""
         return self.runner.wait_for(self._execute_once_step(wanted))
 
-    def _execute_once_step(self, wanted: Sql | Pause | Callable[[], Any]) -> Calls[Any]:
+    def _execute_once_step(self, wanted: Sql | SleepCommand | Callable[[], Any]) -> Calls[Any]:
         if not isinstance(wanted, Sql):
             asking = ASKING.get()
             ASKING.set(None)
             try:
-                return (yield partial(self.runner.pause, wanted.seconds) if isinstance(wanted, Pause) else wanted)
+                return (yield partial(self.runner.pause, wanted.seconds) if isinstance(wanted, SleepCommand) else wanted)
             finally:
                 ASKING.set(asking)
         running = RUNNING.get()

@@ -23,7 +23,7 @@ from bothends.contexts import PURE_CALL, RUNNING, AsyncBatchContext, AsyncContex
 from bothends.errors import NotAwaited
 from bothends.stores.executors import like_aiosqlite
 
-__all__ = ["WatchedContext", "close_unawaited", "note_unfinished", "watch", "watch_dropped"]
+__all__ = ["AwaitTrackingContext", "close_unawaited", "note_unfinished", "watch", "watch_dropped"]
 
 T = TypeVar("T")
 
@@ -149,7 +149,7 @@ def _has_object_of_run(run: object, values: list[Any]) -> bool:
     )
 
 
-class WatchedContext(AsyncContext[Any]):
+class AwaitTrackingContext(AsyncContext[Any]):
     """The ``ctx`` of coroutine handlers. It tracks the coroutines of ``begin`` and ``once``, so that a missing ``await`` fails
     the run."""
 

@@ -21,17 +21,17 @@ from typing import Any, Literal
 from bothends.codecs import erased
 from bothends.codecs.json import Codec, codec_for
 from bothends.core.consuming import OutcomeUnknown, describe_error
-from bothends.core.effect_states import EffectMove, EffectState, next_move, pause_s
+from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move, pause_s
 from bothends.core.unavailability import is_not_sent
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
-from bothends.handling.transactions.commands import Pause
-from bothends.stores.contract import EffectSteps
+from bothends.handling.transactions.commands import SleepCommand
+from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
-from bothends.stores.rows import EffectKey, EffectRow
+from bothends.stores.rows import ExternalCallKey, ExternalCallRow
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["KEY_MAX", "NAME_MAX", "RESULT_MAX", "Effects", "RunIsVoid", "effect_key"]
+__all__ = ["KEY_MAX", "NAME_MAX", "RESULT_MAX", "OnceCallExecutor", "RunIsVoid", "effect_key"]
 
 NAME_MAX = 100
 KEY_MAX = 255
@@ -56,16 +56,16 @@ def effect_key(consumer: str, source: str, id: str, name: str) -> str:
     return str(uuid.uuid5(_KEY_NAMESPACE, "\n".join((consumer, source, id, name))))
 
 
-_Script = Generator[Sql | Pause | Callable[[], Any], Any, Any]
+_Script = Generator[Sql | SleepCommand | Callable[[], Any], Any, Any]
 """Yields statements, pauses, and calls of the user's functions. The answer to a call is its result (awaited, if it is a
 coroutine)."""
 
 
 @dataclass(eq=False)
-class Effects:
+class OnceCallExecutor:
     """Makes the ``ctx.once`` calls of one run of one message. Only one thread at a time may use it."""
 
-    steps: EffectSteps
+    steps: ExternalCallSteps
     """``store.effects``."""
     consumer: int
     """The consumer's number."""
@@ -79,7 +79,7 @@ class Effects:
     """After so many seconds without a renewal, "in progress" counts as unknown."""
     hide: Callable[[str], str] = str
     """Redacts the text of an error."""
-    calling: Callable[[EffectKey], AbstractContextManager[object]] = nullcontext
+    calling: Callable[[ExternalCallKey], AbstractContextManager[object]] = nullcontext
     """Returns a context manager that is entered for each call until its outcome is stored, which may wait for a connection. It
     must keep the call's lease renewed."""
     timeout_s: float = 0.0
@@ -116,7 +116,7 @@ class Effects:
         self._check_name_and_key(name, key)
         _check_signature(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
-        effect = EffectKey(self.consumer, self.source, self.message_id, name)
+        effect = ExternalCallKey(self.consumer, self.source, self.message_id, name)
         wanted_key = key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name)
         run: int | None = yield from self._record_call_started(effect, wanted_key)
         if run is None:
@@ -140,10 +140,10 @@ class Effects:
         self.unknown.pop(name, None)
         return _decode_result(codec, encoded, name)
 
-    def _record_call_started(self, effect: EffectKey, key: str) -> Steps[int | None]:
+    def _record_call_started(self, effect: ExternalCallKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
 
-    def _refuse_call(self, effect: EffectKey, run: int, state: EffectState, refused: Exception) -> _Script:
+    def _refuse_call(self, effect: ExternalCallKey, run: int, state: EffectState, refused: Exception) -> _Script:
         """Records that a call was refused, and raises ``refused``. It first waits for the run's other calls, whose outcome
         would be unknown if the handler ended now."""
         with self.calling(effect):
@@ -151,17 +151,17 @@ class Effects:
         for _ in range(math.ceil(self.timeout_s / _WAIT_S)):
             if not self._running_names:
                 break
-            yield Pause(_WAIT_S)
+            yield SleepCommand(_WAIT_S)
         raise refused
 
     def _resume_earlier_call(
-        self, effect: EffectKey, key: str, if_unknown: IfUnknown, codec: Codec
+        self, effect: ExternalCallKey, key: str, if_unknown: IfUnknown, codec: Codec
     ) -> Generator[Any, Any, int | bytes]:
         """Handles a call that an earlier run has already recorded. Returns its stored result, or the number of this run if this
         run may make the call now."""
         policy: Literal["hold", "repeat", "find_out"] = "find_out" if callable(if_unknown) else if_unknown
         while True:
-            row: EffectRow | None = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
+            row: ExternalCallRow | None = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
             if row is None:  # an operator has deleted the row meanwhile
                 run: int | None = yield from self._record_call_started(effect, key)
                 if run is not None:
@@ -175,20 +175,20 @@ class Effects:
                     f"derive the key from the event alone, so that every run gives the same one"
                 )
             move = next_move(EffectState(row.state), leased=row.leased, if_unknown=policy)
-            if move is EffectMove.RETURN:
+            if move is OutsideCallNextAction.RETURN:
                 return _require_stored_result(row, effect.name)
-            if move is EffectMove.WAIT:
+            if move is OutsideCallNextAction.WAIT:
                 yield from self._wait_for_other_worker(effect, row)
                 continue
             claimed: int | None = yield from self.steps.claim(effect, worker=self.worker, lease_s=self.lease_s, runs=row.runs)
             if claimed is None:
                 continue
-            if move is EffectMove.HOLD:
+            if move is OutsideCallNextAction.HOLD:
                 yield from self._record_call_failed(
                     effect, claimed, EffectState.UNKNOWN, row.error or "the worker died in the call"
                 )
                 raise _build_unknown_outcome_error(effect.name, key, row.error)
-            if move is EffectMove.CALL:
+            if move is OutsideCallNextAction.CALL:
                 if self.retains_doubt and EffectState(row.state) in (EffectState.UNKNOWN, EffectState.IN_PROGRESS):
                     self._repeated_names.add(effect.name)
                 return claimed
@@ -197,25 +197,25 @@ class Effects:
                 return claimed
             return (yield from self._store_result(effect, _encode_result(codec, result, effect.name)))
 
-    def _wait_for_other_worker(self, effect: EffectKey, leased: EffectRow) -> _Script:
+    def _wait_for_other_worker(self, effect: ExternalCallKey, leased: ExternalCallRow) -> _Script:
         """Waits until another worker's call has ended or its lease has expired."""
-        row: EffectRow | None = leased
+        row: ExternalCallRow | None = leased
         self.waiting.append(None)
         try:
             while row is not None and row.leased:
-                yield Pause(pause_s(len(self.waiting), row.left_s))
+                yield SleepCommand(pause_s(len(self.waiting), row.left_s))
                 row = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
         finally:
             self.waiting.pop()
 
-    def _store_result(self, effect: EffectKey, result: bytes) -> Generator[Any, Any, bytes]:
+    def _store_result(self, effect: ExternalCallKey, result: bytes) -> Generator[Any, Any, bytes]:
         """Stores the result as completed. Returns the result that counts, which is the first one that was stored."""
         if (yield from self.steps.complete(effect, result=result)):
             return result
         row = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
         return _require_stored_result(row, effect.name)
 
-    def _look_up_unknown_outcome(self, effect: EffectKey, run: int, key: str, ask: Any) -> _Script:
+    def _look_up_unknown_outcome(self, effect: ExternalCallKey, run: int, key: str, ask: Any) -> _Script:
         try:
             with self.calling(effect):
                 return (yield partial(ask, key))
@@ -224,7 +224,7 @@ class Effects:
             raise
 
     def _call_and_store_outcome(
-        self, effect: EffectKey, key: str, call: Callable[[str], Any], codec: Codec, run: int
+        self, effect: ExternalCallKey, key: str, call: Callable[[str], Any], codec: Codec, run: int
     ) -> _Script:
         returned = False
         try:
@@ -248,7 +248,7 @@ class Effects:
             raise
         return (yield from self._store_result(effect, stored))
 
-    def _record_call_failed(self, effect: EffectKey, run: int, state: EffectState, error: str) -> Steps[None]:
+    def _record_call_failed(self, effect: ExternalCallKey, run: int, state: EffectState, error: str) -> Steps[None]:
         if effect.name in self._repeated_names:
             state = EffectState.UNKNOWN
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
@@ -329,7 +329,7 @@ def _build_erased_error(name: str) -> Permanent:
     )
 
 
-def _require_stored_result(row: EffectRow | None, name: str) -> bytes:
+def _require_stored_result(row: ExternalCallRow | None, name: str) -> bytes:
     if row is not None and row.result is None and row.error == erased.ERROR:
         raise _build_erased_error(name)
     if row is None or row.result is None:

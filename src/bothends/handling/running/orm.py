@@ -14,13 +14,13 @@ from typing import Any, TypeAlias
 from bothends.errors import ConfigError
 from bothends.stores.guard import Guard
 
-__all__ = ["Done", "Orm"]
+__all__ = ["Done", "OrmAdapter"]
 
 Done: TypeAlias = Awaitable[None] | None
 """The result of a method that may wait: a coroutine if the handlers are coroutines, else None."""
 
 
-class Orm:
+class OrmAdapter:
     """The base class of the adapters that let an ORM work in the worker's transaction. It also serves as the adapter for no
     ORM, where handlers use the driver's connection. Each runner has its own instance.
 

@@ -6,17 +6,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 
-from bothends.handling.transactions.commands import Exclusive, Lapse, Turn
+from bothends.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun, RequestExclusiveRun
 from bothends.handling.transactions.delivery import Delivery
 from bothends.service import Consumer
 from bothends.stores.guard import Guard
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Permit"]
+__all__ = ["HandlerRunPermit"]
 
 
-class Permit:
+class HandlerRunPermit:
     """Tells a runner whether it may begin a handler and commit. This base class allows everything, as the test kit and the
     explorer need. The worker's implementation is in ``worker/slot_permit.py``.
 
@@ -66,15 +66,15 @@ class Permit:
         then."""
         return None
 
-    def calling(self, effect: EffectKey) -> AbstractContextManager[object]:
+    def calling(self, effect: ExternalCallKey) -> AbstractContextManager[object]:
         """Returns a context manager for the duration of a ``ctx.once`` call, which keeps the call's lease renewed. It must pass
         the call's error on unchanged: ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""
         return nullcontext()
 
-    def exclude(self, wanted: Exclusive) -> Turn:
-        return Turn.EXCLUSIVE
+    def exclude(self, wanted: RequestExclusiveRun) -> ExclusiveRunAnswer:
+        return ExclusiveRunAnswer.EXCLUSIVE
 
-    def lapse_later(self, lapse: Lapse) -> None:
+    def lapse_later(self, lapse: ExpireExclusiveRun) -> None:
         """Schedules the end of the run's exclusivity in a few seconds, after which other runs may start beside it."""
 
     def share(self) -> None:

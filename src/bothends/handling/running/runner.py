@@ -10,26 +10,26 @@ from typing import Any
 from bothends.contexts import BatchContext, Context
 from bothends.handling.running.context_variables import create_run_context
 from bothends.handling.running.forked_children import end_if_forked
-from bothends.handling.running.orm import Orm
-from bothends.handling.running.runner_core import RunnerCore
+from bothends.handling.running.orm import OrmAdapter
+from bothends.handling.running.runner_core import HandlerRunnerBase
 from bothends.handling.transactions.commands import (
-    Abandoned,
+    CallHandlerCommand,
     Command,
     Commands,
-    Control,
+    ControlCommand,
     ExtraConnectionFailed,
-    HandlerCall,
     Released,
+    ThreadAbandoned,
 )
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.connection import Connection
 from bothends.stores.guard import Guard
-from bothends.stores.steps import Calls, Executor, Sql, Steps, drive, run
+from bothends.stores.steps import Calls, Sql, SqlExecutor, Steps, drive, run
 
-__all__ = ["Runner"]
+__all__ = ["SyncHandlerRunner"]
 
 
-class Runner(RunnerCore[Connection]):
+class SyncHandlerRunner(HandlerRunnerBase[Connection]):
     """Runs synchronous handlers. One thread must make all calls, ``close`` included."""
 
     is_async = False
@@ -54,14 +54,14 @@ class Runner(RunnerCore[Connection]):
             drive(self._end_loan(), make)
 
     def perform(self, command: Command) -> Any:
-        if command is Control.FENCE:
+        if command is ControlCommand.FENCE:
             return self._check_fence()
         attached = self.attached
         if attached is not None and not self._must_borrow:
             attached.guard.note_thread()
             if isinstance(command, Sql):
                 return attached.connection.execute(command)
-            if isinstance(command, HandlerCall):
+            if isinstance(command, CallHandlerCommand):
                 with self._add_log_fields(command.deliveries):
                     return drive(self._call_handler_traced(command, attached), make)
         return drive(self._execute_command(command), make)
@@ -69,7 +69,7 @@ class Runner(RunnerCore[Connection]):
     def _bind_guard(self, guard: Guard) -> None:
         guard.note_thread()
 
-    def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> BaseException | None:
+    def _run_user_code(self, call: Callable[[], Any], orm: OrmAdapter, culprits: Sequence[Delivery]) -> BaseException | None:
         """Calls a handler, and returns its error or None. Python cannot kill a thread, so the clock thread watches the timeout.
         Raises ThreadAbandoned if that has expired before the handler returned."""
         run_in_context = create_run_context(self.group, culprits).run
@@ -85,13 +85,13 @@ class Runner(RunnerCore[Connection]):
         except BaseException as raised:
             error = raised
         if not self.permit.leave():
-            raise Abandoned
+            raise ThreadAbandoned
         return error
 
     def wait_for(self, calls: Calls[Any]) -> Any:
         return drive(calls, make)
 
-    def ask(self, steps: Steps[Any], executor: Executor) -> Any:
+    def ask(self, steps: Steps[Any], executor: SqlExecutor) -> Any:
         return run(steps, executor)
 
     def pause(self, seconds: float) -> None:

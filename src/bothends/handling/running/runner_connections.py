@@ -17,27 +17,27 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from bothends.errors import StoreUnavailable
 from bothends.handling.running.missing_awaits import watch
-from bothends.handling.running.orm import Orm
-from bothends.handling.running.permit import Permit
+from bothends.handling.running.orm import OrmAdapter
+from bothends.handling.running.permit import HandlerRunPermit
 from bothends.handling.running.sqlalchemy_orm import orm_of
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.pending_writes import add_emitted
-from bothends.stores.connection import AsyncConnection, Connection, TransactionIs
-from bothends.stores.guard import NOBODY, Guard, Phase, guard_of
-from bothends.stores.steps import Calls, Executor, Steps
+from bothends.stores.connection import AsyncConnection, Connection, DriverTransactionState
+from bothends.stores.guard import NOBODY, ConnectionGuardPhase, Guard, guard_of
+from bothends.stores.steps import Calls, SqlExecutor, Steps
 
-__all__ = ["AttachedConnection", "Borrower", "ConnectionOwner", "LendableConnection"]
+__all__ = ["OrmAttachedConnection", "ConnectionBorrowerProtocol", "ConnectionOwner", "LendableConnection"]
 
 K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
-class AttachedConnection(Generic[K]):
+class OrmAttachedConnection(Generic[K]):
     """An open connection with its guard, and the ORM that is attached to it."""
 
     connection: K
     guard: Guard
-    orm: Orm
+    orm: OrmAdapter
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class LendableConnection:
     attachment: object
 
 
-class Borrower(Protocol):
+class ConnectionBorrowerProtocol(Protocol):
     """The interface through which a runner borrows connections from its process's pool, at most one at a time. Methods that may
     wait return an awaitable if the runner is asynchronous."""
 
@@ -95,14 +95,16 @@ class ConnectionOwner(ABC, Generic[K]):
 
     is_async: ClassVar[bool]
 
-    def __init__(self, config: ConsumerConfig, permit: Permit | None, borrower: Borrower | None) -> None:
+    def __init__(
+        self, config: ConsumerConfig, permit: HandlerRunPermit | None, borrower: ConnectionBorrowerProtocol | None
+    ) -> None:
         self.config = config
-        self.permit = permit or Permit()
-        self.attached: AttachedConnection[K] | None = None
+        self.permit = permit or HandlerRunPermit()
+        self.attached: OrmAttachedConnection[K] | None = None
         self.waited_s = 0.0
         """The total seconds that the runner has waited for connections, by the clock of ``BatchSizer``."""
         self._borrower = borrower
-        self._orm: Orm | None = None
+        self._orm: OrmAdapter | None = None
         """The ORM adapter. It moves from one borrowed connection to the next, so that a run can span several. It is discarded
         when a connection is closed."""
         self._connection_users: list[None] = []
@@ -122,7 +124,7 @@ class ConnectionOwner(ABC, Generic[K]):
         """Makes each call that the generator yields, sends the result back, and returns the generator's return value."""
 
     @abstractmethod
-    def ask(self, steps: Steps[Any], executor: Executor | Any) -> Any:
+    def ask(self, steps: Steps[Any], executor: SqlExecutor | Any) -> Any:
         """Executes a step function's statements on ``executor``, and returns its result."""
 
     @abstractmethod
@@ -159,7 +161,7 @@ class ConnectionOwner(ABC, Generic[K]):
             yield from self._close_connection()
             yield from self._set_up_connection((yield from self._open_connection()))
 
-    def _acquire_for_commands(self) -> Calls[AttachedConnection[K]]:
+    def _acquire_for_commands(self) -> Calls[OrmAttachedConnection[K]]:
         """Returns the connection for a command, and acquires it for the commands that follow."""
         if self._must_borrow:
             yield from self.acquire_connection()
@@ -168,7 +170,7 @@ class ConnectionOwner(ABC, Generic[K]):
             raise StoreUnavailable("the connection is closed")
         return self.attached
 
-    def acquire_connection(self) -> Calls[AttachedConnection[K]]:
+    def acquire_connection(self) -> Calls[OrmAttachedConnection[K]]:
         """Returns the connection, borrowing it if necessary. It stays with this runner until ``release_connection``. Raises the
         same errors as ``connect``."""
         if (borrower := self._borrower) is not None:
@@ -221,7 +223,7 @@ class ConnectionOwner(ABC, Generic[K]):
         if self._borrower is not None and self.attached is not None and not self._connection_users:
             yield from self._close_connection()
 
-    def _borrow_connection(self, borrower: Borrower) -> Calls[None]:
+    def _borrow_connection(self, borrower: ConnectionBorrowerProtocol) -> Calls[None]:
         try:
             if borrower.ask():
                 self._adopt_connection(borrower.take())
@@ -239,7 +241,7 @@ class ConnectionOwner(ABC, Generic[K]):
                 yield from self._close_connection()
             raise
 
-    def _wait_for_loan(self, borrower: Borrower) -> Calls[None]:
+    def _wait_for_loan(self, borrower: ConnectionBorrowerProtocol) -> Calls[None]:
         failures = 0
         while True:
             yield borrower.wait
@@ -269,16 +271,16 @@ class ConnectionOwner(ABC, Generic[K]):
         guard.user = self
         guard.thread = None
         guard.lend(partial(add_emitted, self.config))
-        self.attached = AttachedConnection(opened.connection, guard, orm)
+        self.attached = OrmAttachedConnection(opened.connection, guard, orm)
         orm.borrow(opened.connection.driver, opened.attachment)
         self._prepare_guard(guard)
 
     def _prepare_guard(self, guard: Guard) -> None:
         self._bind_guard(guard)
         if self._is_before_begin:
-            guard.move(Phase.OUTSIDE)
+            guard.move(ConnectionGuardPhase.OUTSIDE)
 
-    def _return_connection(self, borrower: Borrower, *, is_last: bool) -> None:
+    def _return_connection(self, borrower: ConnectionBorrowerProtocol, *, is_last: bool) -> None:
         if self._connection_users or (attached := self.attached) is None or not _is_as_lent(attached):
             return
         guard = attached.guard
@@ -291,7 +293,7 @@ class ConnectionOwner(ABC, Generic[K]):
 
     # Opening and closing
 
-    def _get_or_create_orm(self) -> Orm:
+    def _get_or_create_orm(self) -> OrmAdapter:
         if self._orm is None:
             self._orm = orm_of(self.config.consumer, self.config.store.dialect, is_async=self.is_async)
         return self._orm
@@ -305,7 +307,7 @@ class ConnectionOwner(ABC, Generic[K]):
         )
         return connection
 
-    def _set_up_connection(self, connection: Any) -> Calls[AttachedConnection[K]]:
+    def _set_up_connection(self, connection: Any) -> Calls[OrmAttachedConnection[K]]:
         guard = guard_of(connection.driver)
         orm = self._get_or_create_orm()
         guard.user = None if self._borrower is None else self
@@ -319,7 +321,7 @@ class ConnectionOwner(ABC, Generic[K]):
         guard.remember_settings(connection.driver, partial(add_emitted, self.config), partial(self.ask, executor=connection))
         if self.is_async:
             watch(connection.driver, "ctx.connection")
-        attached = self.attached = AttachedConnection(connection, guard, orm)
+        attached = self.attached = OrmAttachedConnection(connection, guard, orm)
         self._prepare_guard(guard)
         return attached
 
@@ -333,7 +335,7 @@ class ConnectionOwner(ABC, Generic[K]):
             self._connection_users.pop()
         if attached is not None:
             self.permit.disconnected()
-            attached.guard.phase = Phase.FREE  # not ``move``, which needs an open connection
+            attached.guard.phase = ConnectionGuardPhase.FREE  # not ``move``, which needs an open connection
             with closing:
                 with contextlib.suppress(Exception):  # the connection is gone in any case
                     yield attached.connection.close
@@ -341,7 +343,7 @@ class ConnectionOwner(ABC, Generic[K]):
         if orm is not None:
             orm.detach()
 
-    def _reconnect(self, old: AttachedConnection[K]) -> Calls[None]:
+    def _reconnect(self, old: OrmAttachedConnection[K]) -> Calls[None]:
         """Replaces the connection after a handler has left state on it that cannot be reset: SQLite settings, or objects in a
         PostgreSQL session. If the connection is not borrowed, the new one is opened before the old one is closed, because an
         in-memory database vanishes with its last connection."""
@@ -357,13 +359,13 @@ class ConnectionOwner(ABC, Generic[K]):
             yield old.connection.close
 
 
-def _is_as_lent(attached: AttachedConnection[Connection | AsyncConnection]) -> bool:
+def _is_as_lent(attached: OrmAttachedConnection[Connection | AsyncConnection]) -> bool:
     """Returns whether a borrowed connection is in the state in which it was lent: usable, outside a transaction, and with
     nothing left over from a run."""
     guard = attached.guard
     return (
         attached.connection.usable()
         and not (guard.revoked is not None and guard.revoked())  # another thread closes such a connection to SQLite
-        and guard.state() is TransactionIs.ENDED
+        and guard.state() is DriverTransactionState.ENDED
         and not (guard.guarded or guard.changed_settings or guard.left_session_state or guard.emitted or guard.contended)
     )

@@ -17,47 +17,47 @@ from bothends.contexts import RUNNING
 from bothends.core.consuming import members_of
 from bothends.errors import Permanent, StoreUnavailable
 from bothends.handling.running import django_writes
-from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsScope, HandlerScope
+from bothends.handling.running.handler_scope import BatchHandlerScope, EffectsHandlerScope, HandlerScope
 from bothends.handling.running.middleware import wrap_in_middleware
 from bothends.handling.running.missing_awaits import close_unawaited, watch_dropped
 from bothends.handling.running.on_dead_scope import OnDeadScope
-from bothends.handling.running.orm import Orm
-from bothends.handling.running.permit import Permit
-from bothends.handling.running.runner_connections import AttachedConnection, Borrower, ConnectionOwner
+from bothends.handling.running.orm import OrmAdapter
+from bothends.handling.running.permit import HandlerRunPermit
+from bothends.handling.running.runner_connections import ConnectionBorrowerProtocol, ConnectionOwner, OrmAttachedConnection
 from bothends.handling.running.spans import traced_call
 from bothends.handling.running.sqlalchemy_orm import listen
 from bothends.handling.transactions.commands import (
-    Begin,
+    BeginTransactionCommand,
+    CallHandlerCommand,
     Command,
     Commands,
-    Commit,
-    Control,
-    Exclusive,
+    CommitCommand,
+    ControlCommand,
+    ExpireExclusiveRun,
     ExtraConnectionFailed,
-    HandlerCall,
     HandlerResult,
-    Lapse,
     NotBegun,
-    Pause,
     Released,
-    SendPipeline,
+    RequestExclusiveRun,
+    SendPipelinedWrites,
+    SleepCommand,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import Delivery, hide_all, log_fields
-from bothends.handling.transactions.verdict import caused
+from bothends.handling.transactions.verdict import with_cause
 from bothends.service import Handler
-from bothends.stores.connection import AsyncConnection, Connection, PipelineGivenUp, TransactionIs
+from bothends.stores.connection import AsyncConnection, Connection, DriverTransactionState, PipelineGivenUp
 from bothends.stores.faults import within
-from bothends.stores.guard import Guard, Phase
+from bothends.stores.guard import ConnectionGuardPhase, Guard
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
 
-__all__ = ["RunnerCore"]
+__all__ = ["HandlerRunnerBase"]
 
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
-class RunnerCore(ConnectionOwner[K]):
+class HandlerRunnerBase(ConnectionOwner[K]):
     """The base class of the runners, which execute a handler transaction's commands on a connection and call the handlers
     there."""
 
@@ -70,8 +70,8 @@ class RunnerCore(ConnectionOwner[K]):
         *,
         group: str | None = None,
         resources: object = None,
-        permit: Permit | None = None,
-        borrower: Borrower | None = None,
+        permit: HandlerRunPermit | None = None,
+        borrower: ConnectionBorrowerProtocol | None = None,
     ) -> None:
         super().__init__(config, permit, borrower)
         self.process = os.getpid()
@@ -92,12 +92,12 @@ class RunnerCore(ConnectionOwner[K]):
         """Carries out commands on the open connection."""
 
     @abstractmethod
-    def _run_user_code(self, call: Callable[[], Any], orm: Orm, culprits: Sequence[Delivery]) -> Any:
+    def _run_user_code(self, call: Callable[[], Any], orm: OrmAdapter, culprits: Sequence[Delivery]) -> Any:
         """Runs ``call`` and then ``orm.finish``, for at most ``timeout_s``. Returns the error that they raised, or None."""
 
     # A handler's run
 
-    def _call_handler(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
+    def _call_handler(self, command: CallHandlerCommand, attached: OrmAttachedConnection[K]) -> Calls[HandlerResult]:
         """Runs one handler, and returns the facts about the run from which ``verdict`` decides what happens to the
         transaction."""
         deliveries = command.deliveries
@@ -110,9 +110,9 @@ class RunnerCore(ConnectionOwner[K]):
 
         scope: HandlerScope
         if command.enter is not None:  # a handler with ``effects=True`` begins its transaction itself
-            guard.move(Phase.OUTSIDE)
+            guard.move(ConnectionGuardPhase.OUTSIDE)
             self._is_before_begin = True
-            scope = EffectsScope(
+            scope = EffectsHandlerScope(
                 self, attached, deliveries[0], partial(self._begin_effects_transaction, command.enter, deliveries[0])
             )
             # The handler may spend a long time calling other systems, so return the connection to the pool until it needs one.
@@ -120,7 +120,7 @@ class RunnerCore(ConnectionOwner[K]):
         else:
             if (entering := orm.enter()) is not None:
                 yield lambda: entering
-            guard.move(Phase.HANDLER)
+            guard.move(ConnectionGuardPhase.HANDLER)
             guard.pipelining = command.pipelined
             scope_class = HandlerScope if on_dead is None else OnDeadScope
             scope = (
@@ -165,13 +165,13 @@ class RunnerCore(ConnectionOwner[K]):
             if error is not None and not scope.has_used_transaction and result.may_be_committed():
                 result.needs_no_rollback = used_before == (guard.statement_count, len(guard.emitted))
             return result
-        assert isinstance(scope, EffectsScope)
+        assert isinstance(scope, EffectsHandlerScope)
         if self.attached is not None:
             result = yield from self._clean_up_after_handler(self.attached, scope, error)
         else:
             # The handler has no connection at this point, so it has no transaction, and there is nothing to clean up.
             result = HandlerResult(
-                scope.failed or error, [], TransactionIs.ENDED, begun=False, stopped=scope.failed is not None
+                scope.failed or error, [], DriverTransactionState.ENDED, begun=False, stopped=scope.failed is not None
             )
         # Events that were emitted without a transaction are written in the one that the worker begins next.
         if not scope.begun:
@@ -179,14 +179,14 @@ class RunnerCore(ConnectionOwner[K]):
         result.waited_s = self.waited_s - waited_s
         return result
 
-    def _detect_outage(self, error: BaseException, scope: HandlerScope, orm: Orm) -> BaseException:
+    def _detect_outage(self, error: BaseException, scope: HandlerScope, orm: OrmAdapter) -> BaseException:
         """Returns an ExtraConnectionFailed if the run failed because a second connection to the consumer's database did, and
         otherwise ``error``. A ``Permanent`` error is always returned as it is."""
         if any(isinstance(member, Permanent) for member in members_of(error)):
             return error
         asking = scope.requests
         if orm.shows_outage(error) or (asking is not None and any(cause is asking.outage for cause in within(error))):
-            return caused(ExtraConnectionFailed("the database has refused or lost a connection of a handler"), error)
+            return with_cause(ExtraConnectionFailed("the database has refused or lost a connection of a handler"), error)
         return error
 
     def _wrap_handler(self, handler: Handler) -> Callable[[Any, Any], Any]:
@@ -194,7 +194,7 @@ class RunnerCore(ConnectionOwner[K]):
         return call
 
     def _clean_up_after_handler(
-        self, attached: AttachedConnection[K], scope: HandlerScope, error: BaseException | None
+        self, attached: OrmAttachedConnection[K], scope: HandlerScope, error: BaseException | None
     ) -> Calls[HandlerResult]:
         """Undoes the changes that a run has made to its connection, such as session settings, and returns the run's result."""
         guard = attached.guard
@@ -203,7 +203,7 @@ class RunnerCore(ConnectionOwner[K]):
             yield from self._close_connection()
             yield from self._ensure_connection()
             return HandlerResult(
-                error, [], TransactionIs.ENDED, True, scope.begun, guard.tried_commit_or_close, guard.rolled_back
+                error, [], DriverTransactionState.ENDED, True, scope.begun, guard.tried_commit_or_close, guard.rolled_back
             )
         # An error that ``ctx`` has recorded fails the run even if the handler caught it.
         error = _choose_run_error(error, guard) if scope.failed is None else scope.failed
@@ -216,15 +216,15 @@ class RunnerCore(ConnectionOwner[K]):
         result.stopped = scope.failed is not None
         return result
 
-    def _send_pipeline(self, deliveries: Sequence[Delivery], attached: AttachedConnection[K]) -> Calls[HandlerResult]:
+    def _send_pipeline(self, deliveries: Sequence[Delivery], attached: OrmAttachedConnection[K]) -> Calls[HandlerResult]:
         """Sends the pipelined writes as if they were a handler's run, so that ``timeout_s`` and a stop end the wait in the same
         way."""
-        error = yield partial(self._run_user_code, attached.guard.send_pipeline, Orm(), deliveries)
+        error = yield partial(self._run_user_code, attached.guard.send_pipeline, OrmAdapter(), deliveries)
         return _build_handler_result(attached, _choose_run_error(error, attached.guard), begun=True)
 
     def _begin_effects_transaction(
         self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery
-    ) -> Calls[AttachedConnection[K]]:
+    ) -> Calls[OrmAttachedConnection[K]]:
         """Carries out ``ctx.begin()`` of a handler with ``effects=True``. Returns the connection of its transaction."""
         # If the run may no longer commit, fail now instead of first waiting for a connection.
         self._check_fence()
@@ -232,7 +232,7 @@ class RunnerCore(ConnectionOwner[K]):
         with attached.guard.allow_statements():
             yield partial(self._execute_commands, enter(delivery))
             yield attached.orm.enter
-        attached.guard.move(Phase.HANDLER)
+        attached.guard.move(ConnectionGuardPhase.HANDLER)
         self._is_before_begin = False
         return attached
 
@@ -250,26 +250,26 @@ class RunnerCore(ConnectionOwner[K]):
             )
         return first.event, context_class(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
 
-    def _restore_settings(self, attached: AttachedConnection[K]) -> Calls[None]:
+    def _restore_settings(self, attached: OrmAttachedConnection[K]) -> Calls[None]:
         """Resets the session settings that a handler has changed, and applies the ORM's own settings again."""
         guard = attached.guard
         yield partial(self.ask, self._reset_session_settings(guard), attached.connection)
-        if not guard.changed_settings and guard.state() is TransactionIs.OPEN:
+        if not guard.changed_settings and guard.state() is DriverTransactionState.OPEN:
             yield attached.orm.restore
 
     def _reset_session_settings(self, guard: Guard) -> Steps[None]:
         """Resets the settings that a handler has changed. They must not reach the next message, not even in the same
         transaction. If that is impossible, the connection is replaced at the transaction's end."""
-        first = self._begin_statement if guard.state() is TransactionIs.OPEN else None
+        first = self._begin_statement if guard.state() is DriverTransactionState.OPEN else None
         guard.changed_settings = not (yield from self.config.store.inbox.settings_back(first))
 
-    def _add_log_fields(self, deliveries: Sequence[Delivery]) -> logs.about:
+    def _add_log_fields(self, deliveries: Sequence[Delivery]) -> logs.LogFieldsContext:
         """Returns a context manager that adds the messages' fields to the handler's log lines, and redacts those lines."""
-        return logs.about(
+        return logs.LogFieldsContext(
             partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None
         )
 
-    def _call_handler_traced(self, command: HandlerCall, attached: AttachedConnection[K]) -> Calls[HandlerResult]:
+    def _call_handler_traced(self, command: CallHandlerCommand, attached: OrmAttachedConnection[K]) -> Calls[HandlerResult]:
         # An ``on_dead`` function may be called even when no more handlers may begin, because it finishes a run that has already
         # begun.
         if not self.permit.begin() and command.deliveries[0].on_dead is None:
@@ -294,55 +294,57 @@ class RunnerCore(ConnectionOwner[K]):
     def _execute_command(self, command: Command) -> Calls[Any]:
         """Executes any command except ``ControlCommand.FENCE``, and obtains a connection if the command needs one. ``perform``
         has a fast path for the commands that occur for each message."""
-        if isinstance(command, Pause):
+        if isinstance(command, SleepCommand):
             # Return the connection first, so that other consumers can use it during the pause.
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
-        elif isinstance(command, Exclusive):
+        elif isinstance(command, RequestExclusiveRun):
             return self.permit.exclude(command)
-        elif isinstance(command, Lapse):
+        elif isinstance(command, ExpireExclusiveRun):
             self.permit.lapse_later(command)
-        elif command is Control.SHARED:
+        elif command is ControlCommand.SHARED:
             self.permit.share()
-        elif command is Control.CONNECT:
+        elif command is ControlCommand.CONNECT:
             try:
                 extra = yield self.config.store.connect_async if self.is_async else self.config.store.connect
             except StoreUnavailable as error:
                 raise ExtraConnectionFailed(str(error)) from error
             yield extra.close
-        elif command is Control.ROLLBACK and self.attached is None:
+        elif command is ControlCommand.ROLLBACK and self.attached is None:
             if self._orm is not None:  # a run has failed without a transaction
                 yield partial(self._orm.leave, committed=False)
         else:
             return (yield from self._execute_on_connection(command, (yield from self._acquire_for_commands())))
         return None
 
-    def _execute_on_connection(self, command: Command, attached: AttachedConnection[K]) -> Calls[Any]:
-        if isinstance(command, Begin):
+    def _execute_on_connection(self, command: Command, attached: OrmAttachedConnection[K]) -> Calls[Any]:
+        if isinstance(command, BeginTransactionCommand):
             self._begin_statement = command.first
             return (yield partial(attached.connection.begin_with, command.first))
         if isinstance(command, Sql):
             return (yield partial(attached.connection.execute, command))
-        if isinstance(command, HandlerCall):
+        if isinstance(command, CallHandlerCommand):
             with self._add_log_fields(command.deliveries):
                 return (yield from self._call_handler_traced(command, attached))
-        if isinstance(command, Commit):
+        if isinstance(command, CommitCommand):
             yield from self._end_transaction(attached, partial(attached.connection.commit_with, command.check), committed=True)
-        elif command is Control.COMMIT:
+        elif command is ControlCommand.COMMIT:
             yield from self._end_transaction(attached, attached.connection.commit, committed=True)
-        elif command is Control.ROLLBACK:
+        elif command is ControlCommand.ROLLBACK:
             # Discard the writes that are still waiting in the pipeline. They belong to the transaction that is being undone.
             attached.guard.drop_pipeline()
             yield from self._end_transaction(attached, attached.connection.rollback, committed=False)
-        elif isinstance(command, SendPipeline):
+        elif isinstance(command, SendPipelinedWrites):
             return (yield from self._send_pipeline(command.deliveries, attached))
         return None
 
-    def _end_transaction(self, attached: AttachedConnection[K], end: Callable[[], object], *, committed: bool) -> Calls[None]:
+    def _end_transaction(
+        self, attached: OrmAttachedConnection[K], end: Callable[[], object], *, committed: bool
+    ) -> Calls[None]:
         """Commits or rolls back by calling ``end``, and resets the guard and the ORM. Replaces the connection if a handler has
         left state on it."""
         guard = attached.guard
-        guard.move(Phase.FREE)
+        guard.move(ConnectionGuardPhase.FREE)
         guard.emitted = []
         guard.write_error = None
         guard.contended = None
@@ -366,11 +368,11 @@ def _choose_run_error(raised: BaseException | None, guard: Guard) -> BaseExcepti
 
 
 def _build_handler_result(
-    attached: AttachedConnection[Connection | AsyncConnection], error: BaseException | None, *, begun: bool
+    attached: OrmAttachedConnection[Connection | AsyncConnection], error: BaseException | None, *, begun: bool
 ) -> HandlerResult:
     guard = attached.guard
     transaction = guard.state()
-    usable = transaction is TransactionIs.OPEN or attached.connection.usable()
+    usable = transaction is DriverTransactionState.OPEN or attached.connection.usable()
     return HandlerResult(
         error,
         guard.emitted,

@@ -6,21 +6,21 @@ from collections.abc import Generator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.handling.transactions.commands import HandlerResult, Superseded
 from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
 from bothends.stores.steps import Calls
 
 if TYPE_CHECKING:
-    from bothends.telemetry.spans import Spans
+    from bothends.telemetry.spans import SpanRecorder
 
 __all__ = ["trace_outcomes", "traced_call", "traced_once"]
 
-_OPERATIONS = {Outcome.PARKED: "park", Outcome.DEAD: "dead_letter", Outcome.CONFLICT: "dead_letter"}
+_OPERATIONS = {DeliveryOutcome.PARKED: "park", DeliveryOutcome.DEAD: "dead_letter", DeliveryOutcome.CONFLICT: "dead_letter"}
 
 
 def traced_call(
-    spans: Spans,
+    spans: SpanRecorder,
     consumer: str,
     deliveries: Sequence[Delivery],
     calls: Calls[HandlerResult],
@@ -41,7 +41,9 @@ def traced_call(
         return result
 
 
-def traced_once(spans: Spans, name: str, delivery: Delivery, steps: Generator[Any, Any, Any]) -> Generator[Any, Any, Any]:
+def traced_once(
+    spans: SpanRecorder, name: str, delivery: Delivery, steps: Generator[Any, Any, Any]
+) -> Generator[Any, Any, Any]:
     """Runs ``ctx.once`` within a span."""
     with spans.once(delivery.hide(name)) as span:
         try:
@@ -51,7 +53,7 @@ def traced_once(spans: Spans, name: str, delivery: Delivery, steps: Generator[An
             raise
 
 
-def trace_outcomes(spans: Spans, consumer: str, deliveries: Sequence[Delivery]) -> None:
+def trace_outcomes(spans: SpanRecorder, consumer: str, deliveries: Sequence[Delivery]) -> None:
     """Adds a span to the trace of each message that was parked or became a dead letter. The outcomes must have been
     committed."""
     for delivery in deliveries:

@@ -17,7 +17,7 @@ from bothends.config.schemes import STORES
 from bothends.contexts import RUNNING
 from bothends.errors import ConfigError, MissingExtra
 from bothends.handling.running.missing_awaits import watch
-from bothends.handling.running.orm import Orm
+from bothends.handling.running.orm import OrmAdapter
 from bothends.stores.dialect import Dialect
 from bothends.stores.guard import guard_of, too_late
 
@@ -178,13 +178,13 @@ def orm_kind(consumer: Consumer) -> Hashable:
     return None if consumer.is_bare or (service.orm is None and service.session_factory is None) else service
 
 
-def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> Orm:
+def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> OrmAdapter:
     """Returns the ORM for one runner of this consumer."""
     if consumer.service.orm is not None and not consumer.is_bare:
-        return cast("Orm", consumer.service.orm(consumer))
+        return cast("OrmAdapter", consumer.service.orm(consumer))
     factory = consumer.service.session_factory
     if factory is None or consumer.is_bare:
-        return Orm()
+        return OrmAdapter()
     _register_listeners()
     if not is_async:
         return SqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy)
@@ -216,7 +216,7 @@ class _ConnectionSnapshot:
             connection._has_events = False
 
 
-class _SqlalchemyOrmBase(Orm):
+class _SqlalchemyOrmBase(OrmAdapter):
     """The base class of the SQLAlchemy adapters, which create sessions on the worker's connection. Warns once when a handler
     calls ``session.commit()``, which only flushes there."""
 

@@ -16,12 +16,12 @@ from __future__ import annotations
 from collections.abc import Container, Mapping, Sequence
 from itertools import dropwhile
 
-from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
-from bothends.core.states import KeyState, Outcome
+from bothends.core.consuming import FailureDecision, describe_error, fingerprint_of_reason
+from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.errors import Undecodable
 from bothends.events import queue_of
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
-from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
+from bothends.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.dead_letter_topic import redrive_republished
@@ -41,13 +41,13 @@ from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.answered import answered
-from bothends.stores.inbox_types import Entry, Known
+from bothends.stores.inbox_types import InboxEntryState, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey
 
-__all__ = ["Batch"]
+__all__ = ["NewMessageBatch"]
 
 
-class Batch(HandlerTransaction):
+class NewMessageBatch(HandlerTransaction):
     """Handles newly fetched messages in one or more transactions, in the order of their partitions. ``commands()`` yields the
     commands and sets the outcomes. After ``StoreUnavailable`` it may be called again for a new connection, and continues where
     it stopped."""
@@ -88,14 +88,14 @@ class Batch(HandlerTransaction):
             if self.marker.id is not None:
                 yield from execute_bookkeeping(self.marker.delete())
         except Released:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             # The messages are given back, and no crash has happened. Delete the start marker, or their next worker would wait
             # for it or treat them as crash suspects.
             yield from self.marker.delete()
             raise
         # On SQLite the connection stays open and the next try reuses it, so no transaction may be left open.
         except Exception:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             raise
 
     def _has_waited_too_long(self, pending: Sequence[Delivery], until_s: float) -> bool:
@@ -116,17 +116,17 @@ class Batch(HandlerTransaction):
         A run may commit after losing its partition only because the next owner will read its message again. That is not so if
         the topic was deleted and recreated, which the next owner would have recorded as a new topic id.
         """
-        if (yield Control.FENCE) or self.config.on_queues:
+        if (yield ControlCommand.FENCE) or self.config.on_queues:
             return
         ids = yield from self.inbox.topic_ids(self.config.number)
         for topic, log in {(delivery.record.origin.topic, delivery.record.log) for delivery in self.deliveries}:
             if log and queue_of(topic) is None and ids.get(topic, log) != log:
                 raise Released("its topic was deleted and made anew")
         # Ask again, because the answer may have changed during the query.
-        yield Control.FENCE
+        yield ControlCommand.FENCE
 
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
-        yield Control.FENCE
+        yield ControlCommand.FENCE
         writes = PendingWrites()
         # The inbox rows are written before any handler runs. A concurrent transaction with the same message then waits for this
         # one, and finds a duplicate if it commits.
@@ -186,7 +186,7 @@ class Batch(HandlerTransaction):
         the names of new messages, and the keys that wait. Adds the outcomes of duplicates to ``writes``."""
         config = self.config
         first = _find_inbox_row_owners(part)
-        entries = [Entry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
+        entries = [NewInboxEntry(*name, d.hash) for name, d in first.items()] if config.consumer.inbox else []
         timeout_ms = self._choose_lock_timeout_ms(part)
         admitted = yield from begin_with(
             self.inbox.admit(config.number, entries, lock_timeout_ms=timeout_ms, lease_s=config.silent_s),
@@ -217,7 +217,7 @@ class Batch(HandlerTransaction):
     def _redrive_republished(
         self,
         part: Sequence[Delivery],
-        known: dict[tuple[str, str], Known],
+        known: dict[tuple[str, str], InboxEntryState],
         writes: PendingWrites,
     ) -> Commands[set[OrderingKey]]:
         """Redrives the dead letters whose copy was published again. Returns the keys of the messages that are now parked for
@@ -228,7 +228,7 @@ class Batch(HandlerTransaction):
                 outcome = yield from redrive_republished(self.config, delivery, known[delivery.name])
                 if outcome is not None:
                     writes.outcomes.append((delivery, outcome))
-                if outcome is Outcome.PARKED:
+                if outcome is DeliveryOutcome.PARKED:
                     keys.add(delivery.queue)
         return keys
 
@@ -246,16 +246,16 @@ class Batch(HandlerTransaction):
             if id(delivery) in settled:
                 continue
             if delivery.decoded is DecodeResult.IGNORE:
-                writes.outcomes.append((delivery, Outcome.IGNORED))
+                writes.outcomes.append((delivery, DeliveryOutcome.IGNORED))
             elif not self.config.consumer.inbox or delivery.message is None:
                 continue  # without an inbox, or without an id, duplicates cannot be found
             elif name not in fresh or first[name] is not delivery:
                 if (hashes.get(name) or delivery.hash) == delivery.hash:  # ``inbox.add`` without a body stores no hash
-                    writes.outcomes.append((delivery, Outcome.DUPLICATE))
+                    writes.outcomes.append((delivery, DeliveryOutcome.DUPLICATE))
                 else:
                     self._park_or_dead_letter(
                         delivery,
-                        Outcome.CONFLICT,
+                        DeliveryOutcome.CONFLICT,
                         writes,
                         reason="conflict",
                         error="the inbox has this id with another content",
@@ -278,7 +278,7 @@ class Batch(HandlerTransaction):
                 delivery.problem = Undecodable(refusal[1], reason=refusal[0])  # for the log
                 self._park_or_dead_letter(
                     delivery,
-                    Outcome.DEAD,
+                    DeliveryOutcome.DEAD,
                     writes,
                     reason=refusal[0],
                     error=refusal[1],
@@ -293,8 +293,8 @@ class Batch(HandlerTransaction):
         elif delivery.is_runnable:
             return False
         elif delivery.waiting is not None:
-            self._park_message(delivery, writes, reason=KeyState.WAITING.value, error=delivery.waiting.error)
-            waiting[delivery.queue] = KeyState.WAITING.value
+            self._park_message(delivery, writes, reason=BlockedKeyState.WAITING.value, error=delivery.waiting.error)
+            waiting[delivery.queue] = BlockedKeyState.WAITING.value
             writes.lines.append((delivery, delivery.waiting.line))
         elif delivery.decoded is DecodeResult.NEWER:
             self._park_newer_version(delivery, waiting, writes)
@@ -308,37 +308,37 @@ class Batch(HandlerTransaction):
     def _park_behind(self, delivery: Delivery, state: str, writes: PendingWrites) -> None:
         """Parks a message because its key is blocked. If the key is only in a wait queue, the message is recorded as waiting
         too, instead of as being behind a failure."""
-        self._park_message(delivery, writes, reason=state if state == KeyState.WAITING.value else "behind")
+        self._park_message(delivery, writes, reason=state if state == BlockedKeyState.WAITING.value else "behind")
 
     def _park_message(self, delivery: Delivery, writes: PendingWrites, *, reason: str, error: str = "") -> None:
-        self._park_or_dead_letter(delivery, Outcome.PARKED, writes, reason=reason, error=error)
+        self._park_or_dead_letter(delivery, DeliveryOutcome.PARKED, writes, reason=reason, error=error)
 
     def _park_newer_version(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
-        self._block_key(delivery, KeyState.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
+        self._block_key(delivery, BlockedKeyState.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         self._park_message(delivery, writes, reason="schema", error=problem)
 
     def _record_failure(
-        self, delivery: Delivery, failure: Failure, waiting: dict[OrderingKey, str], writes: PendingWrites
+        self, delivery: Delivery, failure: FailureDecision, waiting: dict[OrderingKey, str], writes: PendingWrites
     ) -> None:
         retried = failure.fate == "retry"
         self._park_or_dead_letter(
             delivery,
-            Outcome.PARKED if retried else Outcome.DEAD,
+            DeliveryOutcome.PARKED if retried else DeliveryOutcome.DEAD,
             writes,
             reason=failure.reason,
             error=failure.error,
             fingerprint=failure.fingerprint,
         )
         if retried:
-            self._block_key(delivery, KeyState.RETRYING, failure.delay_s, waiting, writes)
+            self._block_key(delivery, BlockedKeyState.RETRYING, failure.delay_s, waiting, writes)
         elif failure.hold and delivery.queue.keyed:
-            self._block_key(delivery, KeyState.HELD, 0.0, waiting, writes)
+            self._block_key(delivery, BlockedKeyState.HELD, 0.0, waiting, writes)
 
     def _block_key(
         self,
         delivery: Delivery,
-        state: KeyState,
+        state: BlockedKeyState,
         delay_s: float,
         waiting: dict[OrderingKey, str],
         writes: PendingWrites,
@@ -365,7 +365,7 @@ class Batch(HandlerTransaction):
     def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
         """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, one out of sequence,
         or a resent one."""
-        yield Control.FENCE
+        yield ControlCommand.FENCE
         writes = PendingWrites()
         transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))
         if delivery.name in fresh and not writes.outcomes:
@@ -388,7 +388,7 @@ def _find_inbox_row_owners(part: Sequence[Delivery]) -> dict[Name, Delivery]:
 
 
 def _select_to_give_back(
-    part: Sequence[Delivery], remaining: Sequence[Delivery], outcomes: Mapping[Delivery, Outcome]
+    part: Sequence[Delivery], remaining: Sequence[Delivery], outcomes: Mapping[Delivery, DeliveryOutcome]
 ) -> list[Delivery]:
     """Returns the messages to give back when a transaction ends early: those from the first of ``remaining`` on that have not
     run. A batch handler may have run later ones.
@@ -398,10 +398,10 @@ def _select_to_give_back(
     """
     unrun = set(remaining)
     rest = list(dropwhile(lambda delivery: delivery not in unrun, part))
-    last_runs = {d.ordering_key: index for index, d in enumerate(rest) if outcomes.get(d) is Outcome.PROCESSED}
+    last_runs = {d.ordering_key: index for index, d in enumerate(rest) if outcomes.get(d) is DeliveryOutcome.PROCESSED}
     return [
         delivery
         for index, delivery in enumerate(rest)
-        if outcomes.get(delivery) is not Outcome.PROCESSED
-        and not (outcomes.get(delivery) is Outcome.DEAD and index < last_runs.get(delivery.ordering_key, -1))
+        if outcomes.get(delivery) is not DeliveryOutcome.PROCESSED
+        and not (outcomes.get(delivery) is DeliveryOutcome.DEAD and index < last_runs.get(delivery.ordering_key, -1))
     ]

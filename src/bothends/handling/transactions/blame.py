@@ -7,27 +7,27 @@ from collections.abc import Sequence
 from functools import partial
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import describe_error, judge, judge_crash
+from bothends.core.consuming import decide_crash, decide_failure, describe_error
 from bothends.errors import Permanent, StoreUnavailable
 from bothends.handling.transactions.commands import (
     Commands,
-    Pause,
+    SleepCommand,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.handler_calls import HandlerCalls, may_call_user_code
+from bothends.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.handling.transactions.on_dead import plan_on_dead
 from bothends.handling.transactions.outage_gate import OutageFailure
 from bothends.handling.transactions.verdict import (
     Contended,
-    caused,
     may_be_excused,
+    with_cause,
 )
 from bothends.stores.connection import PipelineGivenUp
 from bothends.telemetry import logs, sentry
 
-__all__ = ["Blame"]
+__all__ = ["FailureAttribution"]
 
 CONTENDED_SHARE = 2
 """A batch that has run into a lock is divided by this number, repeatedly, down to single messages."""
@@ -37,11 +37,11 @@ _LOCK_CONFLICT_BACKOFF = Backoff(0.001, 0.05)
 _log = logs.get("worker")
 
 
-class Blame:
+class FailureAttribution:
     """Attributes the failures of one work item's transactions to messages, after the rollback. A failed attempt is noted in the
     ``Delivery``, and the message's next transaction stores it."""
 
-    def __init__(self, config: ConsumerConfig, calls: HandlerCalls) -> None:
+    def __init__(self, config: ConsumerConfig, calls: HandlerCaller) -> None:
         self._config = config
         self._calls = calls
         self.messages_max: int | None = 1 if config.consumer.at_most_once else None
@@ -110,7 +110,7 @@ class Blame:
             head.contentions = 0
             self._count_failed_attempt(head, error)
         # Pause for a random time, so that the two transactions do not collide again in the same way.
-        yield Pause(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self._config.random())
+        yield SleepCommand(_LOCK_CONFLICT_BACKOFF.after(head.contentions + 1) * self._config.random())
 
     def handle_unattributed_failure(self, part: Sequence[Delivery], error: BaseException) -> None:
         """Handles a transaction that failed at its end. Several messages run again one by one, and a single message is
@@ -145,7 +145,7 @@ class Blame:
         if delivery.failure is not None:
             return
         delivery.crashes = max(delivery.crashes, suspect.crashes)
-        failure = judge_crash(
+        failure = decide_crash(
             self._config.retry_of(delivery.handler),
             attempts=delivery.attempts,
             crashes=delivery.crashes,
@@ -185,7 +185,7 @@ class Blame:
             delivery.on_dead.fail(error)
             return
         judged = partial(
-            judge,
+            decide_failure,
             self._config.retry_of(delivery.handler) if outage is None else outage.retry,
             attempts=delivery.attempts,
             crashes=delivery.crashes,
@@ -199,7 +199,7 @@ class Blame:
         # If a ``ctx.once`` call has an unknown outcome, make that the failure. No later run would report it: there is none
         # after a dead letter, and during an outage the next one may be far off.
         if (failure.fate == "dead" or outage is not None) and (unknown := list((delivery.unknown or {}).values())):
-            failure = judged(error := caused(unknown[0], error))
+            failure = judged(error := with_cause(unknown[0], error))
         if failure.fate == "dead" and sentry.active() is not None:
             delivery.error = error
         delivery.charge(failure)

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 from msgspec import Struct, field
 
 from bothends.errors import BothendsError, StoreUnavailable
-from bothends.stores.connection import TransactionIs
+from bothends.stores.connection import DriverTransactionState
 from bothends.stores.steps import Sql, Steps
 
 if TYPE_CHECKING:
@@ -21,23 +21,23 @@ if TYPE_CHECKING:
     from bothends.handling.transactions.delivery import Delivery
 
 __all__ = [
-    "Abandoned",
-    "Begin",
+    "ThreadAbandoned",
+    "BeginTransactionCommand",
     "Command",
     "Commands",
-    "Commit",
-    "Control",
-    "Exclusive",
+    "CommitCommand",
+    "ControlCommand",
+    "RequestExclusiveRun",
     "ExtraConnectionFailed",
-    "HandlerCall",
+    "CallHandlerCommand",
     "HandlerResult",
-    "Lapse",
+    "ExpireExclusiveRun",
     "NotBegun",
-    "Pause",
+    "SleepCommand",
     "Released",
-    "SendPipeline",
+    "SendPipelinedWrites",
     "Superseded",
-    "Turn",
+    "ExclusiveRunAnswer",
     "begin_with",
     "commit_with",
 ]
@@ -45,7 +45,7 @@ __all__ = [
 T = TypeVar("T")
 
 
-class Control(enum.Enum):
+class ControlCommand(enum.Enum):
     """The runner commands that take no parameter."""
 
     COMMIT = "commit"
@@ -64,7 +64,7 @@ class ExtraConnectionFailed(StoreUnavailable):
     ``ask``. The worker's connection may still work, so it stays open."""
 
 
-class Turn(enum.Enum):
+class ExclusiveRunAnswer(enum.Enum):
     """The runner's answer to ``RequestExclusiveRun``: whether a crash suspect must wait, runs alone, or runs beside others."""
 
     WAIT = "wait"
@@ -73,14 +73,14 @@ class Turn(enum.Enum):
     """Another run is too slow to wait for, so the suspect runs beside it."""
 
 
-class Exclusive(NamedTuple):
+class RequestExclusiveRun(NamedTuple):
     """A command that asks for a crash suspect to run while nothing else runs in this process, and makes new runs wait. With
     ``whole``, the run is exclusive from start to end, and the answer is never SHARED."""
 
     whole: bool
 
 
-class Lapse(NamedTuple):
+class ExpireExclusiveRun(NamedTuple):
     """A command that ends a crash suspect's exclusivity after a few seconds. Before that happens, ``lapses`` must be stored in
     its start marker, whose id is ``run``."""
 
@@ -88,25 +88,25 @@ class Lapse(NamedTuple):
     lapses: int
 
 
-class Pause(NamedTuple):
+class SleepCommand(NamedTuple):
     """A command to sleep for ``seconds``, for example between two tries of a transaction."""
 
     seconds: float
 
 
-class Begin(Struct):
+class BeginTransactionCommand(Struct):
     """Sends BEGIN together with the first statement of the transaction. The answer is that statement's result."""
 
     first: Sql
 
 
-class Commit(Struct):
+class CommitCommand(Struct):
     """Sends the commit check together with COMMIT. If the check fails, nothing is committed."""
 
     check: Sql
 
 
-class HandlerCall(Struct):
+class CallHandlerCommand(Struct):
     """Runs the handler of one message, or a batch handler with several. The answer is a ``HandlerResult``, even if the
     handler fails. Raises NotBegun.
 
@@ -117,10 +117,10 @@ class HandlerCall(Struct):
     """The messages, at least one, in their order. All have the same handler."""
     enter: Callable[[Delivery], Commands[None]] | None = None
     pipelined: bool = False
-    """Whether the handler's writes may wait for ``SendPipeline``."""
+    """Whether the handler's writes may wait for ``SendPipelinedWrites``."""
 
 
-class SendPipeline(NamedTuple):
+class SendPipelinedWrites(NamedTuple):
     """Sends the writes that the handlers of these messages have left waiting. The answer is a ``HandlerResult``."""
 
     deliveries: Sequence[Delivery]
@@ -132,7 +132,7 @@ class HandlerResult(Struct):
     error: BaseException | None = None
     rows_added: list[OutboxRow] = field(default_factory=list)
     """Events that the handlers of this transaction have emitted and that are not written yet."""
-    transaction: TransactionIs = TransactionIs.OPEN
+    transaction: DriverTransactionState = DriverTransactionState.OPEN
     usable: bool = True
     """False if the connection is closed or broken."""
     begun: bool = True
@@ -159,14 +159,17 @@ class HandlerResult(Struct):
     def may_be_committed(self) -> bool:
         """Returns whether the transaction is open, and nothing has happened that forbids its commit."""
         return (
-            self.transaction is TransactionIs.OPEN
+            self.transaction is DriverTransactionState.OPEN
             and self.contended is None
             and self.usable
             and not (self.ended_by_handler or self.rolled_back)
         )
 
 
-Command: TypeAlias = "Sql | Control | Pause | HandlerCall | SendPipeline | Begin | Commit | Exclusive | Lapse"
+Command: TypeAlias = (
+    "Sql | ControlCommand | SleepCommand | CallHandlerCommand | SendPipelinedWrites | BeginTransactionCommand"
+    " | CommitCommand | RequestExclusiveRun | ExpireExclusiveRun"
+)
 Commands: TypeAlias = "Generator[Command, Any, T]"
 
 
@@ -183,7 +186,7 @@ class NotBegun(Released):
         super().__init__("no more handlers may begin")
 
 
-class Abandoned(BaseException):
+class ThreadAbandoned(BaseException):
     """Ends the thread of a handler that returned after its timeout. Its transaction object now belongs to another thread, so no
     step may catch this."""
 
@@ -197,7 +200,7 @@ def begin_with(steps: Steps[T]) -> Commands[T]:
     """Begins a transaction together with the first statement of ``steps``, then runs the other ones. Returns the result
     of ``steps``."""
     try:
-        answer = yield Begin(next(steps))
+        answer = yield BeginTransactionCommand(next(steps))
         while True:
             answer = yield steps.send(answer)
     except StopIteration as done:
@@ -208,7 +211,7 @@ def commit_with(check: Steps[None]) -> Commands[None]:
     """Commits together with the one statement of ``check``, which may translate the statement's error."""
     statement = next(check)
     try:
-        yield Commit(statement)
+        yield CommitCommand(statement)
     except Exception as error:
         check.throw(error)
         raise

@@ -9,18 +9,18 @@ from typing import TYPE_CHECKING
 from bothends.core.retry import Retry
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.crash_suspects import CrashSuspects
-from bothends.handling.transactions.excuses import Excuses
+from bothends.handling.transactions.excuses import UnchargedFailures
 from bothends.handling.transactions.outage_gate import OutageGate
-from bothends.handling.transactions.verdict import Silence
-from bothends.registry import Registry
+from bothends.handling.transactions.verdict import UnresponsiveSide
+from bothends.registry import ConfluentRegistryClient
 from bothends.stores import Store
-from bothends.stores.answered import Recovery
+from bothends.stores.answered import LostPositionRecovery
 
 if TYPE_CHECKING:
-    from bothends.handling.transactions.gates import Gate
+    from bothends.handling.transactions.gates import AdmissionGate
     from bothends.service import Consumer, Handler
     from bothends.stores.contract import OutboxSteps
-    from bothends.stores.inbox_types import OpenRun
+    from bothends.stores.inbox_types import UnfinishedHandlerRun
     from bothends.stores.steps import Steps
 
 __all__ = ["ConsumerConfig"]
@@ -45,17 +45,17 @@ class ConsumerConfig:
     """Returns the database's time (RFC 3339), as far as this process knows it."""
     random: Callable[[], float]
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
-    excuses: Excuses = field(default_factory=Excuses)
+    excuses: UnchargedFailures = field(default_factory=UnchargedFailures)
     waiting_calls: list[None] = field(default_factory=list)
     """Has one entry for each ``ctx.once`` call that is waiting for another worker's lease. It is a list instead of a number
     because several threads change it."""
     batch_sizer: BatchSizer = field(default_factory=BatchSizer)
-    watch: Callable[[], Callable[[], Silence]] = lambda: lambda: Silence.NONE
+    watch: Callable[[], Callable[[], UnresponsiveSide]] = lambda: lambda: UnresponsiveSide.NONE
     """Starts watching this process and the database for long pauses. Returns a function that reports which of them has paused
     since then."""
     by_message: bool = False
     """Whether emitted events are written only to PostgreSQL's write-ahead log (``relay_source`` is ``message``)."""
-    registry: Registry | None = None
+    registry: ConfluentRegistryClient | None = None
     """Set if the consumer reads Avro."""
     pipeline: bool = False
     """Whether handlers with ``pipeline=True`` get a pipeline. Without one they run like all others."""
@@ -65,12 +65,12 @@ class ConsumerConfig:
     """The setting ``group_prefix``."""
     on_queues: bool = False
     """Whether the broker has queues instead of a log with positions."""
-    recovered: Mapping[str, Recovery] = field(default_factory=dict)
+    recovered: Mapping[str, LostPositionRecovery] = field(default_factory=dict)
     """By topic, the records that the consumer reads again because the broker has lost its position."""
     former_types: Mapping[str, float] = field(default_factory=dict)
     """The event types that only another release of the consumer had a handler for, each with the Unix time at which that
     handler was removed."""
-    gates: Sequence[Gate] = ()
+    gates: Sequence[AdmissionGate] = ()
     """The gates that may make the consumer's messages wait without using a retry, in the order in which they are asked."""
     outages: OutageGate = field(default_factory=OutageGate)
     """The gate for outages of other systems. It becomes the first gate, so that a message that it parks uses up no limit."""
@@ -112,7 +112,7 @@ class ConsumerConfig:
         """Returns the timeout in seconds for one run of this handler."""
         return self.consumer.timeout_s if handler is None or handler.timeout_s is None else handler.timeout_s
 
-    def open_runs(self) -> Steps[list[OpenRun]]:
+    def open_runs(self) -> Steps[list[UnfinishedHandlerRun]]:
         """Reads the start markers of other workers, for ``suspects``."""
         inbox = self.store.inbox
         return (inbox.open_runs if self.consumer.inbox else inbox.open_runs_without_inbox)(self.number, self.worker)

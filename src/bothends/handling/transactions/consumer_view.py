@@ -12,10 +12,10 @@ from bothends.service import Consumer, Handler
 from bothends.stores import Store
 from bothends.stores.contract import OutboxSteps
 
-__all__ = ["ConsumerView"]
+__all__ = ["ConsumerConfigView"]
 
 
-class ConsumerView(Protocol):
+class ConsumerConfigView(Protocol):
     """The read-only part of ``ConsumerConfig`` that gates and replies use."""
 
     @property

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
-from bothends.stores.inbox_types import LAPSES_MAX, OpenRun
+from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun
 
 __all__ = ["CROWD_MIN", "CrashSuspect", "CrashSuspects", "Name", "names_of"]
 
@@ -28,7 +28,7 @@ _PARTS = 8
 """A crowd that has used up its lapses is divided into this many parts."""
 
 
-def names_of(run: OpenRun) -> set[Name]:
+def names_of(run: UnfinishedHandlerRun) -> set[Name]:
     return {(source, id) for source, id in json.loads(run.messages)}
 
 
@@ -66,7 +66,7 @@ class CrashSuspects:
     def __len__(self) -> int:
         return len(self._by_name)
 
-    def load(self, runs: Iterable[OpenRun]) -> None:
+    def load(self, runs: Iterable[UnfinishedHandlerRun]) -> None:
         """Replaces the suspects with the messages of these leftover start markers. A crash is charged only if the message ran
         exclusively and the worker's connection is gone; a worker that still has its connection is alive."""
         by_name: dict[Name, CrashSuspect] = {}

@@ -14,15 +14,15 @@ from typing import TYPE_CHECKING
 from bothends.codecs import resent
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.content_hash import content_hash
-from bothends.core.states import InboxState, Outcome
+from bothends.core.states import DeliveryOutcome, InboxState
 from bothends.handling.transactions.delivery import Delivery
 from bothends.ids import uuid7
 from bothends.message import Record
-from bothends.repairs.audit import Actor
+from bothends.repairs.audit import AuditActor
 from bothends.repairs.dead_letters import edit
-from bothends.repairs.errors import Refused
+from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.redrive import redrive
-from bothends.stores.inbox_types import Known
+from bothends.stores.inbox_types import InboxEntryState
 from bothends.stores.republished import lock_dead_letter, reopen_dead_letter, was_edited_to
 from bothends.stores.rows import KEY_MAX, StoredMessage
 from bothends.stores.steps import Steps
@@ -101,7 +101,7 @@ def read_redrive_number(record: Record, group: str) -> int:
     return 0
 
 
-def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: Known) -> Steps[Outcome | None]:
+def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: InboxEntryState) -> Steps[DeliveryOutcome | None]:
     """Redrives the dead letter of a message that was published again, with its new body. Returns PARKED if it will run,
     in its place among the messages of its key, and DUPLICATE if this redrive has happened already. Returns None if the
     record asks for no redrive, or has another content than the message with this id."""
@@ -112,17 +112,17 @@ def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: Known
     body = delivery.record.value
     if known.state not in (InboxState.DEAD.value, InboxState.DISCARDED.value):
         was_edited = yield from was_edited_to(admin, config.number, delivery.name, content_hash(body))
-        return Outcome.DUPLICATE if was_edited or known.hash == delivery.hash else None
+        return DeliveryOutcome.DUPLICATE if was_edited or known.hash == delivery.hash else None
     letter = yield from lock_dead_letter(admin, config.number, delivery.name, hash=delivery.hash, inbox_hash=known.hash)
     if letter is None or number <= letter.redrives:
-        return Outcome.DUPLICATE
+        return DeliveryOutcome.DUPLICATE
     dead_letter = letter.id
-    actor = Actor(REDRIVE, f"published again: {':'.join(map(str, delivery.record.origin))}")
+    actor = AuditActor(REDRIVE, f"published again: {':'.join(map(str, delivery.record.origin))}")
     yield from reopen_dead_letter(admin, dead_letter)
     yield from edit(admin, dead_letter, body, actor)
     try:
         yield from redrive(admin, dead_letter, actor)
-    except Refused as error:
+    except OperatorCommandRefused as error:
         _log.warning("redrive_refused", consumer=config.group, id=delivery.name[1], dead_letter=dead_letter, error=error)
-        return Outcome.DUPLICATE
-    return Outcome.PARKED
+        return DeliveryOutcome.DUPLICATE
+    return DeliveryOutcome.PARKED

@@ -13,34 +13,34 @@ from bothends.codecs.casts import DROPPED, event_of, readings
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.debezium import unpacked
 from bothends.codecs.outbox_rows import sequence_of
-from bothends.codecs.resent import Resent, find, hidden
+from bothends.codecs.resent import ResentEventHeader, find, hidden
 from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run
-from bothends.core.circuit import Circuit
-from bothends.core.consuming import Failure, OutcomeUnknown, describe_error, fingerprint_of_reason
+from bothends.core.circuit import HandlerCircuitBreaker
+from bothends.core.consuming import FailureDecision, OutcomeUnknown, describe_error, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import quote_error, text_of
-from bothends.core.limits import Use
+from bothends.core.limits import AppliedLimit
 from bothends.core.message_names import cause_of_task, task_of
 from bothends.core.on_dead import OnDeadReport
 from bothends.core.redaction import NO_RULES, Redactor
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import Undecodable
 from bothends.events import queue_of
 from bothends.message import Message, Record
-from bothends.stores.common.sequences import Entity
+from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers, queue_key
 from bothends.stores.steps import Steps
 from bothends.telemetry import traces
 
 if TYPE_CHECKING:
     from bothends.service import Consumer, Handler
-    from bothends.telemetry.sentry import Scopes
+    from bothends.telemetry.sentry import SentryScopes
 
 __all__ = [
     "DecodeResult",
     "Delivery",
-    "OwedCall",
-    "Waiting",
+    "PendingOnDeadCall",
+    "WaitQueuePlacement",
     "hide_all",
     "log_fields",
     "problem_with",
@@ -64,7 +64,7 @@ class DecodeResult(enum.Enum):
     """The record cannot be decoded."""
 
 
-class Waiting(NamedTuple):
+class WaitQueuePlacement(NamedTuple):
     """Says that a message must be parked without using a retry, and that its key joins the wait queue named ``line``."""
 
     line: str
@@ -74,7 +74,7 @@ class Waiting(NamedTuple):
     """Whether a retried key goes to the end of the wait queue instead of back to its old place."""
 
 
-class OwedCall(Protocol):
+class PendingOnDeadCall(Protocol):
     """The interface of the ``on_dead`` call that must be made for a new dead letter. ``on_dead.py`` implements and explains
     it."""
 
@@ -110,8 +110,8 @@ class Delivery(msgspec.Struct, eq=False):
     history: str = "[]"
     stored: StoredMessage | None = None
     """The parked message from which this delivery was read. None if it came from the broker."""
-    failure: Failure | None = None
-    outcome: Outcome | None = None
+    failure: FailureDecision | None = None
+    outcome: DeliveryOutcome | None = None
     contentions: int = 0
     must_run_unbatched: bool = False
     """Whether a batch handler's call or a pipeline with this message has failed. It then gets an ordinary call of its own,
@@ -135,15 +135,15 @@ class Delivery(msgspec.Struct, eq=False):
     """The names of the ``ctx.once`` calls in the message's latest run that got an answer."""
     circuit_names: Sequence[str] = ()
     """The names of the circuits that apply to the message. Computed when first needed."""
-    circuits: dict[str, Circuit] | None = None
+    circuits: dict[str, HandlerCircuitBreaker] | None = None
     """The message's circuits that existed before its latest run, by name."""
-    sequence: tuple[Entity, int] | None = None
+    sequence: tuple[VersionedEntityKey, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""
     redactor: Redactor = NO_RULES
     dropped: bool = False
     """Whether the message's id is recorded although it does not run: an upcaster has dropped its event, or its handler was
     removed."""
-    resent: Resent | None = None
+    resent: ResentEventHeader | None = None
     """Set if the message may be an old copy: from a resend, a restored backup or a recovery."""
     _quotable: dict[str, str] | None = None
     _other_bodies: Sequence[bytes] = ()
@@ -151,7 +151,7 @@ class Delivery(msgspec.Struct, eq=False):
     """(source, id), by which the inbox recognises copies."""
     why: tuple[str, str, str] = ("", "", "")
     """The reason, error and fingerprint with which it was last stored."""
-    scopes: Scopes | None = None
+    scopes: SentryScopes | None = None
     """Sentry's scopes of its latest run."""
     error: BaseException | None = None
     """The exception that made the message a dead letter. Kept only if Sentry is active, because it refers to the handler's
@@ -160,11 +160,11 @@ class Delivery(msgspec.Struct, eq=False):
     """Extra details of the latest run, which are added to the message's history if that run fails."""
     may_be_committed: bool = False
     """Whether the COMMIT of one of the message's runs got no answer, and no later run can show that it failed."""
-    on_dead: OwedCall | None = None
+    on_dead: PendingOnDeadCall | None = None
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
-    waiting: Waiting | None = None
+    waiting: WaitQueuePlacement | None = None
     """Set if the message must not run now, although nothing is wrong with it."""
-    uses: Sequence[Use] | None = None
+    uses: Sequence[AppliedLimit] | None = None
     """The limits that apply to the message. None until they have been read."""
     slot_s: float | None = None
     """The time, by ``BatchSizer.clock``, for which the message has reserved slots of its limits."""
@@ -288,7 +288,7 @@ class Delivery(msgspec.Struct, eq=False):
         self.begun = True
         self.doubtful_runs += 1
 
-    def charge(self, failure: Failure) -> None:
+    def charge(self, failure: FailureDecision) -> None:
         """Records a failed run as an attempt of this message."""
         self.preceding_runs = 0
         if self.begun and not (self.doubtful_runs or history_has_run(self.history)):
@@ -419,7 +419,7 @@ def _read_sequence(delivery: Delivery, handler: Handler) -> None:
         delivery.problem = Undecodable(quote_error(error), reason="schema")
         return
     if sequence is not None:
-        delivery.sequence = Entity(delivery.queue.topic, queue_key(sequence[0]).decode()), sequence[1]
+        delivery.sequence = VersionedEntityKey(delivery.queue.topic, queue_key(sequence[0]).decode()), sequence[1]
 
 
 def hide_all(deliveries: Sequence[Delivery], text: str) -> str:
@@ -452,12 +452,12 @@ def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | Non
     }
 
 
-def problem_failure(delivery: Delivery, *, hold: bool) -> Failure:
+def problem_failure(delivery: Delivery, *, hold: bool) -> FailureDecision:
     """Returns the failure of a message that cannot be decoded. It is dead, and no run is counted, since no handler ran."""
     problem = delivery.problem
     assert problem is not None
     detail = delivery.message.type if delivery.message is not None else delivery.record.origin.topic
-    return Failure(
+    return FailureDecision(
         fate="dead",
         reason=problem.reason,
         error=describe_error(problem, delivery.hide),

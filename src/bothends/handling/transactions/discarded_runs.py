@@ -8,12 +8,12 @@ from typing import NamedTuple
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["DEADLOCK", "Discard", "DiscardedRuns"]
+__all__ = ["DEADLOCK", "DiscardedRunGroup", "DiscardedRunCollector"]
 
 DEADLOCK = "its transaction has lost a deadlock"
 
 
-class Discard(NamedTuple):
+class DiscardedRunGroup(NamedTuple):
     """The runs of one transaction that were thrown away. ``reason`` never quotes a message."""
 
     deliveries: Sequence[Delivery]
@@ -22,7 +22,7 @@ class Discard(NamedTuple):
     """Whether this is a normal cost of sharing a transaction or a row, and does not indicate a problem."""
 
 
-class DiscardedRuns:
+class DiscardedRunCollector:
     """Collects the runs of one work item that were rolled back without using a retry, so that they can be logged. Only the
     thread that owns the work item uses it."""
 
@@ -31,7 +31,7 @@ class DiscardedRuns:
         """The handler calls of the open transaction."""
         self._failed: list[Delivery] = []
         """The messages whose run counts as a failed attempt. That takes effect only once the failure is stored."""
-        self._unreported: list[Discard] = []
+        self._unreported: list[DiscardedRunGroup] = []
 
     def committed(self) -> None:
         self.runs.clear()
@@ -42,7 +42,7 @@ class DiscardedRuns:
         self.runs.clear()
         self._failed += [delivery for delivery in ran if delivery.failure is not None]
         if unspent := [delivery for delivery in ran if delivery.failure is None]:
-            self._unreported.append(Discard(unspent, reason, is_routine))
+            self._unreported.append(DiscardedRunGroup(unspent, reason, is_routine))
 
     def lost(self, error: Exception) -> bool:
         """Records that an error that uses no retry has ended the open transaction, whose COMMIT may have succeeded all the
@@ -60,12 +60,12 @@ class DiscardedRuns:
         self.runs = []
         self._failed = []
         if unstored := [delivery for delivery in ran if delivery.outcome is None]:
-            self._unreported.append(Discard(unstored, reason(), False))
+            self._unreported.append(DiscardedRunGroup(unstored, reason(), False))
 
     def has_any(self) -> bool:
         return bool(self._unreported)
 
-    def take(self) -> list[Discard]:
+    def take(self) -> list[DiscardedRunGroup]:
         """Returns what was discarded since the last call."""
         discarded, self._unreported = self._unreported, []
         return discarded

@@ -9,7 +9,7 @@ from __future__ import annotations
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["Excuses"]
+__all__ = ["UnchargedFailures"]
 
 _REMEMBERED_MAX = 10_000
 LOST_CONNECTIONS_MAX = 5
@@ -18,7 +18,7 @@ accepted connections before each of these runs, so a run that loses yet another 
 external calls each time."""
 
 
-class Excuses:
+class UnchargedFailures:
     """Counts the lock conflicts, timeouts and lost connections that were not charged to a message, for one consumer in one
     process. Threads share it without a lock, because a lost update only causes further tries."""
 

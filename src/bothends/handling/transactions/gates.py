@@ -14,18 +14,18 @@ from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from bothends.handling.transactions.commands import Commands
-from bothends.handling.transactions.consumer_view import ConsumerView
-from bothends.handling.transactions.delivery import Delivery, Waiting
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.handling.transactions.delivery import Delivery, WaitQueuePlacement
 from bothends.handling.transactions.limit_uses import cut_before
 from bothends.handling.transactions.sequences import find_out_of_sequence
 from bothends.handling.transactions.skipped_runs import needs_run
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Gate", "LineRoom", "Passage", "TooLate", "wait_behind"]
+__all__ = ["AdmissionGate", "WaitQueueCapacity", "GateCheck", "GatePermissionExpired", "wait_behind"]
 
 
-class LineRoom(NamedTuple):
+class WaitQueueCapacity(NamedTuple):
     """How many keys at the front of a wait queue may be woken now, and after how many seconds there may be capacity for
     more."""
 
@@ -35,11 +35,11 @@ class LineRoom(NamedTuple):
     """How many keys at the end of the wait queue should be woken too."""
 
 
-class TooLate(Exception):
+class GatePermissionExpired(Exception):
     """The gates' permission to run has expired before a handler was called. The messages must pass the gates again."""
 
 
-class Gate:
+class AdmissionGate:
     """The base class of the gates, each of which may make messages wait for one reason, such as a limit or an outage. This
     class lets every message pass.
 
@@ -60,29 +60,29 @@ class Gate:
         is."""
         return False
 
-    def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Sets ``waiting`` on the messages that must wait in any case. Receives all messages of a batch that still need a run,
         so that they can be parked together."""
         yield from ()
 
-    def reserve(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def reserve(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         """Reserves capacity, and returns the leading messages of ``part`` that the next transaction is to run or park. It may
         set ``waiting``, and it may pause, because no start marker is open."""
         yield from ()
         return part
 
-    def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerConfigView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Returns the leading messages of ``part`` that may still run, now that their start marker is written. It may return
         none, and must not set ``waiting``."""
         yield from ()
         return part
 
-    def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
+    def find_deadline_s(self, config: ConsumerConfigView, runs: Sequence[Delivery]) -> float | None:
         """Returns the time, by ``BatchSizer.clock``, after which no further handler of ``runs`` may be called, or None if it is
         too late even for the first. Called once, right before the first handler."""
         return math.inf
 
-    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
         """Returns how many keys may be woken in each of these wait queues. No key is woken in a queue that is missing from the
         result."""
         yield from ()
@@ -93,18 +93,18 @@ class Gate:
         return ()
 
 
-class _ClosedGate(Gate):
+class _ClosedGate(AdmissionGate):
     """A gate that lets no handler run. It replaces the real gates for messages that are not expected to run. If one must run
     after all, it has to pass the real gates first."""
 
-    def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
+    def find_deadline_s(self, config: ConsumerConfigView, runs: Sequence[Delivery]) -> float | None:
         return None if runs else math.inf
 
 
-class Passage:
+class GateCheck:
     """Takes the messages of one transaction through the active gates, in the order of the gates."""
 
-    def __init__(self, config: ConsumerView, gates: Sequence[Gate]) -> None:
+    def __init__(self, config: ConsumerConfigView, gates: Sequence[AdmissionGate]) -> None:
         self._config = config
         self._gates = gates
 
@@ -152,7 +152,7 @@ class Passage:
         until_s = math.inf
         for gate in self._gates:
             if (deadline_s := gate.find_deadline_s(self._config, runs)) is None:
-                raise TooLate
+                raise GatePermissionExpired
             until_s = min(until_s, deadline_s)
         return until_s
 
@@ -164,4 +164,4 @@ def wait_behind(deliveries: Sequence[Delivery]) -> None:
         if delivery.waiting is not None:
             wait_queues.setdefault(delivery.queue, delivery.waiting.line)
         elif wait_queues and delivery.is_runnable and (wait_queue := wait_queues.get(delivery.queue)) is not None:
-            delivery.waiting = Waiting(wait_queue)
+            delivery.waiting = WaitQueuePlacement(wait_queue)

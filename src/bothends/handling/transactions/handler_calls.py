@@ -12,30 +12,30 @@ from bothends.core.unavailability import is_not_sent
 from bothends.errors import Undecodable
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import (
+    CallHandlerCommand,
     Commands,
     ExtraConnectionFailed,
-    HandlerCall,
     HandlerResult,
     NotBegun,
     Released,
-    SendPipeline,
+    SendPipelinedWrites,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import Delivery, OwedCall
-from bothends.handling.transactions.discarded_runs import DiscardedRuns
-from bothends.handling.transactions.gates import Passage
-from bothends.handling.transactions.marker_calls import OpenCall
+from bothends.handling.transactions.delivery import Delivery, PendingOnDeadCall
+from bothends.handling.transactions.discarded_runs import DiscardedRunCollector
+from bothends.handling.transactions.gates import GateCheck
+from bothends.handling.transactions.marker_calls import RunningHandlerCall
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.start_marker import StartMarker
 from bothends.handling.transactions.verdict import (
     HandlerFailed,
-    Silence,
+    UnresponsiveSide,
     is_cut_off,
     verdict,
     verdict_at_end,
 )
 
-__all__ = ["HandlerCalls", "compute_deadline_s", "may_call_user_code"]
+__all__ = ["HandlerCaller", "compute_deadline_s", "may_call_user_code"]
 
 T = TypeVar("T")
 W = TypeVar("W", bound=PendingWrites)
@@ -45,19 +45,19 @@ _OVERTIME_FACTOR = 2
 COMMIT would cost more."""
 
 
-class HandlerCalls:
+class HandlerCaller:
     """Calls the handlers of one work item, and tracks what has happened in its current transaction. It does not count failed
     attempts; ``FailureAttribution`` does."""
 
-    def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: DiscardedRuns) -> None:
+    def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: DiscardedRunCollector) -> None:
         self._config = config
         self._marker = marker
         self._discarded_runs = discarded_runs
-        self.open_call: OpenCall | None = None
+        self.open_call: RunningHandlerCall | None = None
         """The handler call that is running now, unless the start marker already names it. The heartbeat thread reads this."""
         self.slowest_run: tuple[float, Delivery] | None = None
         """The message whose run has left its transaction open for longest, with the seconds."""
-        self.on_dead: OwedCall | None = None
+        self.on_dead: PendingOnDeadCall | None = None
         """Set while the current transaction stores a dead letter whose type has an ``on_dead`` function."""
         self.succeeded_count = 0
         """Number of messages that have run without an error in the open transaction."""
@@ -70,7 +70,7 @@ class HandlerCalls:
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
         self._has_several_messages = False
         """Whether the current transaction has several messages."""
-        self._read_silence: Callable[[], Silence] = lambda: Silence.NONE
+        self._read_silence: Callable[[], UnresponsiveSide] = lambda: UnresponsiveSide.NONE
         self._handler_overran = False
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
 
@@ -89,7 +89,7 @@ class HandlerCalls:
         runs: Sequence[Delivery],
         writes: W,
         record_success: Callable[[Sequence[Delivery], W], None],
-        passage: Passage | None,
+        passage: GateCheck | None,
     ) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns the messages that are left for another transaction, because time is up,
         no more handlers may begin, or the first of them is a ``late_failure``. Raises GatePermissionExpired if the gates let
@@ -150,9 +150,9 @@ class HandlerCalls:
         began_s = batch_sizer.clock()
         self._discarded_runs.runs.append(deliveries)
         if self._marker.written_s is not None and self._marker.id is not None:
-            self.open_call = OpenCall(self._marker.id, deliveries, self._marker.written_s, began_s)
+            self.open_call = RunningHandlerCall(self._marker.id, deliveries, self._marker.written_s, began_s)
         try:
-            called: HandlerResult = yield HandlerCall(deliveries, enter, bool(self.pipelined))
+            called: HandlerResult = yield CallHandlerCommand(deliveries, enter, bool(self.pipelined))
         except NotBegun:
             # The handler was never called, so undo what was noted for its run.
             self._discarded_runs.runs.pop()
@@ -189,11 +189,11 @@ class HandlerCalls:
         except Exception as error:
             raise verdict_at_end(error, self.find_silent_side()) from error
 
-    def find_silent_side(self) -> Silence:
+    def find_silent_side(self) -> UnresponsiveSide:
         """Returns which side, this process or the database, has been unresponsive during the current transaction. A handler
         that returned after its timeout counts as a pause of this process."""
         silence = self._read_silence()
-        return Silence.PROCESS if silence is Silence.NONE and self._handler_overran else silence
+        return UnresponsiveSide.PROCESS if silence is UnresponsiveSide.NONE and self._handler_overran else silence
 
     def _group_into_handler_calls(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
         """Returns the handler calls for these messages, as groups."""
@@ -205,7 +205,7 @@ class HandlerCalls:
         is_one_key = self._config.consumer.saga is not None
         return list(grouped((d, None if is_one_key else d.ordering_key, d.batch) for d in deliveries))
 
-    def _call_on_dead(self, call: OwedCall, writes: PendingWrites) -> Commands[None]:
+    def _call_on_dead(self, call: PendingOnDeadCall, writes: PendingWrites) -> Commands[None]:
         """Calls the ``on_dead`` function for the dead letter in ``writes``, if it may be called."""
         if not (yield from execute_bookkeeping(call.claim(writes.stored))):
             return
@@ -221,7 +221,7 @@ class HandlerCalls:
         """Sends the writes that pipelined handlers have left, and waits for their results."""
         batch_sizer = self._config.batch_sizer
         began_s = batch_sizer.clock()
-        sent: HandlerResult = yield SendPipeline(self.pipelined)
+        sent: HandlerResult = yield SendPipelinedWrites(self.pipelined)
         if not sent.is_good():
             self._raise_verdict(sent, self.pipelined)
         batch_sizer.record_pipeline(self.pipelined, batch_sizer.clock() - began_s)

@@ -5,17 +5,17 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from bothends.codecs.json import encode
-from bothends.core.schedule import Schedule
-from bothends.core.states import KeyState
+from bothends.core.schedule import JobSchedule
+from bothends.core.states import BlockedKeyState
 from bothends.events import describe
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import read
 from bothends.jobs import JobRun
 from bothends.message import Record, RecordPosition
-from bothends.stores.common.sequences import JOB, JobState
+from bothends.stores.common.sequences import JOB, PeriodicJobState
 from bothends.stores.connection import Connection
-from bothends.stores.dialect import SqlTexts
-from bothends.stores.inbox_types import Entry
+from bothends.stores.dialect import SqlBuilder
+from bothends.stores.inbox_types import NewInboxEntry
 from bothends.stores.operations.consumer_counts import last_processed_id
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import Steps, run
@@ -77,7 +77,9 @@ def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = Non
     return key == declared.key
 
 
-def schedule_in_force(texts: SqlTexts, consumer: int, declared: Schedule, job: JobState, since_s: int) -> Steps[Schedule]:
+def schedule_in_force(
+    texts: SqlBuilder, consumer: int, declared: JobSchedule, job: PeriodicJobState, since_s: int
+) -> Steps[JobSchedule]:
     """Returns the schedule that applies to a job: ``declared``, unless the job had another schedule before, which then applies
     up to ``since_s``. If no schedule is recorded, the only sign of a change is a last run at a time that ``declared`` does not
     include."""
@@ -107,6 +109,8 @@ def _park_job_run(config: ConsumerConfig, planned: datetime) -> Steps[None]:
             planned_s * 1000,
         ),
     )
-    yield from inbox.admit(config.number, [Entry(*delivery.name, delivery.hash)], lock_timeout_ms=None, lease_s=config.lease_s)
+    yield from inbox.admit(
+        config.number, [NewInboxEntry(*delivery.name, delivery.hash)], lock_timeout_ms=None, lease_s=config.lease_s
+    )
     stored = delivery.to_stored(reason="planned", error="", fingerprint="")._replace(queue=_JOB_RUNS_KEY)
-    yield from inbox.park(config.number, [stored], [BlockedKey(_JOB_RUNS_KEY, KeyState.RETRYING.value, 0.0)])
+    yield from inbox.park(config.number, [stored], [BlockedKey(_JOB_RUNS_KEY, BlockedKeyState.RETRYING.value, 0.0)])

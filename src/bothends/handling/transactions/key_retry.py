@@ -12,12 +12,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 
-from bothends.core.consuming import Failure, describe_error, fingerprint_of_reason
-from bothends.core.states import InboxState, KeyState, Outcome
+from bothends.core.consuming import FailureDecision, describe_error, fingerprint_of_reason
+from bothends.core.states import BlockedKeyState, DeliveryOutcome, InboxState
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
-from bothends.handling.transactions.commands import Commands, Control, Released, Superseded, begin_with
+from bothends.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting, problem_failure, read_stored
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, WaitQueuePlacement, problem_failure, read_stored
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.reused_ids import find_reused_ids
 from bothends.handling.transactions.sequences import find_out_of_sequence
@@ -25,10 +25,10 @@ from bothends.handling.transactions.start_marker import StartMarker
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
-from bothends.stores.inbox_types import Entry, Lease
+from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
 from bothends.stores.rows import StoredMessage
 
-__all__ = ["RETRIED_MAX", "KeyRetry"]
+__all__ = ["RETRIED_MAX", "ParkedKeyRetry"]
 
 RETRIED_MAX = 1_000
 """The maximum number of messages of one key that run before other keys get their turn."""
@@ -40,32 +40,32 @@ them pass."""
 
 
 @dataclass(slots=True)
-class _KeyWrites(PendingWrites):
+class _KeyRetryWrites(PendingWrites):
     """The pending writes of a key's retry, including the changes to the key's parked messages and state."""
 
     removed: list[int] = field(default_factory=list)
     redriven: list[int] = field(default_factory=list)
     """The ids of the dead letters whose redriven messages are now done."""
     postponed: StoredMessage | None = None
-    state: KeyState | None = None
+    state: BlockedKeyState | None = None
     delay_s: float = 0.0
-    waiting: Waiting | None = None
+    waiting: WaitQueuePlacement | None = None
 
 
-class KeyRetry(HandlerTransaction):
+class ParkedKeyRetry(HandlerTransaction):
     """Runs the parked messages of one leased key in order, until none is left, one must wait again, or time is up.
     ``commands()`` yields the commands. After ``StoreUnavailable`` it may be called again, for a new connection."""
 
-    writes_class = _KeyWrites
+    writes_class = _KeyRetryWrites
 
-    def __init__(self, config: ConsumerConfig, lease: Lease) -> None:
+    def __init__(self, config: ConsumerConfig, lease: BlockedKeyLease) -> None:
         super().__init__(config, StartMarker(config))
         self.lease = lease
         self.done: list[Delivery] = []
         """The messages that were settled, with their outcomes."""
         self._unsettled: list[Delivery] = []
         self._finished = False
-        self._is_in_line = lease.state == KeyState.WAITING.value
+        self._is_in_line = lease.state == BlockedKeyState.WAITING.value
 
     @property
     def deliveries(self) -> Sequence[Delivery]:
@@ -91,19 +91,19 @@ class KeyRetry(HandlerTransaction):
                     break
             yield from execute_bookkeeping(self._release_marker_and_lease())
         except Released:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             yield from self.marker.delete()
             # Release the lease, so that another worker can retry the key without waiting for it to expire.
             yield from self.inbox.give_up(self.config.number, self.lease)
             raise
         # On SQLite the connection stays open and the next try reuses it, so no transaction may be left open.
         except Exception:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             raise
 
     def _fetch_parked_messages(self) -> Commands[None]:
         most = min(self.config.consumer.batch_max, RETRIED_MAX)
-        if self.lease.state == KeyState.WAITING.value:
+        if self.lease.state == BlockedKeyState.WAITING.value:
             # A gate probably lets only a few of these messages pass. Read few at first, and more as they succeed.
             most = min(most, _WOKEN_FETCH + 2 * len(self.done))
         if self._is_in_line:
@@ -117,7 +117,7 @@ class KeyRetry(HandlerTransaction):
     def _free_empty_key(self) -> Commands[None]:
         is_leased = yield from begin_with(self.inbox.hold(self.config.number, self.lease))
         freed = is_leased and (yield from self.inbox.free(self.config.number, self.lease.key))
-        yield Control.COMMIT
+        yield ControlCommand.COMMIT
         self._finished = freed or not is_leased
 
     def _release_marker_and_lease(self) -> Commands[None]:
@@ -152,13 +152,13 @@ class KeyRetry(HandlerTransaction):
         )
 
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
-        yield Control.FENCE
+        yield ControlCommand.FENCE
         # A message that must not run may block the key, so it is settled in a transaction of its own. A gate may have marked it
         # only after ``part`` was selected.
         part = list(takewhile(lambda delivery: delivery.is_runnable, part)) or part[:1]
         if self.config.consumer.at_most_once and part[0].is_runnable:
             yield from execute_bookkeeping(self._count_crash_in_advance(part[0]))
-        writes = _KeyWrites()
+        writes = _KeyRetryWrites()
         transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked(part))
         runs: list[Delivery] = []
         for delivery in part:
@@ -187,7 +187,7 @@ class KeyRetry(HandlerTransaction):
         if not (yield from begin_with(self.inbox.hold(self.config.number, self.lease))):
             raise Released("another worker has the key")
         yield from self.inbox.postpone(self.config.number, delivery.stored._replace(crashes=1))
-        yield Control.COMMIT
+        yield ControlCommand.COMMIT
 
     def _begin_and_take_parked(self, part: Sequence[Delivery]) -> Commands[tuple[str, set[Delivery]]]:
         """Begins the transaction, and marks the messages that are still parked as processed in the inbox. Any other message was
@@ -198,7 +198,7 @@ class KeyRetry(HandlerTransaction):
         """
         config = self.config
         running = [d for d in part if d.is_runnable or (d.decoded is DecodeResult.IGNORE and d.failure is None)]
-        nameless = [Entry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
+        nameless = [NewInboxEntry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
         admit = partial(
             self.inbox.admit, config.number, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
         )
@@ -209,7 +209,7 @@ class KeyRetry(HandlerTransaction):
         names = set(admitted.fresh)
         if known := [d for d in running if _was_stored_with_id(d) and d not in reused]:
             names |= yield from self.inbox.take(config.number, [d.name for d in known])
-            if others := [Entry(*d.name, d.hash) for d in known if d.name not in names]:
+            if others := [NewInboxEntry(*d.name, d.hash) for d in known if d.name not in names]:
                 names |= (yield from admit(others)).fresh
         # Take only the first message of each id. One inbox row admits one message, but the same message may have been parked
         # twice while there was no inbox.
@@ -218,7 +218,7 @@ class KeyRetry(HandlerTransaction):
             first.values(), filter(_list_redriven_dead_letters, reused)
         )
 
-    def _settle_unless_in_sequence(self, delivery: Delivery, writes: _KeyWrites) -> Commands[bool]:
+    def _settle_unless_in_sequence(self, delivery: Delivery, writes: _KeyRetryWrites) -> Commands[bool]:
         """Returns whether a message's version may be applied to its entity now. If not, ignores, parks or dead-letters the
         message."""
         misplaced = (yield from find_out_of_sequence(self.config, [delivery])).get(delivery)
@@ -230,17 +230,21 @@ class KeyRetry(HandlerTransaction):
             # The message stays unhandled, so undo the inbox change that marked it as processed.
             undo = self.inbox.put_back if _was_stored_with_id(delivery) else self.inbox.take_out
             yield from undo(self.config.number, [delivery.name])
-        if misplaced.outcome is Outcome.PARKED and misplaced.stored is not None and misplaced.stored.queue == self.lease.key:
+        if (
+            misplaced.outcome is DeliveryOutcome.PARKED
+            and misplaced.stored is not None
+            and misplaced.stored.queue == self.lease.key
+        ):
             writes.postponed = misplaced.stored
-            writes.state = KeyState.GAP
+            writes.state = BlockedKeyState.GAP
             writes.delay_s = misplaced.wait_s
-            writes.outcomes.append((delivery, Outcome.PARKED))
+            writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
         else:
             writes.set_aside(delivery, misplaced)
             writes.removed.append(_get_parked_position(delivery))
         return False
 
-    def _settle_duplicate_or_conflict(self, delivery: Delivery, writes: _KeyWrites) -> Commands[None]:
+    def _settle_duplicate_or_conflict(self, delivery: Delivery, writes: _KeyRetryWrites) -> Commands[None]:
         """Settles a parked message whose id is already in the inbox: as a duplicate if the content is the same, and otherwise
         as a conflict or a dead letter."""
         writes.removed.append(_get_parked_position(delivery))
@@ -251,25 +255,25 @@ class KeyRetry(HandlerTransaction):
             error = f"the inbox has the id {delivery.name[1]!r} with another content"
             if _was_stored_with_id(delivery):  # it was parked without an inbox
                 assert delivery.stored is not None
-                outcome = Outcome.CONFLICT
+                outcome = DeliveryOutcome.CONFLICT
                 reason = "conflict"
                 fingerprint = fingerprint_of_reason(reason, delivery.stored.type)
             else:
-                outcome = Outcome.DEAD
+                outcome = DeliveryOutcome.DEAD
                 reason = "no_id"
                 fingerprint = fingerprint_of_reason("no_id")
                 error += ": give this message another id"
             self._park_or_dead_letter(delivery, outcome, writes, reason=reason, fingerprint=fingerprint, error=error)
             return
         writes.redriven += _list_redriven_dead_letters(delivery)
-        writes.outcomes.append((delivery, Outcome.DUPLICATE))
+        writes.outcomes.append((delivery, DeliveryOutcome.DUPLICATE))
 
-    def _settle_unrunnable(self, delivery: Delivery, writes: _KeyWrites) -> None:
+    def _settle_unrunnable(self, delivery: Delivery, writes: _KeyRetryWrites) -> None:
         """Settles a message that must not run. Sets the key's state if the messages behind it have to wait."""
         if delivery.waiting is not None:
             self._postpone_in_line(delivery, delivery.waiting, writes)
         elif delivery.decoded is DecodeResult.IGNORE and delivery.failure is None:
-            writes.outcomes.append((delivery, Outcome.IGNORED))
+            writes.outcomes.append((delivery, DeliveryOutcome.IGNORED))
             writes.removed.append(_get_parked_position(delivery))
             writes.redriven += _list_redriven_dead_letters(delivery)
         elif delivery.decoded is DecodeResult.NEWER and delivery.failure is None:
@@ -280,50 +284,50 @@ class KeyRetry(HandlerTransaction):
             assert delivery.failure is not None
             self._record_failure(delivery, delivery.failure, writes)
 
-    def _record_success(self, deliveries: Sequence[Delivery], writes: _KeyWrites) -> None:
+    def _record_success(self, deliveries: Sequence[Delivery], writes: _KeyRetryWrites) -> None:
         super()._record_success(deliveries, writes)
         for delivery in deliveries:
             writes.removed.append(_get_parked_position(delivery))
             writes.redriven += _list_redriven_dead_letters(delivery)
 
-    def _postpone_in_line(self, delivery: Delivery, waiting: Waiting, writes: _KeyWrites) -> None:
+    def _postpone_in_line(self, delivery: Delivery, waiting: WaitQueuePlacement, writes: _KeyRetryWrites) -> None:
         assert delivery.stored is not None
         error = waiting.error or delivery.stored.error
-        stored = delivery.to_stored(reason=KeyState.WAITING.value, error=error, fingerprint="")
+        stored = delivery.to_stored(reason=BlockedKeyState.WAITING.value, error=error, fingerprint="")
         writes.postponed = None if stored == delivery.stored else stored
-        writes.state = KeyState.WAITING
+        writes.state = BlockedKeyState.WAITING
         writes.waiting = waiting
-        writes.outcomes.append((delivery, Outcome.PARKED))
+        writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
-    def _postpone_newer_version(self, delivery: Delivery, writes: _KeyWrites) -> None:
+    def _postpone_newer_version(self, delivery: Delivery, writes: _KeyRetryWrites) -> None:
         stored = delivery.stored
         assert stored is not None
         patience_s = self.config.consumer.schema_patience.total_seconds()
         # Time in a wait queue, for a limit or an outage, does not count towards ``schema_patience``.
-        waited_s = 0.0 if stored.reason == KeyState.WAITING.value else stored.parked_s
+        waited_s = 0.0 if stored.reason == BlockedKeyState.WAITING.value else stored.parked_s
         if waited_s >= patience_s:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), writes)
             return
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         writes.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
-        writes.state = KeyState.SCHEMA
+        writes.state = BlockedKeyState.SCHEMA
         writes.delay_s = patience_s - waited_s
-        writes.outcomes.append((delivery, Outcome.PARKED))
+        writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
-    def _record_failure(self, delivery: Delivery, failure: Failure, writes: _KeyWrites) -> None:
+    def _record_failure(self, delivery: Delivery, failure: FailureDecision, writes: _KeyRetryWrites) -> None:
         details = {"reason": failure.reason, "error": failure.error, "fingerprint": failure.fingerprint}
         if failure.fate == "retry":
             writes.postponed = delivery.to_stored(**details)
-            writes.state = KeyState.RETRYING
+            writes.state = BlockedKeyState.RETRYING
             writes.delay_s = failure.delay_s
-            writes.outcomes.append((delivery, Outcome.PARKED))
+            writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
             return
-        self._park_or_dead_letter(delivery, Outcome.DEAD, writes, **details)
+        self._park_or_dead_letter(delivery, DeliveryOutcome.DEAD, writes, **details)
         writes.removed.append(_get_parked_position(delivery))
         if failure.hold and delivery.queue.keyed:
-            writes.state = KeyState.HELD
+            writes.state = BlockedKeyState.HELD
 
-    def _write_and_commit(self, part: Sequence[Delivery], writes: _KeyWrites, transaction: str | None) -> Commands[None]:
+    def _write_and_commit(self, part: Sequence[Delivery], writes: _KeyRetryWrites, transaction: str | None) -> Commands[None]:
         """Writes what is pending, updates the key's row, commits, and sets the outcomes."""
         writes.check_outcomes(part)
         yield from self.calls.execute_afterwards(writes.write(self.config))
@@ -337,7 +341,7 @@ class KeyRetry(HandlerTransaction):
         # Set this only after the commit. If the commit fails, the retry must continue with the same messages.
         self._finished = freed or writes.state is not None
 
-    def _update_key_state(self, writes: _KeyWrites) -> Commands[bool]:
+    def _update_key_state(self, writes: _KeyRetryWrites) -> Commands[bool]:
         """Updates the parked messages and the key's row. Returns whether the key is free once this transaction is
         committed."""
         number = self.config.number
@@ -351,12 +355,14 @@ class KeyRetry(HandlerTransaction):
         # An earlier release with an inbox may have left rows, which parking has set to parked. Mark them as processed.
         if not self.config.consumer.inbox:
             done = [
-                d for d, outcome in writes.outcomes if outcome not in (Outcome.PARKED, Outcome.DEAD) and _was_stored_with_id(d)
+                d
+                for d, outcome in writes.outcomes
+                if outcome not in (DeliveryOutcome.PARKED, DeliveryOutcome.DEAD) and _was_stored_with_id(d)
             ]
             reused = yield from find_reused_ids(self.config, done)
             if names := [d.name for d in done if d not in reused]:
                 yield from self.inbox.take(number, names)
-        if writes.state is KeyState.SCHEMA:
+        if writes.state is BlockedKeyState.SCHEMA:
             yield from self.inbox.begin_schema_patience(number, key)
         if writes.postponed is not None:
             yield from self.inbox.postpone(number, writes.postponed)
@@ -387,7 +393,7 @@ class KeyRetry(HandlerTransaction):
         return transaction
 
     def _settle_without_handler(self, delivery: Delivery) -> Commands[None]:
-        writes = _KeyWrites()
+        writes = _KeyRetryWrites()
         transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked([delivery]))
         if delivery not in taken:
             yield from execute_bookkeeping(self._settle_duplicate_or_conflict(delivery, writes))

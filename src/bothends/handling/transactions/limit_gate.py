@@ -10,15 +10,15 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Sequence
 
-from bothends.core.limit_lateness import Lateness
+from bothends.core.limit_lateness import RateSlotLatenessTracker
 from bothends.core.limit_slots import AHEAD_MAX_S
-from bothends.core.limits import LINE_PREFIX, Use
-from bothends.handling.transactions.commands import Commands, Control, NotBegun, Pause
-from bothends.handling.transactions.consumer_view import ConsumerView
-from bothends.handling.transactions.delivery import Delivery, Waiting
-from bothends.handling.transactions.gates import Gate, LineRoom
-from bothends.handling.transactions.limit_counters import POLL_S, LimitCounters, Taken
-from bothends.handling.transactions.limit_uses import cut_before, find_uses, separate_known_outcomes
+from bothends.core.limits import WAIT_QUEUE_PREFIX, AppliedLimit
+from bothends.handling.transactions.commands import Commands, ControlCommand, NotBegun, SleepCommand
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.handling.transactions.delivery import Delivery, WaitQueuePlacement
+from bothends.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
+from bothends.handling.transactions.limit_counters import POLL_S, LimitCounters, LimitSlotGrant
+from bothends.handling.transactions.limit_uses import cut_before, find_applicable_limits, separate_known_outcomes
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.common.lines import turn_of
@@ -34,53 +34,53 @@ _PAUSE_MIN_S, _PAUSE_MAX_S = 0.001, 0.1
 _REMEMBERED_MAX = 10_000
 
 
-def limit_gates(consumer: Consumer, is_stopping: Callable[[], bool] | None = None) -> list[Gate]:
+def limit_gates(consumer: Consumer, is_stopping: Callable[[], bool] | None = None) -> list[AdmissionGate]:
     """Returns a list with the gate for a consumer's limits, or an empty list if it declares none."""
     return [LimitGate(consumer, is_stopping)] if declared_limits(consumer) else []
 
 
-class LimitGate(Gate):
+class LimitGate(AdmissionGate):
     """The gate that enforces a consumer's rate and concurrency limits.
 
     Without ``is_stopping``, as in the test kit, it never pauses and reads no clock of its own, and every message that must wait
     is parked. Threads share the attributes without a lock, because a lost update only costs time.
     """
 
-    prefix = LINE_PREFIX
+    prefix = WAIT_QUEUE_PREFIX
 
     def __init__(self, consumer: Consumer, is_stopping: Callable[[], bool] | None) -> None:
         self._consumer = consumer
         self._is_stopping = is_stopping
         self._may_pause = is_stopping is not None
         self._counters = LimitCounters(consumer, may_pause=self._may_pause)
-        self._lateness = Lateness()
+        self._lateness = RateSlotLatenessTracker()
         self._occupied_wait_queues: set[str] = set()
         """The wait queues that were not empty when they were last seen."""
 
     def expects_wait(self, delivery: Delivery) -> bool:
         return bool(self._occupied_wait_queues) and any(
-            use.line in self._occupied_wait_queues for use in find_uses(self._consumer, delivery)
+            use.line in self._occupied_wait_queues for use in find_applicable_limits(self._consumer, delivery)
         )
 
     def pausing_lines(self) -> Collection[str]:
-        return [Use(name).line for name in self._counters.pacing]
+        return [AppliedLimit(name).line for name in self._counters.pacing]
 
     # Before the start marker
 
-    def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Marks the messages as waiting that would overtake keys in a wait queue, and those that will be parked behind their
         own key anyway."""
         inbox = config.store.inbox
-        limited = [delivery for delivery in deliveries if find_uses(self._consumer, delivery)]
+        limited = [delivery for delivery in deliveries if find_applicable_limits(self._consumer, delivery)]
         if not limited:
             return
-        lines = {use.line for delivery in limited for use in find_uses(self._consumer, delivery)}
+        lines = {use.line for delivery in limited for use in find_applicable_limits(self._consumer, delivery)}
         turns = yield from inbox.first_turns(config.number, lines)
         self._occupied_wait_queues -= lines - turns.keys()
         for delivery in limited if turns else ():
             position = None if delivery.stored is None else delivery.stored.position
             own_turn = turn_of(self._consumer.bands, delivery.queue.topic, position)
-            for use in find_uses(self._consumer, delivery):
+            for use in find_applicable_limits(self._consumer, delivery):
                 turn = turns.get(use.line)
                 ahead = None if turn is None else turn.first if position is None else turn.asleep
                 if ahead is not None and ahead < own_turn:
@@ -92,9 +92,9 @@ class LimitGate(Gate):
         blocked = (yield from inbox.blocked(config.number, sorted({delivery.queue for delivery in new}))) if new else {}
         for delivery in new:
             if delivery.queue in blocked:
-                self._send_to_line(delivery, find_uses(self._consumer, delivery)[0])
+                self._send_to_line(delivery, find_applicable_limits(self._consumer, delivery)[0])
 
-    def reserve(self, config: ConsumerView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def reserve(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         if not (uses := self._collect_uses(part)):
             return part
         yield from self._counters.refresh(config)
@@ -116,7 +116,9 @@ class LimitGate(Gate):
             yield from self._pause_until(config, taken.start_s)
         return cut_before(part, taken.asking[taken.allotment.decided :])
 
-    def _wait_for_allotment(self, config: ConsumerView, part: Sequence[Delivery], *, needs_marker: bool) -> Commands[Taken]:
+    def _wait_for_allotment(
+        self, config: ConsumerConfigView, part: Sequence[Delivery], *, needs_marker: bool
+    ) -> Commands[LimitSlotGrant]:
         """Asks for slots, with pauses, until the first message may run or is refused. With ``needs_marker`` the slots are only
         looked up, and taken after the start marker is written."""
         clock = config.batch_sizer.clock
@@ -141,7 +143,7 @@ class LimitGate(Gate):
 
     # After the start marker
 
-    def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerConfigView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Takes the slots that ``reserve`` has postponed until the start marker was written: those of a circuit's probe, and
         those of messages with a ``running`` limit, together with the slots of their rates."""
         if not any(delivery.is_runnable and delivery.uses and delivery.slot_s is None for delivery in part):
@@ -153,7 +155,7 @@ class LimitGate(Gate):
             yield from self._pause_until(config, taken.start_s)
         return cut_before(part, taken.asking[taken.allotment.decided :])
 
-    def find_deadline_s(self, config: ConsumerView, runs: Sequence[Delivery]) -> float | None:
+    def find_deadline_s(self, config: ConsumerConfigView, runs: Sequence[Delivery]) -> float | None:
         first = next((delivery for delivery in runs if delivery.uses), None)
         if first is None or first.slot_s is None or not self._may_pause:
             return math.inf
@@ -164,21 +166,21 @@ class LimitGate(Gate):
 
     # Wait queues
 
-    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
         return self._counters.find_room(config, lines)
 
-    def _send_to_line(self, delivery: Delivery, use: Use) -> None:
-        delivery.waiting = Waiting(use.line)
+    def _send_to_line(self, delivery: Delivery, use: AppliedLimit) -> None:
+        delivery.waiting = WaitQueuePlacement(use.line)
         if len(self._occupied_wait_queues) >= _REMEMBERED_MAX:
             self._occupied_wait_queues.clear()
         self._occupied_wait_queues.add(use.line)
 
-    def _collect_uses(self, part: Sequence[Delivery]) -> set[Use]:
-        return {use for delivery in part if delivery.is_runnable for use in find_uses(self._consumer, delivery)}
+    def _collect_uses(self, part: Sequence[Delivery]) -> set[AppliedLimit]:
+        return {use for delivery in part if delivery.is_runnable for use in find_applicable_limits(self._consumer, delivery)}
 
-    def _pause_until(self, config: ConsumerView, until_s: float) -> Commands[None]:
+    def _pause_until(self, config: ConsumerConfigView, until_s: float) -> Commands[None]:
         """Pauses until ``until_s``. Raises NotBegun as soon as the worker stops or loses the messages."""
         while self._is_stopping is not None and (left_s := until_s - config.batch_sizer.clock()) > 0:
-            if self._is_stopping() or not (yield Control.FENCE):
+            if self._is_stopping() or not (yield ControlCommand.FENCE):
                 raise NotBegun
-            yield Pause(min(left_s, _PAUSE_MAX_S))
+            yield SleepCommand(min(left_s, _PAUSE_MAX_S))

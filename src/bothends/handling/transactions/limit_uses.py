@@ -7,21 +7,21 @@ from itertools import takewhile
 
 from bothends.codecs.casts import event_of
 from bothends.core.error_texts import describe_error, quote_error
-from bothends.core.limits import By, Use, text_of_value
+from bothends.core.limits import AppliedLimit, By, text_of_value
 from bothends.errors import Undecodable
-from bothends.handling.transactions.consumer_view import ConsumerView
-from bothends.handling.transactions.delivery import DecodeResult, Delivery, Waiting
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.handling.transactions.delivery import DecodeResult, Delivery, WaitQueuePlacement
 from bothends.service import Consumer
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["cut_before", "find_circuit_use", "find_uses", "separate_known_outcomes"]
+__all__ = ["cut_before", "find_circuit_use", "find_applicable_limits", "separate_known_outcomes"]
 
-_NO_VALUE = Use.of_value("", text_of_value(None), is_secret=False)
+_NO_VALUE = AppliedLimit.of_value("", text_of_value(None), is_secret=False)
 _log = logs.get("worker")
 
 
-def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
+def find_applicable_limits(consumer: Consumer, delivery: Delivery) -> Sequence[AppliedLimit]:
     """Returns the limits that apply to a message, those with a ``by`` value first. If a value cannot be read, the message is
     marked as undecodable and has no limits. The values are read only once, because a handler may modify its event."""
     if delivery.uses is None:
@@ -38,7 +38,7 @@ def find_uses(consumer: Consumer, delivery: Delivery) -> Sequence[Use]:
     return delivery.uses
 
 
-def find_circuit_use(consumer: Consumer, delivery: Delivery) -> Use | None:
+def find_circuit_use(consumer: Consumer, delivery: Delivery) -> AppliedLimit | None:
     """Returns the value that selects the message's circuit: that of ``Retry(by=...)``, or else that of its first limit with a
     ``by``, the handler's before the consumer's. Returns None if there is no value, in which case the message uses its handler's
     circuit."""
@@ -64,9 +64,9 @@ def find_circuit_use(consumer: Consumer, delivery: Delivery) -> Use | None:
     return None if use.digest == _NO_VALUE.digest else use
 
 
-def _use_of(limit: str, by: By | None, delivery: Delivery, event: object) -> Use:
+def _use_of(limit: str, by: By | None, delivery: Delivery, event: object) -> AppliedLimit:
     if by is None:
-        return Use(limit)
+        return AppliedLimit(limit)
     assert delivery.handler is not None
     assert delivery.message is not None
     try:
@@ -75,10 +75,10 @@ def _use_of(limit: str, by: By | None, delivery: Delivery, event: object) -> Use
         raise Undecodable(f"by= of the limit {limit} has failed: {quote_error(error)}", reason="schema") from error
     redactor = delivery.redactor
     is_secret = bool(redactor) and (not isinstance(by, str) or redactor.text(text, [by]) != text)
-    return Use.of_value(limit, text, is_secret=is_secret)
+    return AppliedLimit.of_value(limit, text, is_secret=is_secret)
 
 
-def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
+def separate_known_outcomes(config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
     """Shortens ``part`` so that duplicates, and messages behind one that has just failed, use no slot of a limit. They get a
     transaction of their own, in which they are marked as waiting. If one must run after all, it is parked and passes the gates
     again."""
@@ -101,7 +101,7 @@ def separate_known_outcomes(config: ConsumerView, part: Sequence[Delivery]) -> S
     part = cut_before(part, [delivery for delivery in new if delivery not in idle])
     for delivery in part:
         if delivery.is_runnable:
-            delivery.waiting = Waiting(find_uses(config.consumer, delivery)[0].line)
+            delivery.waiting = WaitQueuePlacement(find_applicable_limits(config.consumer, delivery)[0].line)
     return part
 
 

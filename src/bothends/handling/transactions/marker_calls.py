@@ -11,14 +11,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.core.message_names import message_name
-from bothends.core.start_markers import Call
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.rows import queue_key
 
-__all__ = ["OpenCall", "call_of"]
+__all__ = ["RunningHandlerCall", "call_of"]
 
 
-class OpenCall(NamedTuple):
+class RunningHandlerCall(NamedTuple):
     """A handler call that is running under a start marker with several messages. ``run`` is the marker's id. The times are
     those of ``BatchSizer.clock``."""
 
@@ -28,7 +28,7 @@ class OpenCall(NamedTuple):
     began_s: float
 
 
-def call_of(deliveries: Sequence[Delivery], after_s: float = 0.0) -> Call:
+def call_of(deliveries: Sequence[Delivery], after_s: float = 0.0) -> StartMarkerCallInfo:
     first = deliveries[0]
     key = None if first.message is None or first.message.key is None else queue_key(first.message.key)
-    return Call(*first.name, message_name(first.message), key, first.attempts + 1, len(deliveries), after_s)
+    return StartMarkerCallInfo(*first.name, message_name(first.message), key, first.attempts + 1, len(deliveries), after_s)

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from bothends.codecs.resent import RECOVERY, RESTORE, Resent
+from bothends.codecs.resent import RECOVERY, RESTORE, ResentEventHeader
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import answered, received_manifests
-from bothends.stores.answered import Answered
+from bothends.stores.answered import ConsumerEventCoverage
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -47,7 +47,9 @@ def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> No
         recovery = config.recovered.get(origin.topic)
         is_again = recovery is not None and origin.partition in recovery.partitions and 0 < at_s <= recovery.until
         if is_again and (delivery.resent is None or delivery.resent.resend == RESTORE):
-            delivery.resent = Resent(RECOVERY, first=at_s if delivery.resent is None else delivery.resent.first, sent=0.0)
+            delivery.resent = ResentEventHeader(
+                RECOVERY, first=at_s if delivery.resent is None else delivery.resent.first, sent=0.0
+            )
 
 
 def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
@@ -71,7 +73,7 @@ def mark_skipped_copies(config: ConsumerConfig, deliveries: Sequence[Delivery]) 
             delivery.decoded = DecodeResult.BROKEN
 
 
-def _is_for_this_consumer(config: ConsumerConfig, resent: Resent) -> bool:
+def _is_for_this_consumer(config: ConsumerConfig, resent: ResentEventHeader) -> bool:
     consumer = config.consumer
     prefix = config.prefix
     names = {config.group, consumer.name, prefix + consumer.name, *consumer.former_names(prefix)}
@@ -103,7 +105,7 @@ def find_reason_to_refuse(
     delivery: Delivery,
     part: Sequence[Delivery],
     fresh: Collection[Name],
-    record: Answered | None = None,
+    record: ConsumerEventCoverage | None = None,
 ) -> Steps[tuple[str, str] | None]:
     """Returns the reason and error text of the dead letter that a resent event must become, or None if it may run. The event
     must not have been in the inbox before. ``part`` are the messages of its transaction, and ``record`` is the consumer's
@@ -134,7 +136,7 @@ def find_reason_to_refuse(
 
 
 def _explain_why_maybe_handled(
-    config: ConsumerConfig, delivery: Delivery, resent: Resent, record: Answered
+    config: ConsumerConfig, delivery: Delivery, resent: ResentEventHeader, record: ConsumerEventCoverage
 ) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
     topic = delivery.record.origin.topic
@@ -162,7 +164,7 @@ def _explain_why_maybe_handled(
     return None
 
 
-def _explain_why_inbox_cannot_tell(consumer: Consumer, delivery: Delivery, resent: Resent) -> str | None:
+def _explain_why_inbox_cannot_tell(consumer: Consumer, delivery: Delivery, resent: ResentEventHeader) -> str | None:
     """Returns why the inbox would not recognise this copy even if the event had been handled, or None."""
     if not resent.resend:
         return "its header cannot be read"

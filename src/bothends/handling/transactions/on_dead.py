@@ -15,21 +15,21 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from bothends.core.consuming import Failure, HandlerStuck, HandlerTimeout, describe_error, traceback_of
+from bothends.core.consuming import FailureDecision, HandlerStuck, HandlerTimeout, describe_error, traceback_of
 from bothends.core.on_dead import RETRIED_REASONS, OnDeadReport, find_doubt, has_committed, history_with_report
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.handling.transactions.commands import Released
 from bothends.handling.transactions.crash_suspects import CrashSuspect
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.key_digests import digest_keys
-from bothends.handling.transactions.verdict import Unattributed
+from bothends.handling.transactions.verdict import UnattributedFailure
 from bothends.service import Handler
 from bothends.service.on_dead import HandlerFailure, count_arguments
 from bothends.stores import on_dead
 from bothends.stores.common.requests import ASK
 from bothends.stores.faults import within
-from bothends.stores.on_dead import CallState
+from bothends.stores.on_dead import OnDeadCallbackState
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import sentry
@@ -48,11 +48,11 @@ _UNANSWERED = "a COMMIT of its handler got no answer"
 _BARRED = "an earlier dead letter of the message has left open whether it was handled"
 
 
-class _SavedCause(msgspec.Struct):
+class _SavedDeadLetterCause(msgspec.Struct):
     """The failure that makes a message a dead letter, saved before its ``on_dead`` function runs, so that it survives a crash
     in that function."""
 
-    failure: Failure
+    failure: FailureDecision
     stage: str
     """Distinguishes this failure from earlier and later times that the same message became a dead letter."""
     crashes: int
@@ -98,7 +98,7 @@ class OnDeadCall:
         """Stores the cause of the failure, once, so that it survives a crash in the function. ``crashes`` is the number that
         the message's start markers count so far. Runs outside a transaction."""
         if self.is_due and not self._is_saved:
-            cause = _SavedCause(self._failure, _describe_stage(self._delivery), crashes)
+            cause = _SavedDeadLetterCause(self._failure, _describe_stage(self._delivery), crashes)
             config = self._config
             row = config.store.admin, config.number, self._delivery.name
             yield from on_dead.write_due(*row, msgspec.json.encode(cause), digest_keys(self._delivery))
@@ -134,21 +134,23 @@ class OnDeadCall:
     def _decide(self) -> Steps[OnDeadReport]:
         row = self._config.store.admin, self._config.number, self._delivery.name
         state = yield from on_dead.lock(*row)
-        if state is CallState.DONE and self.stand_in.may_be_committed and self._delivery.stored is not None:
+        if state is OnDeadCallbackState.DONE and self.stand_in.may_be_committed and self._delivery.stored is not None:
             raise Released("its COMMIT without an answer has landed, so its key must be read anew")
-        if state is CallState.DONE or has_committed(self._failure.history):  # without an inbox the row may be purged first
-            yield from on_dead.close(*row, CallState.DONE)
+        if state is OnDeadCallbackState.DONE or has_committed(
+            self._failure.history
+        ):  # without an inbox the row may be purged first
+            yield from on_dead.close(*row, OnDeadCallbackState.DONE)
             return {"state": "done_before"}
         precedents = yield from on_dead.read_precedents(*row)
-        if self._doubt is not None or state is CallState.BARRED or precedents.was_maybe_handled:
-            yield from on_dead.close(*row, CallState.BARRED)
+        if self._doubt is not None or state is OnDeadCallbackState.BARRED or precedents.was_maybe_handled:
+            yield from on_dead.close(*row, OnDeadCallbackState.BARRED)
             return {"state": "skipped", "error": self._doubt or _BARRED}
         calls = {**dict.fromkeys(self._delivery.asked, "unknown"), **precedents.calls}
         if self._failure.reason not in RETRIED_REASONS:  # the handler has read the answers, and has refused the message itself
             calls = {name: state for name, state in calls.items() if not (name.startswith(ASK) and state == "completed")}
         doubt = find_doubt(self._failure.reason, calls)
         if self._failed is None and doubt is None:
-            yield from on_dead.close(*row, CallState.DONE)
+            yield from on_dead.close(*row, OnDeadCallbackState.DONE)
             return {"state": "done"}
         yield from on_dead.withdraw(*row)
         return self._failed or {"state": "skipped", "error": doubt or ""}
@@ -177,7 +179,7 @@ def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSus
         return
     if (saved := (yield from on_dead.read_due(config.store.admin, config.number, delivery.name))) is None:
         return
-    cause = msgspec.json.decode(saved, type=_SavedCause)
+    cause = msgspec.json.decode(saved, type=_SavedDeadLetterCause)
     if cause.stage == _describe_stage(delivery):
         delivery.charge(cause.failure)
         plan_on_dead(config, delivery)
@@ -190,7 +192,7 @@ def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Deliv
     succeeded. An ordinary outage leaves no such doubt, because the handler runs again only if the inbox shows that the COMMIT
     failed."""
     consumer = config.consumer
-    was_given_up = isinstance(verdict, Unattributed) and isinstance(verdict.error, HandlerTimeout)
+    was_given_up = isinstance(verdict, UnattributedFailure) and isinstance(verdict.error, HandlerTimeout)
     if was_given_up or isinstance(verdict, StoreUnavailable):
         for delivery in (delivery for run in runs for delivery in run):
             if was_given_up or consumer.at_most_once or not consumer.inbox or delivery.on_dead is not None:
@@ -217,7 +219,7 @@ def _build_stand_in(delivery: Delivery, function: Handler, attempts: int) -> Del
         handler=function,
         event=object(),
         begun=True,
-        outcome=Outcome.DEAD,
+        outcome=DeliveryOutcome.DEAD,
         attempts=max(attempts - 1, 0),
         scopes=None,
         error=None,

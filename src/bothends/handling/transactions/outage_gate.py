@@ -13,22 +13,22 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from bothends.core import circuit as rules
-from bothends.core.circuit import Circuit, CircuitState, FailedCall, circuit_name, split_circuit_name
-from bothends.core.consuming import Failure, describe_error
+from bothends.core.circuit import CircuitState, HandlerCircuitBreaker, OutageFailedRun, circuit_name, split_circuit_name
+from bothends.core.consuming import FailureDecision, describe_error
 from bothends.core.message_names import message_name
 from bothends.core.retry import Retry
-from bothends.core.states import KeyState, Outcome
-from bothends.core.unavailability import Wait, as_outage, find_unavailability, last_wait, wait_in
+from bothends.core.states import BlockedKeyState, DeliveryOutcome
+from bothends.core.unavailability import MessageOutageWait, as_outage, find_unavailability, last_wait, wait_in
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.commands import Commands
-from bothends.handling.transactions.consumer_view import ConsumerView
-from bothends.handling.transactions.delivery import Delivery, Waiting
-from bothends.handling.transactions.gates import Gate, LineRoom
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.handling.transactions.delivery import Delivery, WaitQueuePlacement
+from bothends.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
 from bothends.handling.transactions.limit_uses import find_circuit_use
 from bothends.handling.transactions.skipped_runs import needs_run
 from bothends.service import Consumer
 from bothends.stores import outage_rows
-from bothends.stores.outage_rows import Circuits, digest_of
+from bothends.stores.outage_rows import StoredCircuitBreakers, digest_of
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -41,7 +41,7 @@ _TRIES_MAX = 20
 """The number of tries to update a circuit that other workers are updating at the same time. Giving up is harmless, because they
 report much the same."""
 _SOON_S, _LATER_S = 0.05, 0.5
-_ALL = LineRoom(1_000, _SOON_S)
+_ALL = WaitQueueCapacity(1_000, _SOON_S)
 _REMEMBERED_MAX = 10_000
 _log = logs.get("worker")
 
@@ -52,15 +52,15 @@ class OutageFailure(NamedTuple):
 
     retry: Retry
     """The retry policy that applies to the failure."""
-    wait: Wait
+    wait: MessageOutageWait
     is_excused: bool
     delay_s: float
 
-    def applied_to(self, judged: Failure, error: BaseException) -> Failure:
+    def applied_to(self, judged: FailureDecision, error: BaseException) -> FailureDecision:
         return as_outage(judged, error, self.wait, is_excused=self.is_excused, delay_s=self.delay_s)
 
 
-class OutageGate(Gate):
+class OutageGate(AdmissionGate):
     """The gate that parks messages while their circuit is open, because the system that their handler calls is down. Sends no
     statement while the consumer has no circuit. Threads share the attributes without a lock, because a lost update only causes
     extra calls."""
@@ -88,7 +88,7 @@ class OutageGate(Gate):
     def expects_wait(self, delivery: Delivery) -> bool:
         return bool(self._open_names) and not self._open_names.isdisjoint(_name_circuits(self._consumer, delivery))
 
-    def set_aside(self, config: ConsumerView, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Commands[None]:
         circuits = yield from self._read(
             config, {name for delivery in deliveries for name in _name_circuits(config.consumer, delivery)}
         )
@@ -100,13 +100,13 @@ class OutageGate(Gate):
                 continue
             if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, circuits.now_s))):
                 is_tried = last_wait(delivery.history) is not None
-                delivery.waiting = Waiting(
+                delivery.waiting = WaitQueuePlacement(
                     _wait_queues_of(name)[is_tried],
                     "" if is_tried else f"waits for {circuit.system}, which is unavailable",
                     last=is_tried and not _was_woken(delivery),
                 )
 
-    def confirm(self, config: ConsumerView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerConfigView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """If the first message's circuit is open, tries to make its key the probe, and returns no messages if that fails. This
         happens only after the limits have let the key pass, so that a key that is over its limit cannot delay the probe."""
         head = part[0]
@@ -122,7 +122,7 @@ class OutageGate(Gate):
 
     # After a transaction
 
-    def note_failure(self, config: ConsumerView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
         """Reports a message's failed run to its circuits, if the error shows that another system is unavailable, and returns
         how to treat the failure. Returns None for any other error. Runs outside a transaction."""
         retry = config.retry_of(delivery.handler)
@@ -135,7 +135,7 @@ class OutageGate(Gate):
         is_open = _find_open_circuit(delivery)[1] is not None
         delay_s = wait.delay_s(jitter, is_open=is_open) if is_excused else retry.delay_s(delivery.attempts + 1, jitter)
         delay_s = max(delay_s, unavailability.retry_after_s)
-        failed = FailedCall(
+        failed = OutageFailedRun(
             digest_of(delivery.queue), unavailability.system, unavailability.retry_after_s, is_costly=bool(delivery.unknown)
         )
         own_circuit, *shared = _name_circuits(config.consumer, delivery)
@@ -147,7 +147,7 @@ class OutageGate(Gate):
             yield from _as_bookkeeping(self._store_failure(config, name, counted, delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
-    def _store_failure(self, config: ConsumerView, name: str, failed: FailedCall, delay_s: float) -> Steps[None]:
+    def _store_failure(self, config: ConsumerConfigView, name: str, failed: OutageFailedRun, delay_s: float) -> Steps[None]:
         has_untried = bool((yield from config.store.inbox.first_turns(config.number, _wait_queues_of(name)[:1])))
         yield from self._change(
             config,
@@ -155,13 +155,13 @@ class OutageGate(Gate):
             lambda circuit, now_s: rules.after_failure(circuit, failed, now_s, delay_s=delay_s, has_untried=has_untried),
         )
 
-    def note_successes(self, config: ConsumerView, part: Sequence[Delivery]) -> Steps[None]:
+    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
         """Reports the successful runs of a transaction to each of their circuits that has counted failures. Runs outside a
         transaction."""
         successes = {
             name: (seen, bool(delivery.answered))
             for delivery in part
-            if delivery.circuits and delivery.outcome is Outcome.PROCESSED
+            if delivery.circuits and delivery.outcome is DeliveryOutcome.PROCESSED
             for name, seen in delivery.circuits.items()
         }
         for name, (seen, was_answered) in successes.items():
@@ -171,7 +171,7 @@ class OutageGate(Gate):
 
     # Regular work
 
-    def refresh(self, config: ConsumerView) -> Steps[None]:
+    def refresh(self, config: ConsumerConfigView) -> Steps[None]:
         """Closes the circuits that no key is waiting for, and deletes them some time later. Runs outside a transaction."""
         circuits = yield from outage_rows.read_unused(config.store.admin, config.number)
         for name, circuit in circuits.by_name.items():
@@ -183,7 +183,7 @@ class OutageGate(Gate):
         if not self._has_circuits:
             self._open_names.clear()
 
-    def find_room(self, config: ConsumerView, lines: Sequence[str]) -> Steps[dict[str, LineRoom]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
         circuits = yield from self._read(config, {line.split(":", 2)[-1] for line in lines})
         has_probes = any(circuit.probe and circuit.is_due(circuits.now_s) for circuit in circuits.by_name.values())
         leased = (yield from outage_rows.read_leased_keys(config.store.admin, config.number)) if has_probes else set()
@@ -195,7 +195,7 @@ class OutageGate(Gate):
             if not (circuit.is_tripped and held):
                 continue
             is_due = circuit.is_due(circuits.now_s)
-            capacities |= dict.fromkeys(held, LineRoom(0, _LATER_S if is_due else circuit.next_s - circuits.now_s))
+            capacities |= dict.fromkeys(held, WaitQueueCapacity(0, _LATER_S if is_due else circuit.next_s - circuits.now_s))
             if is_due and circuit.probe not in leased:
                 capacities[held[0]] = yield from self._find_keys_to_wake(
                     config, circuits, name, from_both_ends=held[0] == untried
@@ -203,23 +203,23 @@ class OutageGate(Gate):
         return capacities
 
     def _find_keys_to_wake(
-        self, config: ConsumerView, circuits: Circuits, name: str, *, from_both_ends: bool
-    ) -> Steps[LineRoom]:
+        self, config: ConsumerConfigView, circuits: StoredCircuitBreakers, name: str, *, from_both_ends: bool
+    ) -> Steps[WaitQueueCapacity]:
         """Returns how many keys to wake for a circuit's probe, or for its next step of resuming. Untried keys are taken from
         both ends of their wait queue, so that one tenant's burst cannot hide that the others work. Only the worker that stores
         a step wakes its keys."""
         circuit = circuits.by_name[name]
         if circuit.is_open:
             newest = int(from_both_ends and circuit.probes % 2 == 0)
-            return LineRoom(1 - newest, _SOON_S, newest)
+            return WaitQueueCapacity(1 - newest, _SOON_S, newest)
         stepped = rules.after_step(circuit, circuits.now_s)
         keys = stepped.pace if (yield from self._write(config, circuits, name, stepped)) else 0
         newest = keys // 2 if from_both_ends else 0
-        return LineRoom(keys - newest, _LATER_S, newest)
+        return WaitQueueCapacity(keys - newest, _LATER_S, newest)
 
     # The table
 
-    def _read(self, config: ConsumerView, names: Collection[str]) -> Steps[Circuits]:
+    def _read(self, config: ConsumerConfigView, names: Collection[str]) -> Steps[StoredCircuitBreakers]:
         circuits = yield from outage_rows.read(config.store.admin, config.number, names)
         self._consumer = config.consumer
         self._has_circuits |= bool(circuits.by_name)
@@ -229,16 +229,20 @@ class OutageGate(Gate):
         self._open_names.update(name for name, circuit in circuits.by_name.items() if circuit.is_open)
         return circuits
 
-    def _change(self, config: ConsumerView, name: str, decide: Callable[[Circuit, float], Circuit]) -> Steps[None]:
+    def _change(
+        self, config: ConsumerConfigView, name: str, decide: Callable[[HandlerCircuitBreaker, float], HandlerCircuitBreaker]
+    ) -> Steps[None]:
         """Updates a circuit to ``decide(circuit, now_s)``, and tries again if another worker has changed it in between."""
         for _ in range(_TRIES_MAX):
             circuits = yield from self._read(config, [name])
-            before = circuits.by_name.get(name) or Circuit.new(circuits.now_s)
+            before = circuits.by_name.get(name) or HandlerCircuitBreaker.new(circuits.now_s)
             after = decide(before, circuits.now_s)
             if after == before or (yield from self._write(config, circuits, name, after)):
                 return
 
-    def _write(self, config: ConsumerView, circuits: Circuits, name: str, circuit: Circuit) -> Steps[bool]:
+    def _write(
+        self, config: ConsumerConfigView, circuits: StoredCircuitBreakers, name: str, circuit: HandlerCircuitBreaker
+    ) -> Steps[bool]:
         """Stores a circuit and logs a change of its state. Returns False, without storing it, if it has changed since
         ``circuits`` was read. So only one worker logs each change."""
         if not (yield from outage_rows.write(config.store.admin, config.number, name, circuit, circuits.versions.get(name))):
@@ -267,7 +271,7 @@ def _name_circuits(consumer: Consumer, delivery: Delivery) -> Sequence[str]:
     return delivery.circuit_names
 
 
-def _find_open_circuit(delivery: Delivery) -> tuple[str, Circuit | None]:
+def _find_open_circuit(delivery: Delivery) -> tuple[str, HandlerCircuitBreaker | None]:
     """Returns the first of the message's circuits that was open before its run."""
     return next(((name, circuit) for name, circuit in (delivery.circuits or {}).items() if circuit.is_open), ("", None))
 
@@ -278,7 +282,7 @@ def _wait_queues_of(name: str) -> tuple[str, str]:
     return untried + name, tried + name
 
 
-def _is_held(name: str, circuits: Circuits, delivery: Delivery) -> bool:
+def _is_held(name: str, circuits: StoredCircuitBreakers, delivery: Delivery) -> bool:
     """Returns whether the message may run only as the probe."""
     circuit = circuits.by_name.get(name)
     if circuit is None or not circuit.is_open:
@@ -286,7 +290,7 @@ def _is_held(name: str, circuits: Circuits, delivery: Delivery) -> bool:
     return circuit.holds_untried(name, circuits.now_s) or last_wait(delivery.history) is not None
 
 
-def _may_probe(config: ConsumerView, circuit: Circuit, delivery: Delivery, now_s: float) -> Steps[bool]:
+def _may_probe(config: ConsumerConfigView, circuit: HandlerCircuitBreaker, delivery: Delivery, now_s: float) -> Steps[bool]:
     """Returns whether this message may run as the probe of an open circuit. Only a parked key can be the probe, because its
     lease shows other workers whether it is still running."""
     if delivery.stored is None:
@@ -301,7 +305,7 @@ def _may_probe(config: ConsumerView, circuit: Circuit, delivery: Delivery, now_s
 
 def _was_woken(delivery: Delivery) -> bool:
     """Returns whether a message was woken from a wait queue, as opposed to being retried after a failure's delay."""
-    return delivery.stored is not None and delivery.stored.reason == KeyState.WAITING.value
+    return delivery.stored is not None and delivery.stored.reason == BlockedKeyState.WAITING.value
 
 
 def _as_bookkeeping(steps: Steps[T]) -> Steps[T]:

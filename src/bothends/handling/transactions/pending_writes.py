@@ -11,13 +11,13 @@ from operator import itemgetter
 import msgspec
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.states import KeyState, Outcome
+from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.errors import DuplicateEventId
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.dead_letter_topic import build_dead_letter_copy
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
-from bothends.handling.transactions.sequences import OutOfSequence, record_versions
+from bothends.handling.transactions.sequences import OutOfSequenceDecision, record_versions
 from bothends.stores.answered import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
@@ -33,7 +33,7 @@ class PendingWrites:
     """Collects what the worker writes at the end of a handler transaction: parked messages, dead letters, blocked keys and
     emitted events."""
 
-    outcomes: list[tuple[Delivery, Outcome]] = field(default_factory=list)
+    outcomes: list[tuple[Delivery, DeliveryOutcome]] = field(default_factory=list)
     blocks: list[tuple[Delivery, BlockedKey]] = field(default_factory=list)
     stored: list[tuple[Delivery, bool, StoredMessage]] = field(default_factory=list)
     """Messages to park or dead-letter; the bool is True for dead letters. They must be in the order of their messages,
@@ -45,13 +45,13 @@ class PendingWrites:
     given_back: Sequence[Delivery] = ()
     """Messages that are left for a later transaction. What this one has written for them in the inbox is undone."""
 
-    def set_aside(self, delivery: Delivery, misplaced: OutOfSequence) -> None:
+    def set_aside(self, delivery: Delivery, misplaced: OutOfSequenceDecision) -> None:
         """Ignores, parks or dead-letters a message whose version is out of sequence."""
         self.outcomes.append((delivery, misplaced.outcome))
         if misplaced.stored is not None:
-            self.stored.append((delivery, misplaced.outcome is Outcome.DEAD, misplaced.stored))
-            if misplaced.outcome is Outcome.PARKED:
-                self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, KeyState.GAP.value, misplaced.wait_s)))
+            self.stored.append((delivery, misplaced.outcome is DeliveryOutcome.DEAD, misplaced.stored))
+            if misplaced.outcome is DeliveryOutcome.PARKED:
+                self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, BlockedKeyState.GAP.value, misplaced.wait_s)))
 
     def check_outcomes(self, part: Sequence[Delivery]) -> None:
         """Raises AssertionError unless each message has exactly one outcome, or is given back. Otherwise COMMIT would store the

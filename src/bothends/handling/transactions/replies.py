@@ -11,10 +11,19 @@ import msgspec
 
 from bothends.asking.reply_rows import is_over, reply_row
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.requests import DEADLINE, DISCARDED_LETTER, REPLY_TO, WAITING, Failed, Reply, dead_letter_failure, failure
-from bothends.core.states import InboxState, Outcome
+from bothends.codecs.requests import (
+    DEADLINE,
+    DISCARDED_LETTER,
+    REPLY_TO,
+    WAITING,
+    EncodedReply,
+    FailureReply,
+    dead_letter_failure,
+    failure,
+)
+from bothends.core.states import DeliveryOutcome, InboxState
 from bothends.events import describe
-from bothends.handling.transactions.consumer_view import ConsumerView
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer, Handler
 from bothends.stores.replies import read_failure, read_state, record_deadline, store_reply
@@ -35,11 +44,11 @@ class ReplyRow(OutboxRow, frozen=True):
 
     key_digest: bytes
 
-    def as_reply(self) -> Reply:
-        return Reply(self.type, self.version, self.body or b"", self.content_type)
+    def as_reply(self) -> EncodedReply:
+        return EncodedReply(self.type, self.version, self.body or b"", self.content_type)
 
 
-def store_replies(config: ConsumerView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
+def store_replies(config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
     """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
     for row in rows:
         if isinstance(row, ReplyRow):
@@ -49,8 +58,8 @@ def store_replies(config: ConsumerView, rows: Sequence[OutboxRow]) -> Steps[list
 
 
 def send_replies(
-    config: ConsumerView,
-    outcomes: Sequence[tuple[Delivery, Outcome]],
+    config: ConsumerConfigView,
+    outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
     letters: Mapping[Delivery, StoredMessage],
     rows_added: Sequence[OutboxRow],
 ) -> Steps[None]:
@@ -63,9 +72,9 @@ def send_replies(
         headers = dict(delivery.record.headers)
         ignored = delivery.decoded is DecodeResult.IGNORE
         is_request = not ignored if delivery.handler is None else delivery.handler.event.command
-        if REPLY_TO not in headers or not is_request or outcome is Outcome.PARKED:
+        if REPLY_TO not in headers or not is_request or outcome is DeliveryOutcome.PARKED:
             continue
-        reply = new_replies.get(delivery.name) if outcome is Outcome.PROCESSED else dead.get(delivery)
+        reply = new_replies.get(delivery.name) if outcome is DeliveryOutcome.PROCESSED else dead.get(delivery)
         reply = reply or (yield from _read_stored_reply(config, delivery))
         if ignored and reply in (None, _NO_REPLY):
             reply = _DROPPED
@@ -79,7 +88,7 @@ def send_replies(
         yield from config.outbox.add(rows)
 
 
-def _read_stored_reply(config: ConsumerView, delivery: Delivery) -> Steps[Reply | None]:
+def _read_stored_reply(config: ConsumerConfigView, delivery: Delivery) -> Steps[EncodedReply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
     inbox_row = yield from read_state(admin, config.number, delivery.name)
@@ -91,7 +100,7 @@ def _read_stored_reply(config: ConsumerView, delivery: Delivery) -> Steps[Reply 
             return failure("discarded", DISCARDED_LETTER)
         return dead_letter_failure(letter.reason, letter.error)
     try:
-        return _NO_REPLY if inbox_row.result is None else msgspec.msgpack.decode(inbox_row.result, type=Reply)
+        return _NO_REPLY if inbox_row.result is None else msgspec.msgpack.decode(inbox_row.result, type=EncodedReply)
     except msgspec.DecodeError:  # a result of ``inbox.add``, which is no reply
         return _NO_REPLY
 
@@ -102,11 +111,13 @@ def _reply_expired(_: object, ctx: Any) -> None:
         effect="its caller has given up, so it is not carried out",
         do="if this consumer has no lag, compare the clocks of its database and the caller's",
     )
-    ctx.reply(Failed("expired", "its deadline had passed by the clock of the receiver's database, so it was not carried out"))
+    ctx.reply(
+        FailureReply("expired", "its deadline had passed by the clock of the receiver's database, so it was not carried out")
+    )
 
 
 EXPIRED = Handler(
-    event=dataclasses.replace(describe(Failed), command=True),
+    event=dataclasses.replace(describe(FailureReply), command=True),
     function=_reply_expired,
     is_async=False,
     takes_context=True,
@@ -119,7 +130,7 @@ def has_deadline(delivery: Delivery, header: str = DEADLINE) -> bool:
     return delivery.handler is not None and delivery.handler.event.command and header in dict(delivery.record.headers)
 
 
-def has_missed_deadline(config: ConsumerView, delivery: Delivery) -> Steps[bool]:
+def has_missed_deadline(config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
     """Returns whether a request has missed its deadline, and so must not run in a handler with ``effects=True``. No rollback
     undoes such a run, so the first decision is stored with the ``ctx.once`` calls, and binds all later runs and all workers.
     Runs outside a transaction."""

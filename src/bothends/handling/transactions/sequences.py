@@ -10,29 +10,29 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.core.consuming import fingerprint_of_reason
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import Undecodable
-from bothends.handling.transactions.consumer_view import ConsumerView
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.handling.transactions.delivery import Delivery
-from bothends.stores.common.sequences import Entity, may_be_parked
+from bothends.stores.common.sequences import VersionedEntityKey, may_be_parked
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["OutOfSequence", "find_out_of_sequence", "record_versions"]
+__all__ = ["OutOfSequenceDecision", "find_out_of_sequence", "record_versions"]
 
 _GAP = "sequence_gap"
 
 
-class OutOfSequence(NamedTuple):
+class OutOfSequenceDecision(NamedTuple):
     """The decision for a message whose version is out of sequence: it is ignored, parked for at most ``wait_s`` seconds, or
     becomes a dead letter."""
 
-    outcome: Outcome
+    outcome: DeliveryOutcome
     stored: StoredMessage | None = None
     wait_s: float = 0.0
 
 
-def find_out_of_sequence(config: ConsumerView, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequence]]:
+def find_out_of_sequence(config: ConsumerConfigView, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequenceDecision]]:
     """Locks the rows of the messages' entities, and returns the messages whose version is too old or too new, assuming that the
     others run in the given order."""
     versions = {delivery: delivery.sequence for delivery in runs if delivery.sequence is not None}
@@ -43,7 +43,7 @@ def find_out_of_sequence(config: ConsumerView, runs: Sequence[Delivery]) -> Step
     for delivery, (entity, version) in versions.items():
         delivery.problem = None  # it may be left from a transaction that was rolled back
         if version <= applied[entity]:
-            misplaced[delivery] = OutOfSequence(Outcome.IGNORED)
+            misplaced[delivery] = OutOfSequenceDecision(DeliveryOutcome.IGNORED)
         elif version == applied[entity] + 1 or config.consumer.gap == "pass":
             applied[entity] = version
         else:
@@ -52,8 +52,8 @@ def find_out_of_sequence(config: ConsumerView, runs: Sequence[Delivery]) -> Step
 
 
 def _decide_on_version_gap(
-    config: ConsumerView, delivery: Delivery, entity: Entity, version: int, applied: int
-) -> Steps[OutOfSequence]:
+    config: ConsumerConfigView, delivery: Delivery, entity: VersionedEntityKey, version: int, applied: int
+) -> Steps[OutOfSequenceDecision]:
     consumer = config.consumer
     parked = delivery.stored
     error = (
@@ -69,12 +69,12 @@ def _decide_on_version_gap(
         wait_s = consumer.gap_patience.total_seconds()  # the next version is not missing, it only has not run yet
     # A redriven message waits under either policy, since the dead letters of one entity come back in any order.
     if wait_s > 0 and (consumer.gap == "wait" or stored.dead_letter is not None):
-        return OutOfSequence(Outcome.PARKED, stored, wait_s)
+        return OutOfSequenceDecision(DeliveryOutcome.PARKED, stored, wait_s)
     delivery.problem = Undecodable(error, reason=_GAP)  # for the log
-    return OutOfSequence(Outcome.DEAD, stored)
+    return OutOfSequenceDecision(DeliveryOutcome.DEAD, stored)
 
 
-def record_versions(config: ConsumerView, outcomes: Sequence[tuple[Delivery, Outcome]]) -> Steps[None]:
+def record_versions(config: ConsumerConfigView, outcomes: Sequence[tuple[Delivery, DeliveryOutcome]]) -> Steps[None]:
     """Stores the entity versions that this transaction has applied. Must be called after the transaction has parked its
     messages, because it may wake them."""
     return config.store.sequences.advance(
@@ -82,6 +82,6 @@ def record_versions(config: ConsumerView, outcomes: Sequence[tuple[Delivery, Out
         dict(
             delivery.sequence
             for delivery, outcome in outcomes
-            if delivery.sequence is not None and outcome is Outcome.PROCESSED
+            if delivery.sequence is not None and outcome is DeliveryOutcome.PROCESSED
         ),
     )

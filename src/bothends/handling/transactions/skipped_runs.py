@@ -15,7 +15,7 @@ from typing import Any
 
 from bothends.asking.reply_rows import is_over
 from bothends.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
-from bothends.handling.transactions.consumer_view import ConsumerView
+from bothends.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import EXPIRED, has_deadline, has_missed_deadline
 from bothends.service import Handler
@@ -39,7 +39,7 @@ def skip_run(delivery: Delivery, substitute: Handler) -> None:
     delivery.uses = ()
 
 
-def skip_needless_runs(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
+def skip_needless_runs(config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
     """Gives a substitute handler to cancelled Django tasks, expired requests and late saga steps. Called before the gates, and
     again before the start marker is written, because a gate may have paused. Runs outside a transaction."""
     if (find_cancelled := config.consumer.find_cancelled) is not None:
@@ -58,7 +58,7 @@ def skip_needless_runs(config: ConsumerView, deliveries: Sequence[Delivery]) -> 
         yield from _withdraw_late_steps(config, deliveries)
 
 
-def count_step_runs(config: ConsumerView, part: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
+def count_step_runs(config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[set[tuple[str, str]]]:
     """Records a run for each saga step that could be withdrawn later, and returns the names of those steps. A step whose
     withdrawal is already stored, for example by a worker with another copy of it, is withdrawn instead. Runs outside a
     transaction, right before the handlers."""
@@ -70,7 +70,7 @@ def count_step_runs(config: ConsumerView, part: Sequence[Delivery]) -> Steps[set
     return counted
 
 
-def _withdraw_late_steps(config: ConsumerView, deliveries: Sequence[Delivery]) -> Steps[None]:
+def _withdraw_late_steps(config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
     steps = _select_withdrawable(config, deliveries)
     late = [step for step in steps if is_over(dict(step.record.headers), config.now(), WITHDRAW_AFTER)]
     not_begun = yield from select_not_begun(config.store, config.number, map(_as_waiting, late))
@@ -80,7 +80,7 @@ def _withdraw_late_steps(config: ConsumerView, deliveries: Sequence[Delivery]) -
             skip_run(delivery, _WITHDRAWAL)
 
 
-def _select_withdrawable(config: ConsumerView, deliveries: Sequence[Delivery]) -> list[Delivery]:
+def _select_withdrawable(config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> list[Delivery]:
     """Returns the saga steps that have a withdrawal deadline and no known run. A resent copy is left out, because it may have
     run long ago."""
     steps = [delivery for delivery in deliveries if needs_run(delivery) and has_deadline(delivery, WITHDRAW_AFTER)]

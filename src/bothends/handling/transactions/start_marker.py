@@ -13,12 +13,12 @@ from bothends.core.backoff import Backoff
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import (
     Commands,
-    Control,
-    Exclusive,
-    Lapse,
+    ControlCommand,
+    ExclusiveRunAnswer,
+    ExpireExclusiveRun,
     NotBegun,
-    Pause,
-    Turn,
+    RequestExclusiveRun,
+    SleepCommand,
 )
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect, Name, names_of
@@ -87,7 +87,7 @@ class StartMarker:
         # answer has succeeded.
         yield from self.delete()
         whole = suspect.lapses >= LAPSES_MAX
-        alone = (yield from self._wait_for_suspect_turn(part[0], suspect, whole=whole)) is Turn.EXCLUSIVE
+        alone = (yield from self._wait_for_suspect_turn(part[0], suspect, whole=whole)) is ExclusiveRunAnswer.EXCLUSIVE
         staying = sorted(suspect.alone)[-1:] if is_gated else []
         replaced = [run for run in suspect.alone if run not in staying]
         yield from self.write(part, suspect=replace(suspect, alone=replaced), alone=alone)
@@ -101,18 +101,18 @@ class StartMarker:
                 yield from _pause_before_run(_TURN_BACKOFF.after(tries))
         # The run is exclusive only for a few seconds, so that a slow suspect does not stop all other consumers.
         if alone and not whole:
-            yield Lapse(self.id, lapses + 1)
+            yield ExpireExclusiveRun(self.id, lapses + 1)
 
-    def _wait_for_suspect_turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[Turn]:
+    def _wait_for_suspect_turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[ExclusiveRunAnswer]:
         """Waits until a suspect may run."""
         tries = 0
         if suspect.is_in_crowd:
             while not self._config.suspects.enter(delivery.name, suspect):
                 yield from _pause_before_run(_CROWD_BACKOFF.after(tries := tries + 1, self._config.random()))
-            return Turn.SHARED
+            return ExclusiveRunAnswer.SHARED
         while True:
-            turn: Turn = yield Exclusive(whole)
-            if turn is not Turn.WAIT:
+            turn: ExclusiveRunAnswer = yield RequestExclusiveRun(whole)
+            if turn is not ExclusiveRunAnswer.WAIT:
                 return turn
             yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))
 
@@ -191,6 +191,6 @@ class BatchStartMarker(StartMarker):
 
 def _pause_before_run(seconds: float) -> Commands[None]:
     """Pauses before a run, and raises NotBegun if the run may no longer begin afterwards."""
-    yield Pause(seconds)
-    if not (yield Control.FENCE):
+    yield SleepCommand(seconds)
+    if not (yield ControlCommand.FENCE):
         raise NotBegun

@@ -13,13 +13,13 @@ from typing import Any, ClassVar
 
 from bothends.core.consuming import SwallowedError
 from bothends.core.message_names import task_of
-from bothends.core.states import Outcome
+from bothends.core.states import DeliveryOutcome
 from bothends.errors import StoreUnavailable
-from bothends.handling.transactions.blame import Blame
+from bothends.handling.transactions.blame import FailureAttribution
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import (
     Commands,
-    Control,
+    ControlCommand,
     NotBegun,
     Released,
     Superseded,
@@ -28,9 +28,9 @@ from bothends.handling.transactions.commands import (
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.crash_suspects import CrashSuspect, Name
 from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRuns
-from bothends.handling.transactions.gates import Passage, TooLate
-from bothends.handling.transactions.handler_calls import HandlerCalls, may_call_user_code
+from bothends.handling.transactions.discarded_runs import DEADLOCK, DiscardedRunCollector
+from bothends.handling.transactions.gates import GateCheck, GatePermissionExpired
+from bothends.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.handling.transactions.pending_writes import PendingWrites
 from bothends.handling.transactions.replies import EXPIRED, has_missed_deadline
@@ -41,7 +41,7 @@ from bothends.handling.transactions.verdict import (
     Contended,
     HandlerFailed,
     PipelineFailed,
-    Unattributed,
+    UnattributedFailure,
     verdict_after_effects,
     verdict_at_commit,
 )
@@ -55,8 +55,8 @@ __all__ = ["BATCH_LOCK_TIMEOUT_MS", "HandlerTransaction"]
 BATCH_LOCK_TIMEOUT_MS = 20
 """Milliseconds for which a statement of a batch waits for a lock. Then the batch is rolled back, which frees its own
 locks, and goes on in smaller parts."""
-_PROCESSED = repeat(Outcome.PROCESSED)
-_IGNORED = repeat(Outcome.IGNORED)
+_PROCESSED = repeat(DeliveryOutcome.PROCESSED)
+_IGNORED = repeat(DeliveryOutcome.IGNORED)
 
 
 class HandlerTransaction(ABC):
@@ -69,12 +69,12 @@ class HandlerTransaction(ABC):
         self.config = config
         self.inbox = config.store.inbox
         self.marker = marker
-        self.discarded_runs = DiscardedRuns()
-        self.calls = HandlerCalls(config, marker, self.discarded_runs)
-        self.blame = Blame(config, self.calls)
+        self.discarded_runs = DiscardedRunCollector()
+        self.calls = HandlerCaller(config, marker, self.discarded_runs)
+        self.blame = FailureAttribution(config, self.calls)
         self._suspect: CrashSuspect | None = None
         """Set while the current transaction runs a crash suspect."""
-        self._passage: Passage | None = None
+        self._passage: GateCheck | None = None
         """Set if the messages of the current transaction have to pass gates."""
         self._judged_suspects: set[Delivery] = set()
         """The crash suspects whose crashes were already counted before they reached the gates."""
@@ -114,13 +114,13 @@ class HandlerTransaction(ABC):
         gates = [gate for gate in self.config.gates if gate.is_active()]
         # With ``at_most_once`` the gates are skipped, because a message that is parked or given back might run again.
         may_wait = gates and not self.config.consumer.at_most_once
-        self._passage = Passage(self.config, gates) if may_wait else None
+        self._passage = GateCheck(self.config, gates) if may_wait else None
         if self._passage is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
         head = pending[0]
         self.config.excuses.restore(head)
         try:
-            if not (yield Control.FENCE):
+            if not (yield ControlCommand.FENCE):
                 raise NotBegun
             # Delete the start marker before the gates, which may wait. If the process died during the wait, the marker would
             # make these messages crash suspects although they were not running. Deleting it also frees the slots of concurrency
@@ -135,7 +135,7 @@ class HandlerTransaction(ABC):
             # No handler may begin, but the first message needs none. Its outcome, such as a failure, may still be stored.
             return pending[:1]
         except Contended as contended:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             yield from self.blame.handle_lock_conflict(pending[:1], contended)
             return ()
         # The message is about to be parked and later read anew. Save its uncharged failures, or their count would start over.
@@ -167,7 +167,7 @@ class HandlerTransaction(ABC):
         # With ``at_most_once``, count an interrupted run as failed before the fence. The fence may give the message back, and
         # it would then start afresh and run a second time.
         self.blame.fail_if_run_must_not_repeat(head)
-        if not (yield Control.FENCE):
+        if not (yield ControlCommand.FENCE):
             if (head.failure is None and head.waiting is None) or not head.begun:
                 raise NotBegun
             # No more handlers may begin, but this message has already run, so store its outcome. If a slow handler always lost
@@ -183,25 +183,25 @@ class HandlerTransaction(ABC):
             self.discarded_runs.committed()
             self.blame.note_commit(head)
             late_failure = self.calls.late_failure
-        except TooLate:
+        except GatePermissionExpired:
             # No handler was called. The caller's loop takes the messages through the gates again.
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
         except HandlerFailed as failed:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             yield from self.blame.handle_failed_call(failed.deliveries, failed.error)
             self.discarded_runs.rolled_back("a handler of its transaction has failed")
         except PipelineFailed as failed:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             self.blame.disable_pipelining(part, failed.error)
             self.discarded_runs.rolled_back("its pipeline has failed")
         except Contended as contended:
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             # 40P01 is PostgreSQL's code for a deadlock.
             is_deadlock = any(sqlstate_of(cause) == "40P01" for cause in within(contended.error))
             self.discarded_runs.rolled_back(DEADLOCK if is_deadlock else "its transaction has lost against another one")
             yield from self.blame.handle_lock_conflict(part, contended)
-        except Unattributed as unattributed:
-            yield Control.ROLLBACK
+        except UnattributedFailure as unattributed:
+            yield ControlCommand.ROLLBACK
             self.blame.handle_unattributed_failure(part, unattributed.error)
             self.discarded_runs.rolled_back("its transaction has failed at its end")
         except Released as released:
@@ -212,7 +212,7 @@ class HandlerTransaction(ABC):
             if head.stored is not None and head.failure is not None:
                 # An earlier COMMIT that got no answer may have succeeded, so the key's messages must be read again.
                 raise
-            yield Control.ROLLBACK  # keep the message: if it were given back, it would run again
+            yield ControlCommand.ROLLBACK  # keep the message: if it were given back, it would run again
             self.discarded_runs.rolled_back(str(released))
             yield from execute_bookkeeping(self.marker.delete())
         finally:
@@ -230,7 +230,7 @@ class HandlerTransaction(ABC):
         effect, and reports successes to circuits."""
         head = part[0]
         if suspect is not None:
-            yield Control.SHARED
+            yield ControlCommand.SHARED
             if head.outcome is not None:
                 # A transaction with only duplicates has not deleted the marker.
                 yield from execute_bookkeeping(self.marker.delete())
@@ -284,7 +284,7 @@ class HandlerTransaction(ABC):
     def _call_effects_handler(self, delivery: Delivery, *, is_checked: bool) -> Commands[None]:
         """Runs a handler with ``effects=True``, which has no transaction until ``ctx.begin()``, and commits its message. With
         ``is_checked`` the message is already known to be runnable, and ``_must_not_run`` is skipped."""
-        yield Control.FENCE
+        yield ControlCommand.FENCE
         # Copies of a Django task must not overlap. A crash suspect is exempt, because waiting would delete its start marker,
         # which holds its crash count.
         if self._suspect is None and task_of(delivery.message) is not None:
@@ -308,7 +308,7 @@ class HandlerTransaction(ABC):
         entered: list[str | None] = []
 
         def enter(message: Delivery) -> Commands[None]:
-            yield Control.FENCE
+            yield ControlCommand.FENCE
             entered.append((yield from execute_bookkeeping(self._begin_for_one_message(message))))
             if (yield from self._is_out_of_sequence(message)):
                 raise Superseded
@@ -326,7 +326,7 @@ class HandlerTransaction(ABC):
                     raise ending from error
         except Superseded:
             self.discarded_runs.rolled_back("meanwhile its message was settled, or has to wait", is_routine=False)
-            yield Control.ROLLBACK
+            yield ControlCommand.ROLLBACK
             yield from self._settle_without_handler(delivery)
             return
         writes = self.writes_class(rows_added=called.rows_added)
@@ -347,11 +347,11 @@ class HandlerTransaction(ABC):
         check = self.inbox.check_commit(self.marker.id, transaction or "", last=last)
         try:
             if transaction is None:
-                yield Control.COMMIT
+                yield ControlCommand.COMMIT
             elif not self.config.store.dialect.check_with_commit:
                 yield from check
                 yield from self._check_may_commit()
-                yield Control.COMMIT
+                yield ControlCommand.COMMIT
             else:
                 yield from self._check_may_commit()
                 yield from commit_with(check)
@@ -360,7 +360,7 @@ class HandlerTransaction(ABC):
         except StartMarkerGone as error:
             raise Released(str(error)) from error
         except CommitRefused as error:
-            raise Unattributed(SwallowedError(str(error))) from error
+            raise UnattributedFailure(SwallowedError(str(error))) from error
         except Exception as error:
             ending = verdict_at_commit(error, self.calls.find_silent_side())
             note_unanswered_commit(self.config, self.discarded_runs.runs, ending)
@@ -375,7 +375,7 @@ class HandlerTransaction(ABC):
     def _park_or_dead_letter(
         self,
         delivery: Delivery,
-        outcome: Outcome,
+        outcome: DeliveryOutcome,
         writes: PendingWrites,
         *,
         reason: str,
@@ -385,7 +385,7 @@ class HandlerTransaction(ABC):
         """Parks or dead-letters a message."""
         stored = delivery.to_stored(reason=reason, error=error, fingerprint=fingerprint)
         writes.outcomes.append((delivery, outcome))
-        writes.stored.append((delivery, outcome is not Outcome.PARKED, stored))
+        writes.stored.append((delivery, outcome is not DeliveryOutcome.PARKED, stored))
 
     # What a new batch and a retried key do differently
 
@@ -395,7 +395,7 @@ class HandlerTransaction(ABC):
 
     def _check_may_commit(self) -> Commands[None]:
         """Raises Released if this worker must not commit."""
-        yield Control.FENCE
+        yield ControlCommand.FENCE
 
     def _record_success(self, deliveries: Sequence[Delivery], writes: Any) -> None:
         handler = deliveries[0].handler

@@ -19,7 +19,7 @@ from bothends.core.consuming import HandlerStuck, HandlerTimeout, SwallowedError
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
 from bothends.handling.transactions.commands import ExtraConnectionFailed, HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
-from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
+from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
 from bothends.stores.faults import (
     StoreFault,
     cannot_work,
@@ -36,9 +36,9 @@ __all__ = [
     "Contended",
     "HandlerFailed",
     "PipelineFailed",
-    "Silence",
-    "Unattributed",
-    "caused",
+    "UnresponsiveSide",
+    "UnattributedFailure",
+    "with_cause",
     "is_cut_off",
     "may_be_excused",
     "verdict",
@@ -59,7 +59,7 @@ _TOO_SLOW = ("25P03", "25P04", "57P05")
 """SQLSTATEs of a session that the server has ended because it was silent, or its transaction ran too long."""
 
 
-class Silence(enum.Enum):
+class UnresponsiveSide(enum.Enum):
     """Says which side of the connection, this process or the database, was unresponsive for half a lease or more during a
     transaction."""
 
@@ -101,7 +101,7 @@ class PipelineFailed(NotCommitted):
     """Something failed while writes were pipelined, so a handler may not have seen its own error. No failed run is counted."""
 
 
-class Unattributed(NotCommitted):
+class UnattributedFailure(NotCommitted):
     """The transaction failed as a whole, at its end. It is not known yet which of its messages is at fault."""
 
 
@@ -111,7 +111,7 @@ def verdict(
     *,
     together: bool,
     pipelined: bool,
-    silence: Silence,
+    silence: UnresponsiveSide,
 ) -> BaseException | None:
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
@@ -153,28 +153,28 @@ def verdict(
         return failed(_build_went_on_after_rollback_error(error))
     if error is not None:
         # Only a conflict on the worker's own connection is repeated for free. One in another database is an ordinary failure.
-        if fault is StoreFault.CONTENTION and (run.contended is not None or run.transaction is TransactionIs.FAILED):
+        if fault is StoreFault.CONTENTION and (run.contended is not None or run.transaction is DriverTransactionState.FAILED):
             return Contended(error)
-        if fault is StoreFault.TIMED_OUT and run.transaction is TransactionIs.FAILED:
+        if fault is StoreFault.TIMED_OUT and run.transaction is DriverTransactionState.FAILED:
             return _judge_database_timeout(error, silence, failed)
         # After a savepoint was rolled back, the transaction is open although the database is full. So check whether the error
         # came from the worker's connection.
         full = any(cause is run.raised and is_full(cause) for cause in within(error))
-        if run.begun and (full or (cannot_work(error) and run.transaction is not TransactionIs.OPEN)):
+        if run.begun and (full or (cannot_work(error) and run.transaction is not DriverTransactionState.OPEN)):
             # The error came from the worker's own database, because a fault of another database would have left the transaction
             # open. That is an outage, which uses no retry.
-            return caused(StoreUnavailable(f"the database cannot do its work: {_describe_driver_error(error)}"), error)
+            return with_cause(StoreUnavailable(f"the database cannot do its work: {_describe_driver_error(error)}"), error)
         return failed(error)
     # The handler returned normally, but may have caught an error that failed or ended the transaction. Its writes are lost
     # then, so the message must not count as processed.
-    if run.begun and run.transaction is TransactionIs.FAILED:
+    if run.begun and run.transaction is DriverTransactionState.FAILED:
         return failed(
             SwallowedError(
                 "the handler went on after a database error, which had failed its transaction; let the error out, or use a "
                 "savepoint"
             )
         )
-    if run.begun and run.transaction is TransactionIs.ENDED:
+    if run.begun and run.transaction is DriverTransactionState.ENDED:
         return failed(_build_ended_by_handler_error(None))
     return None
 
@@ -221,7 +221,7 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
             and (error is None or fault_within(error) not in _SESSION_ENDING_FAULTS)
             else None
         )
-    has_failed = run.transaction is TransactionIs.FAILED
+    has_failed = run.transaction is DriverTransactionState.FAILED
     if not (has_failed or run.rolled_back) or not (error is None or _is_already_failed_error(error)):
         return None
     if isinstance(raised, CancelledError):
@@ -232,90 +232,92 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
     return raised if is_full(raised) or (has_failed and fault_of(raised) is not StoreFault.OTHER) else None
 
 
-def verdict_at_end(error: BaseException, silence: Silence) -> BaseException:
+def verdict_at_end(error: BaseException, silence: UnresponsiveSide) -> BaseException:
     """Returns the exception that ends the transaction when one of the worker's own statements fails after handlers have run.
     Any of those handlers may have caused the error."""
     fault = fault_of(error)
     if fault is StoreFault.CONTENTION:
         return Contended(error)
     if fault is StoreFault.UNAVAILABLE:
-        return _judge_lost_connection(error, silence, Unattributed)
+        return _judge_lost_connection(error, silence, UnattributedFailure)
     if sqlstate_of(error) == TRANSACTION_ENDED:
-        return Unattributed(_build_ended_by_handler_error(error))
+        return UnattributedFailure(_build_ended_by_handler_error(error))
     if fault is StoreFault.TIMED_OUT:
-        return _judge_database_timeout(error, silence, Unattributed)
-    return Unattributed(error)
+        return _judge_database_timeout(error, silence, UnattributedFailure)
+    return UnattributedFailure(error)
 
 
-def verdict_after_effects(error: StoreUnavailable, silence: Silence) -> BaseException:
+def verdict_after_effects(error: StoreUnavailable, silence: UnresponsiveSide) -> BaseException:
     """Returns the exception to raise when no transaction can be begun after a handler has returned without ``ctx.begin()``. If
     the server ended the session for being idle during the run, it would do so in every run, so that is treated as a timeout
     instead of an outage."""
     cause = error.__cause__
     return (
-        _judge_database_timeout(cause, silence, Unattributed)
+        _judge_database_timeout(cause, silence, UnattributedFailure)
         if cause is not None and sqlstate_of(cause) in _TOO_SLOW
         else error
     )
 
 
-def verdict_at_commit(error: BaseException, silence: Silence) -> BaseException:
+def verdict_at_commit(error: BaseException, silence: UnresponsiveSide) -> BaseException:
     """Returns the exception that ends the transaction when COMMIT fails. A COMMIT that was given up while the database still
     answered other connections counts as a timeout. Otherwise a deferred trigger that is slow and then fails would be repeated
     forever."""
-    if isinstance(error.__cause__, NoAnswer) and silence is Silence.NONE:
-        return Unattributed(caused(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
+    if isinstance(error.__cause__, NoAnswer) and silence is UnresponsiveSide.NONE:
+        return UnattributedFailure(with_cause(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
     return verdict_at_end(error, silence)
 
 
-def is_cut_off(run: HandlerResult, silence: Silence) -> bool:
+def is_cut_off(run: HandlerResult, silence: UnresponsiveSide) -> bool:
     """Returns whether the run lost its connection while it was cancelling a statement. An unresponsive database may have caused
     that, even if nobody has noticed it yet."""
     is_lost = not run.usable and isinstance(run.raised, CancelledError)
-    return is_lost and silence is not Silence.PROCESS and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
+    return (
+        is_lost and silence is not UnresponsiveSide.PROCESS and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
+    )
 
 
-def may_be_excused(error: BaseException, silence: Silence) -> bool:
+def may_be_excused(error: BaseException, silence: UnresponsiveSide) -> bool:
     """Returns whether a timeout may have been caused by the database or the network, and so need not use a retry.
 
     That is so if the database was unresponsive, if one connection got no answer, or if the server's idle timeout struck
     although this process was running, as happens when the server's clock jumps forward. It is also so if the transaction was
     ended while a handler held the GIL. An excused run is repeated at once, so a stuck run is never excused.
     """
-    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is Silence.PROCESS:
+    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is UnresponsiveSide.PROCESS:
         return False
-    if silence is Silence.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
+    if silence is UnresponsiveSide.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
         return True
-    return silence is Silence.DATABASE or any(
+    return silence is UnresponsiveSide.DATABASE or any(
         isinstance(cause, NoAnswer) or sqlstate_of(cause) == "25P03" for cause in within(error)
     )
 
 
 def _judge_lost_connection(
-    error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]
+    error: BaseException | None, silence: UnresponsiveSide, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
     """Returns the exception for a lost connection. That is normally an outage. If this process was frozen, other processes have
     ended its session, and it counts as a timeout: a handler that always freezes the process would otherwise be repeated
     forever."""
     was_ended = error is None or all(sqlstate_of(cause) in _SESSION_ENDED for cause in within(error))
-    if silence is Silence.PROCESS and was_ended:
-        return blame(caused(HandlerTimeout("this process stood still, so its transaction was ended"), error))
-    if silence is Silence.COMPUTING and was_ended:
+    if silence is UnresponsiveSide.PROCESS and was_ended:
+        return blame(with_cause(HandlerTimeout("this process stood still, so its transaction was ended"), error))
+    if silence is UnresponsiveSide.COMPUTING and was_ended:
         text = "the transaction was ended while a handler of this process held the interpreter's lock"
-        return blame(caused(HandlerTimeout(text), caused(StoreUnavailable(_describe_driver_error(error)), error)))
-    return caused(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
+        return blame(with_cause(HandlerTimeout(text), with_cause(StoreUnavailable(_describe_driver_error(error)), error)))
+    return with_cause(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
 
 
 def _judge_database_timeout(
-    error: BaseException | None, silence: Silence, blame: Callable[[BaseException], BaseException]
+    error: BaseException | None, silence: UnresponsiveSide, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
     """Returns the exception for a statement or transaction that the server ended for being too slow. It counts as the handler's
     timeout, or as an outage if this process was cut off from the database."""
-    if silence is Silence.DATABASE:
-        return caused(
+    if silence is UnresponsiveSide.DATABASE:
+        return with_cause(
             StoreUnavailable(f"the database did not hear this process in time: {_describe_driver_error(error)}"), error
         )
-    return blame(caused(HandlerTimeout(f"the database ended the transaction: {_describe_driver_error(error)}"), error))
+    return blame(with_cause(HandlerTimeout(f"the database ended the transaction: {_describe_driver_error(error)}"), error))
 
 
 def _describe_driver_error(error: BaseException | None) -> str:
@@ -329,7 +331,7 @@ def _describe_driver_error(error: BaseException | None) -> str:
     )
 
 
-def caused(made: E, cause: BaseException | None) -> E:
+def with_cause(made: E, cause: BaseException | None) -> E:
     """Sets ``cause`` as the ``__cause__`` of an exception, and returns that exception."""
     made.__cause__ = cause
     return made
@@ -342,7 +344,7 @@ def _is_already_failed_error(error: BaseException) -> bool:
 
 
 def _build_went_on_after_rollback_error(error: BaseException | None) -> HandlerEndedTransaction:
-    return caused(
+    return with_cause(
         HandlerEndedTransaction(
             "the handler went on after a rollback, which undoes the worker's whole transaction (SQLAlchemy rolls back when a "
             "flush fails): wrap what may fail in session.begin_nested(), a savepoint, or let the error out"
@@ -352,7 +354,7 @@ def _build_went_on_after_rollback_error(error: BaseException | None) -> HandlerE
 
 
 def _build_ended_by_handler_error(error: BaseException | None) -> HandlerEndedTransaction:
-    return caused(
+    return with_cause(
         HandlerEndedTransaction(
             "the handler ended the worker's transaction; remove its COMMIT or ROLLBACK: "
             "the worker commits after it has returned"

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from bothends.codecs.confluent import SCHEMA, SchemaNeeded
 from bothends.errors import Undecodable
-from bothends.handling.transactions.commands import Commands, Control, Pause
+from bothends.handling.transactions.commands import Commands, ControlCommand, SleepCommand
 from bothends.handling.transactions.delivery import DecodeResult, Delivery, with_body
 from bothends.message import Record
-from bothends.registry import Registry
+from bothends.registry import ConfluentRegistryClient
 from bothends.telemetry import logs
 
 __all__ = ["fetch_schemas", "without_schema"]
@@ -27,7 +27,7 @@ def without_schema(record: Record) -> Record:
     return replace(record, headers=[header for header in record.headers if header[0] != SCHEMA])
 
 
-def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> Commands[None]:
+def fetch_schemas(registry: ConfluentRegistryClient | None, deliveries: Sequence[Delivery]) -> Commands[None]:
     """Fetches the missing writer schemas from the registry, and decodes the messages that lacked them. The schema is added to
     the record as a header, so a parked message or dead letter no longer needs the registry. Raises RegistryError in an outage,
     after which the slot tries again."""
@@ -39,8 +39,8 @@ def fetch_schemas(registry: Registry | None, deliveries: Sequence[Delivery]) -> 
         if registry is not None:
             try:
                 while (text := registry.schema(needed.id, needed.fingerprint)) is None:
-                    yield Pause(_POLL_S)
-                    yield Control.FENCE
+                    yield SleepCommand(_POLL_S)
+                    yield ControlCommand.FENCE
             except Undecodable as error:
                 delivery.problem = error
                 continue

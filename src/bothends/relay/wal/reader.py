@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 import uuid
 
-from bothends.relay.pipeline import FencedOff, Pipeline
+from bothends.relay.pipeline import PublishPipeline, RelayFencedOff
 from bothends.stores.postgresql.wal.inserts import LogUnreadable
-from bothends.stores.postgresql.wal.pgoutput import LogPage, PgOutput
-from bothends.stores.postgresql.wal.relay_log import LogSteps
-from bothends.stores.postgresql.wal.replication import Replication
+from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder, WalEventPage
+from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
+from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
 __all__ = ["WalReader"]
 
@@ -25,10 +25,10 @@ class WalReader:
 
     def __init__(
         self,
-        pipeline: Pipeline,
-        steps: LogSteps,
-        connection: Replication,
-        decoder: PgOutput,
+        pipeline: PublishPipeline,
+        steps: WalRelaySteps,
+        connection: ReplicationConnection,
+        decoder: PgOutputDecoder,
         position: int,
         publication_id: str,
     ) -> None:
@@ -56,7 +56,7 @@ class WalReader:
             pipeline.log_pages_to_resend.append(page)
         return sent
 
-    def _read_page(self) -> LogPage | None:
+    def _read_page(self) -> WalEventPage | None:
         page = self._connection.page(self._pipeline.settings.batch_max)
         if self._decoder.reply:
             self.send_feedback()
@@ -87,7 +87,7 @@ class WalReader:
             self._steps.store(pipeline.me, position, pipeline.log_cursor, published, marker, under=self._publication_id)
         )
         if not stored.mine:
-            raise FencedOff
+            raise RelayFencedOff
         if not stored.done:
             raise LogUnreadable("the publication was changed while it was read")
         if marker is not None:

@@ -13,25 +13,37 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from bothends.core.relay_rules import EVERY_LANE
-from bothends.core.snapshots import Snapshot, covers
-from bothends.core.sources import AGAIN, BEGINS, LEAD, POOLED, SEAM, STANDS_BY, TAKES_OVER, Facts, Plan, over_budget, plan
+from bothends.core.snapshots import PostgresqlSnapshot, covers
+from bothends.core.sources import (
+    AGAIN,
+    BEGINS,
+    LEAD,
+    POOLED,
+    SEAM,
+    STANDS_BY,
+    TAKES_OVER,
+    RelaySourceDecision,
+    WalPrerequisites,
+    over_budget,
+    plan,
+)
 from bothends.errors import ConfigError
-from bothends.relay.events import Observe, SourceChanged
-from bothends.relay.pipeline import FencedOff, Pipeline
-from bothends.relay.table_source import TableSource
+from bothends.relay.events import Observe, RelaySourceChanged
+from bothends.relay.pipeline import PublishPipeline, RelayFencedOff
+from bothends.relay.table_source import OutboxTableSource
 from bothends.relay.wal.reader import WalReader
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.wal.inserts import LogUnreadable
-from bothends.stores.postgresql.wal.pgoutput import PgOutput
-from bothends.stores.postgresql.wal.relay_log import Stored
-from bothends.stores.postgresql.wal.replication import Replication, ReplicationFailed
-from bothends.stores.postgresql.wal.slots import SlotSteps, lsn_text
-from bothends.stores.steps import Run
-from bothends.system.wakeup import WakeUp
+from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
+from bothends.stores.postgresql.wal.relay_log import WalPositionSaveResult
+from bothends.stores.postgresql.wal.replication import ReplicationConnection, ReplicationFailed
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, lsn_text
+from bothends.stores.steps import StepFunctionRunner
+from bothends.system.wakeup import RelayWakeUpListener
 from bothends.telemetry import logs
 
-__all__ = ["UnusedSlotWatch", "WalSource"]
+__all__ = ["UnusedReplicationSlotWatch", "WalSource"]
 
 T = TypeVar("T")
 _log = logs.get("relay")
@@ -56,7 +68,7 @@ _WAIT_MAX_S = 0.05
 """Longest wait for the log in seconds, while the broker has no records to confirm."""
 
 
-class Phase(enum.Enum):
+class WalSourcePhase(enum.Enum):
     """The stages that a relay goes through when it switches from polling the table to streaming the write-ahead log."""
 
     POLLING = "polling"
@@ -69,7 +81,7 @@ class Phase(enum.Enum):
     STREAMING = "streaming"
 
 
-class WalSource(TableSource):
+class WalSource(OutboxTableSource):
     """Reads events from the write-ahead log, and polls the outbox table whenever the log cannot be read.
 
     With ``relay_source="message"`` it does both at the same time. Events then exist only in the log, so events that a
@@ -77,7 +89,12 @@ class WalSource(TableSource):
     """
 
     def __init__(
-        self, pipeline: Pipeline, replicate: Callable[[], Replication], observe: Observe, *, pooled: bool = False
+        self,
+        pipeline: PublishPipeline,
+        replicate: Callable[[], ReplicationConnection],
+        observe: Observe,
+        *,
+        pooled: bool = False,
     ) -> None:
         super().__init__(pipeline)
         self._pooled = pooled
@@ -92,14 +109,14 @@ class WalSource(TableSource):
         self._compatible_sources = ["message"] if self._reads_messages else ["auto", "wal"]
         self._permanent_slot_name = ""
         self._slot = ""
-        self.phase = Phase.POLLING
+        self.phase = WalSourcePhase.POLLING
         self.is_leader = False
         self.is_standby = False
         self._reported_source: tuple[str, str] = ("", "")
-        self._connection: Replication | None = None
+        self._connection: ReplicationConnection | None = None
         self._reader: WalReader | None = None
         self._near_budget = False
-        self._slot_snapshot: Snapshot | None = None
+        self._slot_snapshot: PostgresqlSnapshot | None = None
         """The snapshot at which a new slot begins. Events that committed before it are not in the stream, and must be
         polled."""
         self._lost_range: tuple[int, str] | None = None
@@ -127,24 +144,24 @@ class WalSource(TableSource):
     def name(self) -> str:
         if self.is_standby:
             return "standby"
-        if self.phase is not Phase.STREAMING:
+        if self.phase is not WalSourcePhase.STREAMING:
             return "poll"
         return "message" if self._reads_messages else "wal"
 
     @property
     def is_streaming(self) -> bool:
-        return self.phase is Phase.STREAMING
+        return self.phase is WalSourcePhase.STREAMING
 
     @property
     def is_polling_suspended(self) -> bool:
         """Whether polling must stop because the next events come from the log."""
         if self._reads_messages:
             return False
-        if self.phase is Phase.CLAIMING:
+        if self.phase is WalSourcePhase.CLAIMING:
             return self._pipeline.fetcher.lanes == EVERY_LANE and self._has_polled_up_to_slot()
-        return self.phase in (Phase.STARTING, Phase.STREAMING)
+        return self.phase in (WalSourcePhase.STARTING, WalSourcePhase.STREAMING)
 
-    def wait_for_events(self, wake_up: WakeUp, until: float) -> bool:
+    def wait_for_events(self, wake_up: RelayWakeUpListener, until: float) -> bool:
         pipeline = self._pipeline
         if self._connection is None or not pipeline.has_room or pipeline.failure or pipeline.log_pages_to_resend:
             return False  # no page of the log may be read now
@@ -153,7 +170,7 @@ class WalSource(TableSource):
             timeout_s = min(timeout_s, max(0.0, self.next_fetch_at - time.monotonic()))
         # The connection is not read while lanes are being claimed. If it were watched and the server closed it, every wait
         # would end at once.
-        connections = [] if self.phase is Phase.CLAIMING else [self._connection]
+        connections = [] if self.phase is WalSourcePhase.CLAIMING else [self._connection]
         if self._call_or_fall_back(lambda: wake_up.wait(timeout_s, connections)) and not self.is_streaming:
             self.request_fetch()
         return True
@@ -189,7 +206,7 @@ class WalSource(TableSource):
             self._announced_slot = leader.slot
         is_leader = leader.relay == self._me
         if self.is_leader and not is_leader:
-            raise FencedOff
+            raise RelayFencedOff
         if is_leader and not self.is_leader:
             self.fallback_reason = BEGINS
         self.is_leader = is_leader
@@ -204,25 +221,25 @@ class WalSource(TableSource):
     def _report_source_change(self) -> None:
         if self._reported_source != (self.name, self.fallback_reason):
             self._reported_source = (self.name, self.fallback_reason)
-            self._observe(SourceChanged(self._me, self.name, self.fallback_reason))
+            self._observe(RelaySourceChanged(self._me, self.name, self.fallback_reason))
 
     # Each iteration of the relay's loop
 
     def advance_phase(self, now: float, *, broker_away: bool) -> None:
         if not self.is_leader:
             return
-        if broker_away and not self._has_permanent_slot and self.phase is not Phase.POLLING:
+        if broker_away and not self._has_permanent_slot and self.phase is not WalSourcePhase.POLLING:
             self._fall_back_to_polling("the broker is away", announce=True)
-        elif self.phase is Phase.POLLING:
+        elif self.phase is WalSourcePhase.POLLING:
             if now >= self._next_attempt_at and not (broker_away and not self._has_permanent_slot):
                 self._call_or_fall_back(lambda: self._prepare_slot(now))
-        elif self.phase is Phase.STREAMING:
+        elif self.phase is WalSourcePhase.STREAMING:
             self._maintain_stream(now, spill=broker_away and self._near_budget)
         else:
             step = {
-                Phase.CREATING: self._poll_slot_creation,
-                Phase.CLAIMING: self._start_stream_if_ready,
-                Phase.STARTING: self._poll_stream_start,
+                WalSourcePhase.CREATING: self._poll_slot_creation,
+                WalSourcePhase.CLAIMING: self._start_stream_if_ready,
+                WalSourcePhase.STARTING: self._poll_stream_start,
             }[self.phase]
             self._call_or_fall_back(lambda: step(now))
 
@@ -270,7 +287,7 @@ class WalSource(TableSource):
                 error = ReplicationFailed(f"the slot is in use by a session that this role may not end: {refused}")
             else:
                 self._close_replication()
-                self.phase = Phase.CLAIMING
+                self.phase = WalSourcePhase.CLAIMING
                 return
         text = str(error).strip().partition("\n")[0] or "the connection was lost"
         if self._reads_messages and state == _UNDEFINED_OBJECT:  # PostgreSQL 18 and later can decode it
@@ -286,7 +303,7 @@ class WalSource(TableSource):
         """Goes back to polling, from the stored cursor on. Batches in flight stay in flight."""
         was_streaming = self.is_streaming
         self._close_replication()
-        self.phase = Phase.POLLING
+        self.phase = WalSourcePhase.POLLING
         self._slot_snapshot = None
         self._failures += 1
         wait_s = AGAIN.after(self._failures) if pause_s is None else pause_s
@@ -313,7 +330,7 @@ class WalSource(TableSource):
         slot = self._slot if self._has_permanent_slot else self._announced_slot
         has_changed = (ready, slot) != (self._announced_ready, self._announced_slot)
         if has_changed and not self._run(self._steps.announce(self._me, ready, slot)):
-            raise FencedOff
+            raise RelayFencedOff
         self._announced_ready = ready
         self._announced_slot = slot
 
@@ -335,7 +352,7 @@ class WalSource(TableSource):
             except ReplicationFailed as refused:
                 slot_plan = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
                 if self._pooled:
-                    slot_plan = Plan("poll", f"{POOLED}: {' '.join(str(refused).split())}")
+                    slot_plan = RelaySourceDecision("poll", f"{POOLED}: {' '.join(str(refused).split())}")
                 _log.debug("log_not_read", reason=slot_plan.reason, error=refused)
         if slot_plan.action == "resume" and self._recreate_reason:
             slot_plan = slot_plan._replace(action="recreate", reason=self._recreate_reason)
@@ -348,7 +365,7 @@ class WalSource(TableSource):
         else:
             self._create_slot(facts, slot_plan)
 
-    def _resume_slot(self, facts: Facts, slot_plan: Plan) -> None:
+    def _resume_slot(self, facts: WalPrerequisites, slot_plan: RelaySourceDecision) -> None:
         slots = self._steps.slots
         assert facts.slot is not None
         if self._reads_messages:
@@ -372,11 +389,11 @@ class WalSource(TableSource):
         self._position = max(done, facts.slot.confirmed)
         self._slot_snapshot = None
         self._publication_id = facts.published
-        self.phase = Phase.CLAIMING
+        self.phase = WalSourcePhase.CLAIMING
         self.fallback_reason = TAKES_OVER
         self._announce_readiness(True)
 
-    def _create_slot(self, facts: Facts, slot_plan: Plan) -> None:
+    def _create_slot(self, facts: WalPrerequisites, slot_plan: RelaySourceDecision) -> None:
         """Asks the server to create a replication slot, after dropping an existing one that cannot be used."""
         slots = self._steps.slots
         if facts.position is not None and self._reads_messages:
@@ -411,7 +428,7 @@ class WalSource(TableSource):
         self._announce_readiness(self._announced_ready)
         self._connection = self._replicate()
         self._connection.create(self._slot, keeps=self._has_permanent_slot)
-        self.phase = Phase.CREATING
+        self.phase = WalSourcePhase.CREATING
         self.fallback_reason = "the slot waits for open transactions"
 
     def _poll_slot_creation(self, now: float) -> None:
@@ -423,12 +440,12 @@ class WalSource(TableSource):
         (snapshot,) = answer[-1]
         high, low = lsn.split("/")
         self._position = (int(high, 16) << 32) + int(low, 16)
-        self._slot_snapshot = None if self._reads_messages else Snapshot.parse(str(snapshot))
+        self._slot_snapshot = None if self._reads_messages else PostgresqlSnapshot.parse(str(snapshot))
         if self._lost_range is not None:
             after, reason = self._lost_range
             self._lost_range = None
             self._run(self._steps.record_loss(self._slot, after, self._position, reason))
-        self.phase = Phase.CLAIMING
+        self.phase = WalSourcePhase.CLAIMING
         self._claimed_at = now
         self.fallback_reason = SEAM
         self._announce_readiness(True)
@@ -438,7 +455,7 @@ class WalSource(TableSource):
         if self._slot_snapshot is None:
             return True
         return self._pipeline.fetcher.caught_up and all(
-            stream.target is None and Snapshot.parse(stream.snapshot).includes(self._slot_snapshot)
+            stream.target is None and PostgresqlSnapshot.parse(stream.snapshot).includes(self._slot_snapshot)
             for stream in self._pipeline.fetcher.streams
         )
 
@@ -452,9 +469,11 @@ class WalSource(TableSource):
             return  # held and delayed events may stay in flight
         if self._slot_snapshot is not None or self._reads_messages:
             # From here on, the stored position guarantees that every event before it has been settled.
-            stored: Stored = self._run(self._steps.store(self._me, self._position, None, 0, None, under=self._publication_id))
+            stored: WalPositionSaveResult = self._run(
+                self._steps.store(self._me, self._position, None, 0, None, under=self._publication_id)
+            )
             if not stored.mine:
-                raise FencedOff
+                raise RelayFencedOff
             if not stored.done:
                 raise LogUnreadable("the publication was changed")
             self._slot_snapshot = None
@@ -462,17 +481,17 @@ class WalSource(TableSource):
             self._connection = self._replicate()
         self._pipeline.log_pages_to_resend.clear()
         done = None if self._reads_messages else covers(self._pipeline.fetcher.streams)
-        decoder = PgOutput(self._steps.prefix, messages=self._reads_messages, covers=done)
+        decoder = PgOutputDecoder(self._steps.prefix, messages=self._reads_messages, covers=done)
         self._connection.start(self._slot, self._position, self._steps.slots.publication, decoder)
         self._reader = WalReader(self._pipeline, self._steps, self._connection, decoder, self._position, self._publication_id)
-        self.phase = Phase.STARTING
+        self.phase = WalSourcePhase.STARTING
 
     def _poll_stream_start(self, now: float) -> None:
         assert self._connection is not None
         assert self._reader is not None
         if self._connection.answer() is None:
             return
-        self.phase = Phase.STREAMING
+        self.phase = WalSourcePhase.STREAMING
         self.fallback_reason = ""
         self._report_source_change()
         self._reader.store_position(now)
@@ -509,7 +528,7 @@ class WalSource(TableSource):
             reader = self._reader
             now = time.monotonic()
             self._call_or_fall_back(lambda: reader.store_position(now))
-        if self._reads_messages and self.phase is Phase.CREATING:
+        if self._reads_messages and self.phase is WalSourcePhase.CREATING:
             _log.warning(
                 "slot_missing",
                 slot=self._slot,
@@ -517,7 +536,7 @@ class WalSource(TableSource):
                 do="start a relay, or run `bothends schema apply`",
             )
         self._close_replication()
-        self.phase = Phase.POLLING
+        self.phase = WalSourcePhase.POLLING
         if self.is_leader:
             self._run(self._steps.leave(self._me))
 
@@ -525,7 +544,7 @@ class WalSource(TableSource):
         self._close_replication()
 
 
-def drop_slot_over_budget(run: Run, slots: SlotSteps, slot: str, retained: int) -> bool:
+def drop_slot_over_budget(run: StepFunctionRunner, slots: ReplicationSlotSteps, slot: str, retained: int) -> bool:
     """Drops a replication slot that retains too much log. Its events must also be in the outbox table. Returns False if the
     server refuses."""
     _log.error(
@@ -551,12 +570,12 @@ def drop_slot_over_budget(run: Run, slots: SlotSteps, slot: str, retained: int) 
     return True
 
 
-class UnusedSlotWatch:
+class UnusedReplicationSlotWatch:
     """Drops a recorded replication slot that no live relay uses, once it retains too much log. That is safe because its events
     are also in the outbox table. The slot of ``relay_source="message"`` must never be dropped here, because its events exist
     nowhere else."""
 
-    def __init__(self, steps: RelaySteps, run: Run, budget_mb: int) -> None:
+    def __init__(self, steps: RelaySteps, run: StepFunctionRunner, budget_mb: int) -> None:
         self._steps = steps.log(messages=False)
         self._run = run
         self._budget_mb = budget_mb

@@ -12,7 +12,7 @@ from bothends.errors import ConfigError, Permanent
 from bothends.events import EventType
 from bothends.versions import check_upcasters
 
-__all__ = ["NOTICES", "AbortRequested", "Definition", "Samples", "StepFailed", "StepType", "TimedOut"]
+__all__ = ["NOTICES", "AbortRequested", "SagaDefinition", "SagaSampleMessages", "StepFailed", "SagaStepDeclaration", "TimedOut"]
 
 KEY_BYTES_MAX = 1_000
 
@@ -47,7 +47,7 @@ class AbortRequested:
 NOTICES = (StepFailed, TimedOut, AbortRequested)
 
 
-class StepType(NamedTuple):
+class SagaStepDeclaration(NamedTuple):
     """The declaration of a saga step: its command, and the reply classes that mean done or refused."""
 
     command: EventType
@@ -55,7 +55,7 @@ class StepType(NamedTuple):
     refused: tuple[type[Any], ...]
 
 
-class Samples(NamedTuple):
+class SagaSampleMessages(NamedTuple):
     """Sample messages for checking a saga, of which at most one arrives. If ``after`` is set, it arrives only after the saga
     has sent a message of that type."""
 
@@ -64,7 +64,7 @@ class Samples(NamedTuple):
 
 
 @dataclass(eq=False)
-class Definition:
+class SagaDefinition:
     """Everything that one saga has declared: its state, key, steps, handlers, samples and invariants."""
 
     name: str
@@ -76,10 +76,10 @@ class Definition:
     accepts: Callable[[Any], bool] | None = None
     messages: dict[str, EventType] = field(default_factory=dict)
     """The saga's events and replies, by type."""
-    steps: dict[str, StepType] = field(default_factory=dict)
+    steps: dict[str, SagaStepDeclaration] = field(default_factory=dict)
     starts: dict[type[Any], Callable[[Any, Any], object]] = field(default_factory=dict)
     handlers: dict[type[Any], Callable[[Any, Any], object]] = field(default_factory=dict)
-    samples: list[Samples] = field(default_factory=list)
+    samples: list[SagaSampleMessages] = field(default_factory=list)
     sample_answers: dict[type[Any], Callable[[Any], Any]] = field(default_factory=dict)
     invariants: list[Callable[[Any], object]] = field(default_factory=list)
 
@@ -136,7 +136,7 @@ class Definition:
             raise ConfigError(f"saga {self.name} can get {name}, and has no handler for it; add one with @saga.on({name})")
         return self.handlers[cls]
 
-    def step_of(self, command: str) -> StepType:
+    def step_of(self, command: str) -> SagaStepDeclaration:
         if command not in self.steps:
             raise ConfigError(
                 f"saga {self.name} does not know which answers to {command} say that it was carried out; declare them with "

@@ -13,22 +13,22 @@ from msgspec.structs import replace
 
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.codecs.requests import REPLY_TO, WITHDRAW_AFTER
-from bothends.core.sagas import Entry, Instance, instance_of, message_id
+from bothends.core.sagas import SagaInstanceState, SagaTimelineEntry, instance_of, message_id
 from bothends.core.times import rfc3339
 from bothends.errors import Transient
 from bothends.events import event
 from bothends.ids import instance_id, saga_event_id
 from bothends.message import Message
-from bothends.service.sagas.definition import Definition
-from bothends.service.sagas.machine import Answer, Due, Event, Signal, advance
-from bothends.service.sagas.saga_context import Change, Outgoing
-from bothends.service.sagas.step_index import StepIndex
+from bothends.service.sagas.definition import SagaDefinition
+from bothends.service.sagas.machine import SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, Signal, advance
+from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange
+from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import list_readings
 from bothends.stores.common import sagas
 from bothends.stores.common.sagas import SagaRow
 from bothends.telemetry import logs
 
-__all__ = ["TIMELINE_MAX", "Deadline", "handle", "record_change", "request_of"]
+__all__ = ["TIMELINE_MAX", "SagaDeadlineMessage", "handle", "record_change", "request_of"]
 
 TIMELINE_MAX = 200
 MakeRow = Callable[[object, dict[str, Any]], OutboxRow]
@@ -36,13 +36,13 @@ _log = logs.get("worker")
 
 
 @event("bothends-saga-deadline")
-class Deadline(Struct):
+class SagaDeadlineMessage(Struct):
     """The message that tells a saga instance that a step or wait has timed out. The message's id identifies the instance."""
 
     name: str
 
 
-class _Arrival(NamedTuple):
+class _IncomingSagaMessage(NamedTuple):
     """An incoming saga message and the instance that it is for. A reply or a deadline names the instance by ``id``. An event
     names it by ``key``, and ``id`` is then the id that a new instance would get."""
 
@@ -57,7 +57,7 @@ def request_of(message: Message) -> str:
     return message.extensions.get("requestid", message.id)
 
 
-def handle(saga: Definition, values: Sequence[object], messages: Sequence[Message], scope: Any) -> list[str]:
+def handle(saga: SagaDefinition, values: Sequence[object], messages: Sequence[Message], scope: Any) -> list[str]:
     """Applies a batch of messages to their saga instances, and stores the results. Several messages may belong to one instance.
     Returns a note for each message that was ignored."""
     config = scope.runner.config
@@ -70,7 +70,7 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
     scope.delivery.may_quote(body for row in rows.values() for body in _list_stored(saga, row.record.instance))
-    indexes = {key: StepIndex(row.record.instance.steps) for key, row in rows.items()}
+    indexes = {key: SagaStepIndex(row.record.instance.steps) for key, row in rows.items()}
     changed: dict[str, SagaRow] = {}
     ignored = [] if arrivals else ["ignored: the saga does not accept it"]
     unix_s = datetime.fromisoformat(config.now()).timestamp()
@@ -78,16 +78,20 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
         signal: Signal
         if key is None:
             row = rows[keys[id]] if id in keys else None
-            if row is None and isinstance(value, Deadline):
+            if row is None and isinstance(value, SagaDeadlineMessage):
                 continue
-            signal = Due(value.name) if isinstance(value, Deadline) else _match_answer(saga, row, indexes, message, value)
+            signal = (
+                SagaDeadlineSignal(value.name)
+                if isinstance(value, SagaDeadlineMessage)
+                else _match_answer(saga, row, indexes, message, value)
+            )
         else:
             row = rows[key]
             # The start event must determine the instance's id, in whatever order a replay reads the topics.
             if row.record.instance.stage == "unstarted":
                 row = rows[key] = row._replace(id=id)
                 row.record.correlation_id = message.correlation_id or message.id
-            signal = Event(value)
+            signal = SagaEventSignal(value)
         assert row is not None
         change = advance(saga, row.key, row.record.instance, signal, row.age_s, indexes[row.key])
         indexes[row.key] = change.index
@@ -103,17 +107,19 @@ def handle(saga: Definition, values: Sequence[object], messages: Sequence[Messag
     return ignored
 
 
-def _address(saga: Definition, values: Sequence[object], messages: Sequence[Message], consumer: str) -> Iterator[_Arrival]:
+def _address(
+    saga: SagaDefinition, values: Sequence[object], messages: Sequence[Message], consumer: str
+) -> Iterator[_IncomingSagaMessage]:
     """Yields each message with the id or key of its saga instance. Leaves out tombstones, replies that their sender has also
     published as events, and events that the saga does not accept."""
     for value, message in zip(values, messages, strict=True):
         if message.topic == saga.replies:
-            yield _Arrival(value, message, None, instance_of(request_of(message)))
+            yield _IncomingSagaMessage(value, message, None, instance_of(request_of(message)))
         elif value is not None and not saga.is_answer(type(value)) and saga.is_own(value):
-            yield _Arrival(value, message, saga.key_of(value), instance_id(message.source, message.id, consumer))
+            yield _IncomingSagaMessage(value, message, saga.key_of(value), instance_id(message.source, message.id, consumer))
 
 
-def _list_stored(saga: Definition, instance: Instance) -> Iterator[bytes]:
+def _list_stored(saga: SagaDefinition, instance: SagaInstanceState) -> Iterator[bytes]:
     """Yields the bodies that a saga instance has stored and can pass to a handler: its state, early events and open
     commands."""
     if instance.state is not None:
@@ -125,7 +131,7 @@ def _list_stored(saga: Definition, instance: Instance) -> Iterator[bytes]:
             yield from list_readings(step.command, declared.command)
 
 
-def _warn(change: Change, message: Message) -> None:
+def _warn(change: SagaStateChange, message: Message) -> None:
     about = {"id": message.id, "key": message.key, "correlation_id": message.correlation_id}
     if change.is_ignored:
         _log.warning("saga_event_ignored", effect=change.note, **about)
@@ -136,8 +142,8 @@ def _warn(change: Change, message: Message) -> None:
 
 
 def _match_answer(
-    saga: Definition, row: SagaRow | None, indexes: dict[str, StepIndex], message: Message, value: object
-) -> Answer:
+    saga: SagaDefinition, row: SagaRow | None, indexes: dict[str, SagaStepIndex], message: Message, value: object
+) -> SagaReplySignal:
     """Finds the saga step that a reply belongs to. Raises Transient if there is none, so that the reply is retried: after a
     database restore, a reply can arrive before its command is sent again."""
     request = request_of(message)
@@ -145,14 +151,14 @@ def _match_answer(
     if row is not None and (place := indexes[row.key].by_digest.get(digest)) is not None:
         step = row.record.instance.steps[place]
         if request == message_id(row.id, step.name, "do"):
-            return Answer(step, value)
+            return SagaReplySignal(step, value)
         if request == message_id(row.id, step.name, "undo"):
             if step.status not in ("undoing", "undone"):
                 raise Transient(
                     f"saga {saga.name}: {step.name} of {row.key!r} was undone before a restore, and the instance is "
                     f"{row.record.instance.status} now; abort it, or put it right by hand"
                 )
-            return Answer(step, value, is_of_undo=True)
+            return SagaReplySignal(step, value, is_of_undo=True)
     raise Transient(
         f"saga {saga.name} knows no command {request!r:.100}, so nothing will undo it; if its instance was purged or erased, "
         f"discard this answer"
@@ -160,7 +166,7 @@ def _match_answer(
 
 
 def record_change(
-    saga: Definition, row: SagaRow, change: Change, cause: str, make_row: MakeRow, unix_s: float
+    saga: SagaDefinition, row: SagaRow, change: SagaStateChange, cause: str, make_row: MakeRow, unix_s: float
 ) -> list[OutboxRow]:
     """Applies ``change`` to a saga instance's record, which the caller must save, and returns the outbox rows for its outgoing
     messages. ``cause`` is the incoming message's id, and ``unix_s`` is the database's time."""
@@ -169,12 +175,12 @@ def record_change(
     sent = tuple(item.message.type for item in change.outgoing if item.role != "emit")
     emitted = tuple(item.message.type for item in change.outgoing if item.role == "emit")
     record.instance = change.instance
-    record.timeline.append(Entry(change.now_s, change.what, cause, change.phase, sent, emitted, change.note))
+    record.timeline.append(SagaTimelineEntry(change.now_s, change.what, cause, change.phase, sent, emitted, change.note))
     del record.timeline[1 : -(TIMELINE_MAX - 1)]
     return outbox_rows
 
 
-def _with_ids(instance: str, outgoing: Sequence[Outgoing]) -> Iterator[tuple[Outgoing, str | None]]:
+def _with_ids(instance: str, outgoing: Sequence[OutgoingSagaMessage]) -> Iterator[tuple[OutgoingSagaMessage, str | None]]:
     """Pairs each outgoing saga message with an id that is derived from the instance, or with None to use the default. The
     default comes from the incoming message, whose id changes after a database restore."""
     counts = Counter[tuple[str, str]]()
@@ -188,7 +194,7 @@ def _with_ids(instance: str, outgoing: Sequence[Outgoing]) -> Iterator[tuple[Out
 
 
 def _make_outbox_row(
-    saga: Definition, row: SagaRow, outgoing: Outgoing, id: str | None, make_row: MakeRow, unix_s: float
+    saga: SagaDefinition, row: SagaRow, outgoing: OutgoingSagaMessage, id: str | None, make_row: MakeRow, unix_s: float
 ) -> OutboxRow:
     packed = outgoing.message
     options = {name: getattr(packed, name) for name in ("type", "version", "topic", "key", "headers", "content_type")}

@@ -8,65 +8,70 @@ from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
 from bothends.codecs.casts import DROPPED
-from bothends.codecs.requests import WITHDRAWN, Failed
+from bothends.codecs.requests import WITHDRAWN, FailureReply
 from bothends.contexts import PURE_CALL
 from bothends.core.on_dead import DOUBTFUL_REASONS
-from bothends.core.sagas import Instance, Step
+from bothends.core.sagas import SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError, NotAwaited, Permanent
 from bothends.events import describe
-from bothends.service.sagas.definition import AbortRequested, Definition, StepFailed, TimedOut
-from bothends.service.sagas.saga_context import Change, Outgoing, SagaContext
-from bothends.service.sagas.step_index import StepIndex
-from bothends.service.sagas.unstored import UnstoredAttributes
+from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
+from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange
+from bothends.service.sagas.step_index import SagaStepIndex
+from bothends.service.sagas.unstored import UnstoredSagaStateDetector
 from bothends.service.sagas.values import pack_state, pack_value, unpack
 
-__all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "Answer", "Due", "Event", "Signal", "advance"]
+__all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "SagaReplySignal", "SagaDeadlineSignal", "SagaEventSignal", "Signal", "advance"]
 
 EARLY_MAX = 100
-CARRIED_OUT = Failed("no_reply", "it was carried out, and has no answer")
-NOT_CARRIED_OUT = Failed("discarded", "it was not carried out, and never will be")
+CARRIED_OUT = FailureReply("no_reply", "it was carried out, and has no answer")
+NOT_CARRIED_OUT = FailureReply("discarded", "it was not carried out, and never will be")
 _FINAL = (NOT_CARRIED_OUT.reason, "dropped")
 _UNKNOWN = (*DOUBTFUL_REASONS, "transaction_ended", "conflict", "erased")
 """Reasons of a failure after which the command may have had its effect."""
 
 
-class Event(NamedTuple):
+class SagaEventSignal(NamedTuple):
     """An incoming event, as an input to a saga instance."""
 
     value: object
 
 
-class Answer(NamedTuple):
+class SagaReplySignal(NamedTuple):
     """The reply to a saga step's command, or to its undo. ``value`` may be a ``FailureReply``."""
 
-    step: Step
+    step: SagaStepState
     value: object
     is_of_undo: bool = False
 
 
-class Due(NamedTuple):
+class SagaDeadlineSignal(NamedTuple):
     """The deadline of the saga step or wait ``name`` has passed."""
 
     name: str
 
 
-Signal = Event | Answer | Due | AbortRequested
+Signal = SagaEventSignal | SagaReplySignal | SagaDeadlineSignal | AbortRequested
 
 
 def advance(
-    saga: Definition, key: str, instance: Instance, signal: Signal, now_s: float = 0.0, index: StepIndex | None = None
-) -> Change:
+    saga: SagaDefinition,
+    key: str,
+    instance: SagaInstanceState,
+    signal: Signal,
+    now_s: float = 0.0,
+    index: SagaStepIndex | None = None,
+) -> SagaStateChange:
     """Applies one signal (event, reply, deadline or abort) to a saga instance, and returns the resulting change.
 
     Errors of the saga's handlers pass through. A duplicate reply or deadline changes nothing, and leaves no note. ``index`` is
     the step index from the instance's previous change, and is modified.
     """
-    change = Change(key, now_s, instance, index or StepIndex(instance.steps))
+    change = SagaStateChange(key, now_s, instance, index or SagaStepIndex(instance.steps))
     match signal:
-        case Event(value):
+        case SagaEventSignal(value):
             _take_event(saga, change, value)
             change.what = describe(type(value)).type
-        case Answer(step, value, is_of_undo):
+        case SagaReplySignal(step, value, is_of_undo):
             change.step = step.name
             prefix = "undo of " if is_of_undo else ""
             change.what = f"{prefix}{step.name}: {_describe_answer(value)}"
@@ -74,12 +79,12 @@ def advance(
                 _take_answer_to_undo(saga, change, step, value)
             else:
                 _take_answer(saga, change, step, value)
-        case Due(name):
+        case SagaDeadlineSignal(name):
             _time_out(saga, change, name)
         case AbortRequested():
             change.what = "abort requested"
             if AbortRequested in saga.handlers:
-                _tell(saga, change, signal)
+                _dispatch(saga, change, signal)
             else:
                 change.abort()
     _send_next_undo(change)
@@ -87,18 +92,18 @@ def advance(
 
 
 def _describe_answer(answer: object) -> str:
-    if not isinstance(answer, Failed):
+    if not isinstance(answer, FailureReply):
         return describe(type(answer)).type
     return "done" if _status_after(answer) == "done" else "withdrawn" if answer == WITHDRAWN else answer.reason
 
 
-def _status_after(failure: Failed) -> Literal["done", "refused", "failed"]:
+def _status_after(failure: FailureReply) -> Literal["done", "refused", "failed"]:
     if failure.is_of_dead_letter:
         return "failed"
     return "done" if failure.reason == CARRIED_OUT.reason else "refused" if failure.reason in _FINAL else "failed"
 
 
-def _take_event(saga: Definition, change: Change, event: object) -> None:
+def _take_event(saga: SagaDefinition, change: SagaStateChange, event: object) -> None:
     instance = change.instance
     declared = describe(type(event))
     if instance.stage == "unstarted" and declared.cls in saga.starts:
@@ -119,17 +124,17 @@ def _take_event(saga: Definition, change: Change, event: object) -> None:
     elif instance.stage != "running" and declared.cls in saga.starts:
         if declared.cls not in saga.handlers:
             raise change.refuse_late_start(saga, f"there is no @saga.on({declared.cls.__qualname__})")
-        _tell(saga, change, event)
+        _dispatch(saga, change, event)
     elif instance.stage != "running":
         change.note = f"ignored: {declared.type} came after the end"
     elif declared.cls not in saga.handlers:
         change.note = "ignored: the instance has started already"
     else:
         change.update(waits=tuple(wait for wait in instance.waits if declared.type not in wait.types))
-        _tell(saga, change, event)
+        _dispatch(saga, change, event)
 
 
-def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -> None:
+def _take_answer(saga: SagaDefinition, change: SagaStateChange, step: SagaStepState, answer: object) -> None:
     # The step was reported as refused, but this reply proves that it was carried out. Mark it so that it is undone.
     if step.status == "refused" and _is_carried_out(saga, step.command.type, answer):
         change.update_step(step, status="done", is_given_up=True)
@@ -137,23 +142,23 @@ def _take_answer(saga: Definition, change: Change, step: Step, answer: object) -
         _check_not_refused(saga, step.name, step.command.type, answer)
     if step.status not in ("open", "failed"):
         return
-    if isinstance(answer, Failed) and answer.reason in _UNKNOWN:
+    if isinstance(answer, FailureReply) and answer.reason in _UNKNOWN:
         change.update_step(step, trouble="outcome_unknown")
-    elif isinstance(answer, Failed):
+    elif isinstance(answer, FailureReply):
         status = _status_after(answer)
         # Replies arrive in any order, so this failure may be older than the reply that made the outcome unknown.
         change.update_step(step, status=status, is_given_up=True, trouble=step.trouble if status == "failed" else None)
         if step.is_awaited:
             cls, command = _read_command(saga, step)
             notice = TimedOut(cls, command) if answer == WITHDRAWN else StepFailed(cls, command, answer.reason, answer.error)
-            _tell(saga, change, notice)
+            _dispatch(saga, change, notice)
     else:
         change.update_step(step, status="done" if _is_carried_out(saga, step.command.type, answer) else "refused", trouble=None)
         if step.is_awaited:
-            _tell(saga, change, answer)
+            _dispatch(saga, change, answer)
 
 
-def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: object) -> None:
+def _take_answer_to_undo(saga: SagaDefinition, change: SagaStateChange, step: SagaStepState, answer: object) -> None:
     if step.status == "undone" and step.undo is not None:
         _check_not_refused(saga, f"the undo of {step.name}", step.undo.type, answer)
     if step.status != "undoing":
@@ -165,7 +170,7 @@ def _take_answer_to_undo(saga: Definition, change: Change, step: Step, answer: o
         change.update_step(step, trouble="undo_failed")
 
 
-def _check_not_refused(saga: Definition, name: str, command: str, answer: object) -> None:
+def _check_not_refused(saga: SagaDefinition, name: str, command: str, answer: object) -> None:
     """Raises Permanent if ``answer`` refuses a command that already counts as carried out. A ``FailureReply`` is tolerated,
     since it may be older than the success, unless it is a withdrawal."""
     if answer == WITHDRAWN or (command in saga.steps and type(answer) in saga.steps[command].refused):
@@ -176,8 +181,8 @@ def _check_not_refused(saga: Definition, name: str, command: str, answer: object
         )
 
 
-def _is_carried_out(saga: Definition, command: str, answer: object) -> bool:
-    if isinstance(answer, Failed):
+def _is_carried_out(saga: SagaDefinition, command: str, answer: object) -> bool:
+    if isinstance(answer, FailureReply):
         return _status_after(answer) == "done"
     declared = saga.step_of(command)
     if type(answer) not in declared.done + declared.refused:
@@ -188,33 +193,35 @@ def _is_carried_out(saga: Definition, command: str, answer: object) -> bool:
     return type(answer) in declared.done
 
 
-def _time_out(saga: Definition, change: Change, name: str) -> None:
+def _time_out(saga: SagaDefinition, change: SagaStateChange, name: str) -> None:
     instance = change.instance
     if name in change.index.places and (step := instance.steps[change.index.places[name]]).is_awaited:
         change.step = name
         change.what = f"{name}: timed out"
         change.update_step(step, is_given_up=True, since_s=change.now_s)
-        _tell(saga, change, TimedOut(*_read_command(saga, step)))
+        _dispatch(saga, change, TimedOut(*_read_command(saga, step)))
     for wait in instance.waits:
         if wait.name == name:
             change.what = f"{' or '.join(wait.types)}: timed out"
             change.update(waits=tuple(other for other in instance.waits if other is not wait))
-            _tell(saga, change, TimedOut(saga.event_of(wait.types[0]).cls))
+            _dispatch(saga, change, TimedOut(saga.event_of(wait.types[0]).cls))
 
 
-def _read_command(saga: Definition, step: Step) -> tuple[type[Any], object]:
+def _read_command(saga: SagaDefinition, step: SagaStepState) -> tuple[type[Any], object]:
     declared = saga.step_of(step.command.type).command
     command = unpack(step.command, declared)
     return declared.cls, None if command is DROPPED else command
 
 
-def _tell(saga: Definition, change: Change, message: object) -> None:
+def _dispatch(saga: SagaDefinition, change: SagaStateChange, message: object) -> None:
     _call_handler(saga, change, saga.handler_of(type(message)), message)
 
 
-def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any], object], message: object) -> None:
+def _call_handler(
+    saga: SagaDefinition, change: SagaStateChange, handler: Callable[[Any, Any], object], message: object
+) -> None:
     before = change.instance.state
-    unstored = UnstoredAttributes(before, saga.state)
+    unstored = UnstoredSagaStateDetector(before, saga.state)
     context = SagaContext(saga, change, unstored.state)
     dropped: list[str] = []
     token = PURE_CALL.set((context, dropped))
@@ -237,11 +244,11 @@ def _call_handler(saga: Definition, change: Change, handler: Callable[[Any, Any]
     change.lost += unstored.find_lost(context.state, change.instance.state)
 
 
-def _send_next_undo(change: Change) -> None:
+def _send_next_undo(change: SagaStateChange) -> None:
     """Sends the undo of the newest step that needs one, unless an undo is in progress. Messages in different topics have no
     order, so each undo waits for the reply to the previous one."""
     if change.index.owing and not change.index.undoing:
         newest = change.instance.steps[max(change.index.owing)]
         assert newest.undo is not None
         change.update_step(newest, status="undoing", since_s=change.now_s)
-        change.outgoing.append(Outgoing("undo", newest.undo, newest.name))
+        change.outgoing.append(OutgoingSagaMessage("undo", newest.undo, newest.name))

@@ -8,12 +8,12 @@ from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
-from bothends.codecs.requests import Failed, is_reply_topic
+from bothends.codecs.requests import FailureReply, is_reply_topic
 from bothends.errors import ConfigError
 from bothends.events import EventType, describe, find_event_type, is_event_like
 from bothends.service.handlers import Handler, gives_coroutines, name_of
-from bothends.service.sagas.definition import NOTICES, Definition, Samples, StepType
-from bothends.service.sagas.handler import Deadline, handle
+from bothends.service.sagas.definition import NOTICES, SagaDefinition, SagaSampleMessages, SagaStepDeclaration
+from bothends.service.sagas.handler import SagaDeadlineMessage, handle
 from bothends.service.sagas.saga_context import SagaContext
 from bothends.service.sagas.values import pack_state
 
@@ -25,7 +25,7 @@ F = TypeVar("F", bound=Callable[[Any, SagaContext[Any]], None])
 P = TypeVar("P", bound=Callable[[Any], object])
 
 
-def define(service: str, name: str, state: Any, key: Any, replies: str | None, accepts: Any) -> Definition:
+def define(service: str, name: str, state: Any, key: Any, replies: str | None, accepts: Any) -> SagaDefinition:
     """Validates the arguments of ``Service.saga``, and returns the saga's definition. Raises ConfigError."""
     name = f"{service}.{name}"
     replies = f"{name}.replies" if replies is None else replies
@@ -45,7 +45,7 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None, a
     except (TypeError, ValueError) as error:
         raise ConfigError(f"saga {name}: an instance begins with {state.__qualname__}(); give each field a default") from error
     pack_state(first, declared, None)
-    return Definition(name, service, declared, key, replies, accepts)
+    return SagaDefinition(name, service, declared, key, replies, accepts)
 
 
 class Saga(Generic[S]):
@@ -55,10 +55,10 @@ class Saga(Generic[S]):
     clock or random value. All methods raise ConfigError for a wrong declaration.
     """
 
-    def __init__(self, definition: Definition, register: Callable[[Handler], None]) -> None:
+    def __init__(self, definition: SagaDefinition, register: Callable[[Handler], None]) -> None:
         self.definition = definition
         self._register = register
-        for cls in (Failed, Deadline):
+        for cls in (FailureReply, SagaDeadlineMessage):
             self._subscribe(describe(cls), definition.state.cls)
 
     def __repr__(self) -> str:
@@ -78,7 +78,7 @@ class Saga(Generic[S]):
             ConfigError: For a class of another kind, and for one that is declared twice.
         """
         saga = self.definition
-        step = StepType(describe(command), _classes(done), _classes(refused))
+        step = SagaStepDeclaration(describe(command), _classes(done), _classes(refused))
         named = f"saga {saga.name}: {command.__qualname__}"
         if not step.command.command:
             raise ConfigError(f"{named} is an event, which nobody answers; declare it with @command")
@@ -119,7 +119,7 @@ class Saga(Generic[S]):
                 raise ConfigError(
                     f"saga {self.definition.name}: {sample!r:.80} is no sample; give objects of classes with @event"
                 )
-            self.definition.samples.append(Samples(messages, None if after is None else describe(after).type))
+            self.definition.samples.append(SagaSampleMessages(messages, None if after is None else describe(after).type))
 
     def sample_answers(self, command: type[C], answers: Callable[[C], Iterable[object]]) -> None:
         """Gives ``bothends check`` the function ``answers``, which lists what the receiver can say to an object of the class
@@ -166,7 +166,7 @@ class Saga(Generic[S]):
             if declared.command:  # A command needs its own reply, so it is not handled in a batch.
                 for note in handle(self.definition, [incoming], [ctx.message], ctx._scope):
                     if "replyto" in ctx.message.extensions:  # Without a reply, the ignored command would count as carried out.
-                        ctx.reply(Failed("dropped", note))
+                        ctx.reply(FailureReply("dropped", note))
             else:
                 handle(self.definition, incoming, ctx.messages, ctx._scope)
 

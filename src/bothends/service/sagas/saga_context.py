@@ -10,14 +10,14 @@ from msgspec.structs import replace
 from typing_extensions import TypeVar
 
 from bothends.codecs.outbox_rows import LIMITS
-from bothends.core.sagas import Instance, Packed, Step, Wait
+from bothends.core.sagas import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError, Permanent
 from bothends.events import describe
-from bothends.service.sagas.definition import Definition, StepFailed, TimedOut
-from bothends.service.sagas.step_index import StepIndex
+from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedOut
+from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import pack_outgoing
 
-__all__ = ["Change", "Outgoing", "SagaContext"]
+__all__ = ["SagaStateChange", "OutgoingSagaMessage", "SagaContext"]
 
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
@@ -26,11 +26,11 @@ _NEVER = timedelta(days=36_500)
 step cannot be dropped after a run."""
 
 
-class Outgoing(NamedTuple):
+class OutgoingSagaMessage(NamedTuple):
     """A command, undo or event that a saga instance will send."""
 
     role: Literal["do", "undo", "emit"]
-    message: Packed
+    message: EncodedSagaValue
     step: str = ""
     cause: str = ""
     """What an emitted event's id is derived from (ADR 79). If empty, the id is derived from the incoming message."""
@@ -39,17 +39,17 @@ class Outgoing(NamedTuple):
 
 
 @dataclass(slots=True)
-class Change:
+class SagaStateChange:
     """The result of applying one message to a saga instance: its new state, and the messages to send."""
 
     key: str
     now_s: float
-    instance: Instance
-    index: StepIndex = field(compare=False)
+    instance: SagaInstanceState
+    index: SagaStepIndex = field(compare=False)
     what: str = ""
     step: str = ""
     """The name of the step that the message is a reply or timeout for."""
-    outgoing: list[Outgoing] = field(default_factory=list)
+    outgoing: list[OutgoingSagaMessage] = field(default_factory=list)
     note: str = ""
     handled: list[type[Any]] = field(default_factory=list)
     """The message classes whose handlers have run."""
@@ -75,7 +75,7 @@ class Change:
     def update(self, **values: Any) -> None:
         self.instance = replace(self.instance, **values)
 
-    def update_step(self, step: Step, **values: Any) -> None:
+    def update_step(self, step: SagaStepState, **values: Any) -> None:
         steps, place = self.instance.steps, self.index.places[step.name]
         changed = replace(steps[place], **values)
         self.index.replace(place, steps[place], changed)
@@ -83,9 +83,9 @@ class Change:
 
     def abort(self) -> None:
         self.update(stage="aborted", waits=(), steps=tuple(replace(step, is_given_up=True) for step in self.instance.steps))
-        self.index = StepIndex(self.instance.steps)
+        self.index = SagaStepIndex(self.instance.steps)
 
-    def refuse_late_start(self, saga: Definition, why: str) -> Permanent:
+    def refuse_late_start(self, saga: SagaDefinition, why: str) -> Permanent:
         return Permanent(
             f"saga {saga.name}: this start came after its instance had {self.instance.stage}, and {why}; a key has only one "
             f"instance, so discard this, and if the work is still needed, start it under a new key",
@@ -104,7 +104,7 @@ class SagaContext(Generic[S]):
     state: S
     __slots__ = ("_change", "_had_ended", "_is_over", "_saga", "key", "state")
 
-    def __init__(self, saga: Definition, change: Change, state: S) -> None:
+    def __init__(self, saga: SagaDefinition, change: SagaStateChange, state: S) -> None:
         self._saga = saga
         self._change = change
         self._had_ended = change.instance.stage != "running"
@@ -147,11 +147,11 @@ class SagaContext(Generic[S]):
         if len(steps) >= STEPS_MAX:
             raise ConfigError(f"an instance has at most {STEPS_MAX} steps; end it, and emit an event that starts another")
         name = f"{packed.type}#{1 + change.index.sent[packed.type]}"
-        step = Step(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
+        step = SagaStepState(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.index.add(len(steps), step)
         change.update(steps=(*steps, step))
         withdraw_in_s = None if undo is None else (within or _NEVER).total_seconds()
-        change.outgoing.append(Outgoing("do", packed, name, withdraw_in_s=withdraw_in_s))
+        change.outgoing.append(OutgoingSagaMessage("do", packed, name, withdraw_in_s=withdraw_in_s))
 
     def expect(self, event: type[Any], *others: type[Any], within: timedelta | None = None) -> None:
         """Waits for the next event of this class. It replaces an earlier ``expect`` of the class, with its deadline.
@@ -172,7 +172,7 @@ class SagaContext(Generic[S]):
                 raise ConfigError(f"{cls.__qualname__} answers a step, which waits for it anyway; give within= to send")
         number = change.instance.waits_made + 1
         waits = [wait for wait in change.instance.waits if set(types).isdisjoint(wait.types)]
-        change.update(waits=(*waits, Wait(f"wait {number}", types, self._due_s(within))), waits_made=number)
+        change.update(waits=(*waits, SagaEventWait(f"wait {number}", types, self._due_s(within))), waits_made=number)
 
     def emit(self, *events: object) -> None:
         """Publishes ``events``. Nothing awaits or undoes them. Raises ConfigError for a step's command."""
@@ -186,7 +186,7 @@ class SagaContext(Generic[S]):
         for packed in messages:
             if packed.type in self._saga.steps:
                 raise ConfigError(f"{packed.type} is a step, and would be neither answered nor undone; give it to s.send")
-        self._change.outgoing += [Outgoing("emit", packed, cause=cause) for packed in messages]
+        self._change.outgoing += [OutgoingSagaMessage("emit", packed, cause=cause) for packed in messages]
 
     def finish(self, *events: object) -> None:
         """Ends the instance, whose steps stay done, and publishes ``events``. Raises ConfigError if a command is pending."""
@@ -209,7 +209,7 @@ class SagaContext(Generic[S]):
         if self._had_ended:
             raise self._change.refuse_late_start(self._saga, f"its handler has called {call}(), which needs a running instance")
 
-    def _require_running(self, call: str) -> Change:
+    def _require_running(self, call: str) -> SagaStateChange:
         self._require_handler(call)
         if (stage := self._change.instance.stage) != "running":
             raise ConfigError(f"{call}() after the instance has {stage}; return from the handler once it has ended it")

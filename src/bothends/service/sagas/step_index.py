@@ -7,16 +7,16 @@ from collections.abc import Sequence
 from functools import cached_property
 from operator import attrgetter
 
-from bothends.core.sagas import Step, digest_of
+from bothends.core.sagas import SagaStepState, digest_of
 
-__all__ = ["StepIndex"]
+__all__ = ["SagaStepIndex"]
 
 
-class StepIndex:
+class SagaStepIndex:
     """An index of one saga instance's steps by name and status. It is built when the instance is read, and serves all its
     messages in that transaction. A step's place is its position in ``SagaInstanceState.steps``."""
 
-    def __init__(self, steps: Sequence[Step]) -> None:
+    def __init__(self, steps: Sequence[SagaStepState]) -> None:
         self.places = dict(zip(map(attrgetter("name"), steps), range(len(steps)), strict=True))
         """The place of each step by its name."""
         self.sent = Counter[str](map(attrgetter("command.type"), steps))
@@ -34,19 +34,19 @@ class StepIndex:
         """The position of each step, by the digest of its name that appears in its message ids."""
         return dict(zip(map(digest_of, self.places), self.places.values(), strict=True))
 
-    def add(self, place: int, step: Step) -> None:
+    def add(self, place: int, step: SagaStepState) -> None:
         self.places[step.name] = self.by_digest[digest_of(step.name)] = place
         self.sent[step.command.type] += 1
         self._enter(place, step)
 
-    def replace(self, place: int, old: Step, new: Step) -> None:
+    def replace(self, place: int, old: SagaStepState, new: SagaStepState) -> None:
         if old.is_awaited:
             self.awaited -= Counter([old.command.type])
         self.owing.discard(place)
         self.undoing.discard(place)
         self._enter(place, new)
 
-    def _enter(self, place: int, step: Step) -> None:
+    def _enter(self, place: int, step: SagaStepState) -> None:
         if step.is_awaited:
             self.awaited[step.command.type] += 1
         elif step.owes_undo:

@@ -5,26 +5,26 @@ from __future__ import annotations
 
 from inspect import getattr_static
 
-from bothends.core.sagas import Packed
+from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import Undecodable
 from bothends.events import EventType
 from bothends.service.sagas.values import unpack_state
 
-__all__ = ["UnstoredAttributes"]
+__all__ = ["UnstoredSagaStateDetector"]
 
 _FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
 
 
-class UnstoredAttributes:
+class UnstoredSagaStateDetector:
     """Decodes a saga's ``state`` for one handler call, and detects attributes that the handler sets but that are not stored."""
 
-    def __init__(self, packed: Packed | None, declared: EventType) -> None:
+    def __init__(self, packed: EncodedSagaValue | None, declared: EventType) -> None:
         self.state = unpack_state(packed, declared)
         self._packed = packed
         self._declared = declared
         self._initial_attributes = _read_attributes(self.state)
 
-    def find_lost(self, state: object, packed: Packed | None) -> list[str]:
+    def find_lost(self, state: object, packed: EncodedSagaValue | None) -> list[str]:
         """Returns the names of the state's attributes that the handler has changed, and that decoding the stored form
         ``packed`` does not restore."""
         if not (attributes := _read_attributes(state)):
@@ -40,7 +40,7 @@ class UnstoredAttributes:
                 lost.append(name)
         return lost
 
-    def _read_comparable(self, packed: Packed | None) -> dict[str, object]:
+    def _read_comparable(self, packed: EncodedSagaValue | None) -> dict[str, object]:
         """Decodes a stored state, and returns those of its non-field attributes that can be compared. Leaves out values that
         differ between two decodings, such as a lock. For those, only an assignment can be detected."""
         try:

@@ -11,7 +11,7 @@ from bothends.codecs.binary import mark_of, marked
 from bothends.codecs.casts import DROPPED, event_of, readings
 from bothends.codecs.json import encode
 from bothends.codecs.outbox_rows import LIMITS, outbox_row
-from bothends.core.sagas import Packed
+from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
@@ -21,20 +21,22 @@ __all__ = ["find_unknown_fields", "list_readings", "pack_outgoing", "pack_state"
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
-def pack_outgoing(message: object, service: str) -> Packed:
+def pack_outgoing(message: object, service: str) -> EncodedSagaValue:
     """Validates and encodes a message that a saga will send. Raises the same errors as ``Outbox.add``."""
     row = outbox_row(message, service, f"{service}.events", derived_id="")
     describe(type(message))
     key = None if row.key is None else row.key.decode()
-    return Packed(row.type, row.version, row.body or b"", row.topic, key, tuple(row.headers), row.content_type, row.strict)
+    return EncodedSagaValue(
+        row.type, row.version, row.body or b"", row.topic, key, tuple(row.headers), row.content_type, row.strict
+    )
 
 
-def pack_value(value: object, declared: EventType) -> Packed:
+def pack_value(value: object, declared: EventType) -> EncodedSagaValue:
     headers = marked((), mark_of(declared.cls))  # a later release's class may write bytes in another way
-    return Packed(declared.type, declared.version, encode(value), headers=tuple(headers))
+    return EncodedSagaValue(declared.type, declared.version, encode(value), headers=tuple(headers))
 
 
-def unpack(packed: Packed, declared: EventType) -> Any:
+def unpack(packed: EncodedSagaValue, declared: EventType) -> Any:
     """Decodes a stored saga value and applies its upcasters. Returns ``DROPPED`` if an upcaster drops it. Raises Undecodable,
     and Transient if a newer release stored it."""
     if packed.version > declared.version:
@@ -45,25 +47,25 @@ def unpack(packed: Packed, declared: EventType) -> Any:
     return event_of(_as_message(packed), declared)
 
 
-def list_readings(packed: Packed, declared: EventType | None) -> Iterator[bytes]:
+def list_readings(packed: EncodedSagaValue, declared: EventType | None) -> Iterator[bytes]:
     """Yields a stored saga value's body, and then its JSON after the codec and each upcaster, for redaction to search."""
     yield packed.body
     if declared is not None and (packed.version != declared.version or declared.codec is not None):
         yield from (body for _, body in readings(_as_message(packed), declared))
 
 
-def _as_message(packed: Packed) -> Message:
+def _as_message(packed: EncodedSagaValue) -> Message:
     return Message("", "", packed.type, headers=packed.headers, body=packed.body, version=packed.version)
 
 
-def unpack_state(packed: Packed | None, declared: EventType) -> Any:
+def unpack_state(packed: EncodedSagaValue | None, declared: EventType) -> Any:
     state = declared.cls() if packed is None else unpack(packed, declared)
     if state is DROPPED:
         raise Undecodable(f"an upcaster has dropped the state {declared.type}; let it return one", reason="schema")
     return state
 
 
-def pack_state(state: object, declared: EventType, before: Packed | None) -> Packed:
+def pack_state(state: object, declared: EventType, before: EncodedSagaValue | None) -> EncodedSagaValue:
     """Encodes a saga's state for storage. Keeps the fields of ``before``, the stored state, that the class does not know, since
     in a rolling release they belong to newer workers."""
     if type(state) is not declared.cls:
@@ -76,7 +78,7 @@ def pack_state(state: object, declared: EventType, before: Packed | None) -> Pac
     return msgspec.structs.replace(packed, body=msgspec.json.encode(unknown | _fields(packed.body)))
 
 
-def find_unknown_fields(state: Packed, declared: EventType) -> dict[str, msgspec.Raw]:
+def find_unknown_fields(state: EncodedSagaValue, declared: EventType) -> dict[str, msgspec.Raw]:
     """Returns the fields of a stored saga state that the current class does not know. Returns none if the version differs,
     since an upcaster then decides about them."""
     if state.version != declared.version or state.body[:1] != b"{":

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from bothends.core.times import unix_of
 from bothends.stores import meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import Trouble
+from bothends.stores.troubles import HealthProblem
 
 __all__ = ["LATE_S", "debezium_status"]
 
@@ -16,7 +16,7 @@ LATE_S = 120.0
 has published."""
 
 
-def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, int | None] | None, list[Trouble]]]:
+def debezium_status(texts: SqlBuilder, count_max: int) -> Steps[tuple[dict[str, int | None] | None, list[HealthProblem]]]:
     """Returns the number of events that Debezium has not confirmed, and a problem report if it lags. ``unconfirmed`` is None if
     this role cannot read the table.
 
@@ -35,7 +35,7 @@ def debezium_status(texts: SqlTexts, count_max: int) -> Steps[tuple[dict[str, in
     if (age_s := result.rows[0][1] - marked_s) <= LATE_S:
         return numbers, []
     return numbers, [
-        Trouble(
+        HealthProblem(
             "debezium_late",
             f"Debezium is {age_s:.0f} s behind, or does not run",
             "see the connector's status and log in Kafka Connect, and that its topics exist; events wait in the table "

@@ -7,11 +7,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
-from bothends.core.relay_rules import BLOCKED, BODY_MAX, TOO_LARGE, HeldWork, Row, mask_of, signed
-from bothends.stores.dialect import SqlTexts
+from bothends.core.relay_rules import BLOCKED, BODY_MAX, TOO_LARGE, HeldEventsSummary, Row, mask_of, signed
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["FIELDS", "Change", "HeldSteps", "columns_of", "delayed_rows", "flag_of", "held_rows", "holding"]
+__all__ = ["FIELDS", "FenceableStatement", "HeldEventSteps", "columns_of", "delayed_rows", "flag_of", "held_rows", "holding"]
 
 FIELDS = "id, source, type, topic, key, body, content_type, time, version, attributes, headers"
 """Columns that are copied from the outbox to ``held`` and ``delayed``."""
@@ -24,7 +24,7 @@ _SOONEST_MAX = 200
 the other rows once they are due."""
 
 
-class Change(NamedTuple):
+class FenceableStatement(NamedTuple):
     """A writing SQL statement, split at the end of its WHERE clause so that a check of the relay's lease (the fence) can be
     inserted between ``text`` and ``end``."""
 
@@ -47,7 +47,7 @@ def flag_of(table: str, other: str = "0") -> str:
     return f"case when length({table}.body) > {BODY_MAX} then {TOO_LARGE} else {other} end"
 
 
-def held_rows(texts: SqlTexts, table: str, lane: str = "o.lane", fence: str = "") -> str:
+def held_rows(texts: SqlBuilder, table: str, lane: str = "o.lane", fence: str = "") -> str:
     """Returns the SQL that copies rows of ``table`` to ``held``. ``holding`` builds its parameters."""
     return (
         f"insert into {{s}}.held (seq, lane, {FIELDS}, state, passed, reason, error) select o.seq, {lane}, {_COPIED}, "
@@ -57,7 +57,7 @@ def held_rows(texts: SqlTexts, table: str, lane: str = "o.lane", fence: str = ""
     )
 
 
-def holding(texts: SqlTexts, holds: Sequence[tuple[int, str, str, str]]) -> dict[str, Any]:
+def holding(texts: SqlBuilder, holds: Sequence[tuple[int, str, str, str]]) -> dict[str, Any]:
     """Returns the parameters of the SQL from ``held_rows``, for ``holds`` of the form (seq, state, reason, error)."""
     return {
         "holds": json.dumps(
@@ -67,7 +67,7 @@ def holding(texts: SqlTexts, holds: Sequence[tuple[int, str, str, str]]) -> dict
     }
 
 
-def delayed_rows(texts: SqlTexts, lane: str = "o.lane", fence: str = "") -> str:
+def delayed_rows(texts: SqlBuilder, lane: str = "o.lane", fence: str = "") -> str:
     """Returns the SQL that copies the outbox rows whose numbers are in the parameter ``:delays`` to ``delayed``."""
     return (
         f"insert into {{s}}.delayed (seq, lane, {FIELDS}, deliver_at) select o.seq, {lane}, {_COPIED}, o.deliver_at "
@@ -79,7 +79,7 @@ def _of_lanes(row: str) -> str:
     return f"((cast(:lanes as {{type:bigint}}) >> {row}.lane) & 1) <> 0"
 
 
-class HeldSteps(ABC):
+class HeldEventSteps(ABC):
     """Step functions with which a relay manages events that it cannot publish yet. They run outside a transaction.
 
     ``held`` has rows that the broker refused, rows behind them (the same lane, topic and key), and rows of a topic that is
@@ -101,7 +101,7 @@ class HeldSteps(ABC):
     _unflushed: ClassVar[str] = ""
     """SQL that is appended to a change so that its commit does not wait for the disk."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
         self._rows = f"select 0, h.seq, {flag_of('h')}, {columns_of('h')}, h.attempts, h.state, h.lane"
 
@@ -110,7 +110,7 @@ class HeldSteps(ABC):
         """Executes all ``changes`` if the relay's registration ``me`` still exists, and otherwise none. Returns whether it
         exists."""
 
-    def fenced(self, me: int, changes: Sequence[Change], *, flush: bool = True) -> Steps[bool]:
+    def fenced(self, me: int, changes: Sequence[FenceableStatement], *, flush: bool = True) -> Steps[bool]:
         """Executes changes to any tables atomically if the relay's registration ``me`` still exists, and returns whether it
         does. No change may depend on what another one writes. Without ``flush`` the commit need not wait for the disk."""
         end = "" if flush else self._unflushed
@@ -119,9 +119,9 @@ class HeldSteps(ABC):
         )
 
     def _change(self, me: int, text: str, **params: Any) -> Steps[bool]:
-        return self.fenced(me, [Change(text, params)])
+        return self.fenced(me, [FenceableStatement(text, params)])
 
-    def work(self, lanes: int) -> Steps[HeldWork]:
+    def work(self, lanes: int) -> Steps[HeldEventsSummary]:
         """Returns which lanes of the bit mask ``lanes`` have held rows, when their next delayed row is due, and whether an
         operator has made a request. Called up to four times a second, so it must be cheap."""
         # ORDER BY makes PostgreSQL use the small index, whatever its statistics say.
@@ -139,7 +139,7 @@ class HeldSteps(ABC):
             lanes=signed(lanes),
             day_s=_DAY_S,
         )
-        return HeldWork(
+        return HeldEventsSummary(
             mask_of(int(value) for kind, value in result.rows if kind == 0),
             min((value for kind, value in result.rows if kind == 1), default=None),
             any(kind == 2 for kind, _ in result.rows),

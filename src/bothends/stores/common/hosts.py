@@ -5,34 +5,41 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import ClassVar, NamedTuple, Protocol
 
-from bothends.codecs.manifests import Manifest
+from bothends.codecs.manifests import PublishedEventsManifest
 from bothends.stores import received_manifests
-from bothends.stores.common.effects import EffectSteps
+from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.sequences import JOB
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.meta import Seen
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["Connect", "HostSteps", "HourlyCounts", "Look", "News", "Report"]
+__all__ = [
+    "ConnectionFactory",
+    "HostSteps",
+    "PendingHourlyCounts",
+    "ConsumerStatePollResult",
+    "PolledConsumerState",
+    "ConsumerProgressReport",
+]
 
 
-class Connect(Protocol):
+class ConnectionFactory(Protocol):
     """A function that returns a database connection: ``Store.connect``, or one that lends an existing connection instead."""
 
     def __call__(self, *, name: str = ...) -> Connection: ...
 
 
-class _Store(Protocol):
+class _StoreWithConsumerSteps(Protocol):
     admin: AdminSteps
     inbox: InboxSteps
-    effects: EffectSteps
+    effects: ExternalCallSteps
 
 
-class News(NamedTuple):
+class PolledConsumerState(NamedTuple):
     """The state of one consumer in the database, which its worker process polls every second."""
 
     paused: bool
@@ -51,17 +58,17 @@ class News(NamedTuple):
     """Whether a handler has a circuit breaker, because it has recently found another system unavailable."""
 
 
-class Look(NamedTuple):
+class ConsumerStatePollResult(NamedTuple):
     """The result of one poll of the database for all consumers of a worker process."""
 
-    news: dict[int, News]
+    news: dict[int, PolledConsumerState]
     """The state of each consumer, by its number. A consumer whose row was deleted is left out."""
     redrive_due: bool
     now_s: float | None
     """The database's clock in Unix seconds; None without ``news``."""
 
 
-class Report(NamedTuple):
+class ConsumerProgressReport(NamedTuple):
     """A consumer's periodic progress report: how many messages it has processed since the last one, and whether to record a
     worker's heartbeat. These are the arguments of ``InboxSteps.consumed``."""
 
@@ -70,7 +77,7 @@ class Report(NamedTuple):
     joined: bool
 
 
-class HourlyCounts(NamedTuple):
+class PendingHourlyCounts(NamedTuple):
     """The message counts and event types that a worker has collected for one consumer since it last stored them."""
 
     consumer: int
@@ -105,16 +112,16 @@ class HostSteps:
     seen_every_s: ClassVar[float] = 10.0
     """Seconds between a worker's heartbeats."""
 
-    def __init__(self, store: _Store) -> None:
+    def __init__(self, store: _StoreWithConsumerSteps) -> None:
         self._store = store
         self._texts = store.admin
 
-    def look(self, consumers: Collection[int]) -> Steps[Look]:
+    def look(self, consumers: Collection[int]) -> Steps[ConsumerStatePollResult]:
         """Reads the state of these consumers (paused, parked messages, next retry and so on) with one query. Called every
         second, and writes nothing."""
         result = yield self._texts.sql(_LOOK, consumers=self._texts.values(consumers), **JOB._asdict())
         news = {
-            id: News(
+            id: PolledConsumerState(
                 bool(paused),
                 bool(full),
                 bool(parked),
@@ -126,15 +133,19 @@ class HostSteps:
             )
             for id, paused, full, parked, late_s, planned_s, lines, outages, unseen_s, _, _ in result.rows
         }
-        return Look(news, bool(result.rows[0][-2]), result.rows[0][-1]) if result.rows else Look(news, False, None)
+        return (
+            ConsumerStatePollResult(news, bool(result.rows[0][-2]), result.rows[0][-1])
+            if result.rows
+            else ConsumerStatePollResult(news, False, None)
+        )
 
-    def report(self, reports: Sequence[Report]) -> Steps[set[int]]:
+    def report(self, reports: Sequence[ConsumerProgressReport]) -> Steps[set[int]]:
         """Stores the progress reports of several consumers at once, like ``InboxSteps.consumed``. Returns the consumers whose
         report was stored; the caller stores the others one by one."""
         yield from ()
         return set()
 
-    def add_counts(self, counts: Sequence[HourlyCounts], hour: int) -> Steps[set[int]]:
+    def add_counts(self, counts: Sequence[PendingHourlyCounts], hour: int) -> Steps[set[int]]:
         """Stores the hourly counts and event types of several consumers at once, like ``InboxSteps.add_hourly_counts`` and
         ``InboxSteps.saw``. Returns the consumers for which it succeeded. Nothing was added for the others, and the caller
         stores their counts one by one."""
@@ -148,12 +159,12 @@ class HostSteps:
         yield from ()
         return {}
 
-    def renew_keys(self, leases: Mapping[int, Sequence[Lease]], *, lease_s: float) -> Steps[None]:
+    def renew_keys(self, leases: Mapping[int, Sequence[BlockedKeyLease]], *, lease_s: float) -> Steps[None]:
         """Extends the leases on blocked keys for several consumers, like ``ParkedMessageSteps.renew``."""
         for consumer, consumer_leases in leases.items():
             yield from self._store.inbox.renew(consumer, consumer_leases, lease_s=lease_s)
 
-    def renew_calls(self, effects: Sequence[EffectKey], *, worker: str, lease_s: float) -> Steps[None]:
+    def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:
         """Extends this worker's leases on several external calls in progress, like ``ExternalCallSteps.renew``."""
         for effect in effects:
             yield from self._store.effects.renew(effect, worker=worker, lease_s=lease_s)
@@ -175,7 +186,7 @@ class HostSteps:
         )
         return {id for (id,) in result.rows}
 
-    def receive_heartbeats(self, received: Mapping[int, Sequence[Manifest]]) -> Steps[set[int]]:
+    def receive_heartbeats(self, received: Mapping[int, Sequence[PublishedEventsManifest]]) -> Steps[set[int]]:
         """Stores, for several consumers at once, manifests that leave no event to compare with the inbox. Returns the consumers
         for which it did; the caller stores the others' manifests one by one. Runs in the caller's transaction."""
         yield from ()

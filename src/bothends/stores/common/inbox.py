@@ -10,10 +10,17 @@ import msgspec
 
 from bothends.events import QUEUE_DELETED
 from bothends.stores.answered import note_start
-from bothends.stores.common.limits import LimitSteps
+from bothends.stores.common.limits import RateLimitSteps
 from bothends.stores.common.parked_messages import Name
-from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, Recorded, applications, by_name, recorded
-from bothends.stores.inbox_types import Admitted, Consumed, Entry, Known, OpenRun, RegisteredConsumer
+from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, StoredConsumer, applications, by_name, recorded
+from bothends.stores.inbox_types import (
+    InboxAdmission,
+    InboxEntryState,
+    NewInboxEntry,
+    ProgressReportReply,
+    RegisteredConsumer,
+    UnfinishedHandlerRun,
+)
 from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps
@@ -24,7 +31,7 @@ __all__ = ["InboxSteps"]
 _OPEN_RUNS_MAX = 10_000
 
 
-class InboxSteps(LimitSteps):
+class InboxSteps(RateLimitSteps):
     """Step functions that record which messages a consumer has handled, so that each takes effect once. ``consumer`` is the
     number from ``register``: a consumer's row is created once and never changes its number.
 
@@ -56,7 +63,7 @@ class InboxSteps(LimitSteps):
         former: Sequence[str] = (),
         database: str = "",
         adopt: bool = False,
-        find: Callable[[list[Recorded]], Recorded | None] | None = None,
+        find: Callable[[list[StoredConsumer]], StoredConsumer | None] | None = None,
     ) -> Steps[RegisteredConsumer]:
         """Creates the consumer's row at its first start, and finds and updates it at each later one. Two workers that register
         at the same time must get the same row. Runs in the caller's transaction.
@@ -154,7 +161,7 @@ class InboxSteps(LimitSteps):
         )
 
     @abstractmethod
-    def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[Consumed]:
+    def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[ProgressReportReply]:
         """Adds to the consumer's count of processed messages, and with ``joined`` records a worker's heartbeat. Returns whether
         an operator has paused the consumer, and the database's time. Called every second outside a transaction: an idle worker
         must not wait for a handler's transaction."""
@@ -222,7 +229,7 @@ class InboxSteps(LimitSteps):
         transaction.
 
         The marker must survive the death of the process, but not that of the machine. ``alone`` and ``crashes`` are returned by
-        ``open_runs``, and ``call`` by ``RunningHandlerSteps.begun``.
+        ``open_runs``, and ``call`` by ``RunningSteps.begun``.
         """
 
     def mark_start_and_check(
@@ -260,7 +267,7 @@ class InboxSteps(LimitSteps):
             runs=self._texts.values(runs),
         )
 
-    def open_runs(self, consumer: int, worker: str) -> Steps[list[OpenRun]]:
+    def open_runs(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         """Returns up to 10,000 start markers of other workers that are not voided. First deletes obsolete markers: those older
         than seven days, and those whose messages are all in the inbox and not parked, unless the marker has ``alone``. Runs
         outside a transaction."""
@@ -272,12 +279,12 @@ class InboxSteps(LimitSteps):
             "and i.state <> 'k'))",
         )
 
-    def open_runs_without_inbox(self, consumer: int, worker: str) -> Steps[list[OpenRun]]:
+    def open_runs_without_inbox(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         """Returns other workers' start markers like ``open_runs``, for a consumer without an inbox. Inbox rows that an earlier
         release has left say nothing about this consumer's runs, so markers are only deleted by age."""
         return self._open_runs(consumer, worker, "false")
 
-    def _open_runs(self, consumer: int, worker: str, is_done: str) -> Steps[list[OpenRun]]:
+    def _open_runs(self, consumer: int, worker: str, is_done: str) -> Steps[list[UnfinishedHandlerRun]]:
         yield self._texts.change(
             "delete from {s}.runs where id in (select id from {s}.runs r "
             f"where r.consumer = :consumer and r.worker <> :worker and (r.opened < {{ago:week_s}} or {is_done}) {{skip}})",
@@ -287,7 +294,7 @@ class InboxSteps(LimitSteps):
         )
         return (yield from self.markers(consumer, worker))
 
-    def markers(self, consumer: int, worker: str) -> Steps[list[OpenRun]]:
+    def markers(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         """Returns other workers' start markers like ``open_runs``, but deletes none. If there are too many, returns the newest,
         which include those of running handlers."""
         result = yield self._texts.sql(
@@ -304,13 +311,17 @@ class InboxSteps(LimitSteps):
         for id, name, messages, alone, crashes, lapses, age_s, connected in reversed(result.rows):
             alive = bool(connected if local_liveness[name] is None else local_liveness[name])
             is_frozen = alive and connected is not None and not connected
-            markers.append(OpenRun(id, name, messages, bool(alone), crashes, alive, lapses, float(age_s), is_frozen))
+            markers.append(
+                UnfinishedHandlerRun(id, name, messages, bool(alone), crashes, alive, lapses, float(age_s), is_frozen)
+            )
         return markers
 
     # The handler transaction
 
     @abstractmethod
-    def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
+    def admit(
+        self, consumer: int, entries: Sequence[NewInboxEntry], *, lock_timeout_ms: int | None, lease_s: float
+    ) -> Steps[InboxAdmission]:
         """Inserts an inbox row (state ``p``) for each message that has none, and returns those messages as new. Must be the
         first statement of the caller's transaction. **This is what makes an effect happen once:** if another open transaction
         has admitted the same message, this waits until that one ends, and reports the message as new only if that one was
@@ -333,7 +344,7 @@ class InboxSteps(LimitSteps):
             **self._texts.names(names),
         )
 
-    def known(self, consumer: int, names: Sequence[Name]) -> Steps[dict[Name, Known]]:
+    def known(self, consumer: int, names: Sequence[Name]) -> Steps[dict[Name, InboxEntryState]]:
         """Returns the inbox state and payload hash of those messages (source, id) that are in the inbox. Runs in or outside a
         transaction."""
         result = yield self._texts.sql(
@@ -342,7 +353,7 @@ class InboxSteps(LimitSteps):
             consumer=consumer,
             **self._texts.names(names),
         )
-        return {(source, id): Known(state, bytes(hash)) for source, id, state, hash in result.rows}
+        return {(source, id): InboxEntryState(state, bytes(hash)) for source, id, state, hash in result.rows}
 
     @abstractmethod
     def blocked(self, consumer: int, keys: Sequence[OrderingKey]) -> Steps[dict[OrderingKey, str]]:

@@ -6,15 +6,15 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
-from bothends.core.relay_rules import Cursor
+from bothends.core.relay_rules import OutboxCursor
 from bothends.core.timers import EVER_S
 from bothends.errors import StoreUnavailable
 from bothends.stores.common.timers import PROBE, due_in_s
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["OTHERS_MAX", "LeaseSteps", "Survey", "broker_stamp"]
+__all__ = ["OTHERS_MAX", "RelayLeaseSteps", "RelayLeaseRenewalResult", "broker_stamp"]
 
 OTHERS_MAX = 256
 _OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}"
@@ -25,7 +25,7 @@ def broker_stamp(url: str, cluster_id: str) -> str:
     return f"{url.partition('://')[0]}:{cluster_id}"
 
 
-class Survey(NamedTuple):
+class RelayLeaseRenewalResult(NamedTuple):
     """What a relay learns from the statement that renews its lease: other relays, free lanes, and waiting work. The defaults
     make the relay find out with further statements."""
 
@@ -41,7 +41,7 @@ class Survey(NamedTuple):
     """Seconds until the first timer that is due within a lease period, as ``TimerSteps.probe`` would return them."""
 
 
-class LeaseSteps(ABC):
+class RelayLeaseSteps(ABC):
     """Step functions that register relays and share the lanes among them. All but ``rewind_all`` run outside a transaction.
 
     A relay's registration has a number, ``me``, that is never used again. It ends when the relay leaves, or when another relay
@@ -54,7 +54,7 @@ class LeaseSteps(ABC):
     _renewed: ClassVar[str] = ""
     """SQL that is appended to the statement that renews a lease."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
         named = ("name", "pid", "host", "process", "wants", "source", "lease_s")
         self._register = (
@@ -135,7 +135,9 @@ class LeaseSteps(ABC):
         )
         return done.count == 1
 
-    def renew_and_survey(self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any) -> Steps[Survey | None]:
+    def renew_and_survey(
+        self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any
+    ) -> Steps[RelayLeaseRenewalResult | None]:
         """Renews a relay's lease like ``renew``, and returns what it needs to know about other relays and waiting work; None if
         the registration has ended. A store may do this with one statement, which is then nearly all that an idle relay
         sends."""
@@ -148,7 +150,7 @@ class LeaseSteps(ABC):
             ahead_s=float(renewal["lease_s"]),
         )
         others = [(id, process) for _, id, process in result.rows if id is not None]
-        return Survey(others, timer_in_s=due_in_s(result.rows[0][0]))
+        return RelayLeaseRenewalResult(others, timer_in_s=due_in_s(result.rows[0][0]))
 
     @abstractmethod
     def expire(self) -> Steps[tuple[int, int]]:
@@ -174,7 +176,7 @@ class LeaseSteps(ABC):
         """Ends the registration of relay ``me``, and frees its lanes at once. Safe to repeat."""
 
     @abstractmethod
-    def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
+    def cursors(self, lanes: int) -> Steps[dict[int, OutboxCursor]]:
         """Returns the last stored outbox cursor of each lane in the bit mask ``lanes``. A lane without a cursor begins before
         the first row.
 

@@ -7,39 +7,41 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from bothends.core.limit_turns import Turns
-from bothends.core.limits import Bounds
+from bothends.core.limit_turns import SharedLimitTurns
+from bothends.core.limits import RateAndConcurrencyBounds
 from bothends.stores import meta
-from bothends.stores.common.lines import LineSteps
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.common.lines import WaitQueueSteps
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["LimitSteps", "Slots", "read_overrides", "read_slots", "remove_override", "store_override"]
+__all__ = ["RateLimitSteps", "RateLimitCounters", "read_overrides", "read_slots", "remove_override", "store_override"]
 
 _OVERRIDES_MAX = 10_000
 _SWEPT_MAX = 20_000
 
 
-class Slots(NamedTuple):
+class RateLimitCounters(NamedTuple):
     """The stored state of some rate limit counters: the Unix time of each one's latest granted slot, its ``turns``, and the
     database's time. A counter without a row has the time 0."""
 
     latest: dict[str, float]
-    turns: dict[str, Turns]
+    turns: dict[str, SharedLimitTurns]
     now_s: float
 
 
-def _to_slots(rows: Sequence[tuple[str, float, str, float]]) -> Slots:
+def _to_slots(rows: Sequence[tuple[str, float, str, float]]) -> RateLimitCounters:
     latest = {name: slot_at for name, slot_at, _, _ in rows}
-    return Slots(latest, {name: Turns.parse(turns) for name, _, turns, _ in rows}, max(row[3] for row in rows))
+    return RateLimitCounters(
+        latest, {name: SharedLimitTurns.parse(turns) for name, _, turns, _ in rows}, max(row[3] for row in rows)
+    )
 
 
 def _as_rows(names: Collection[str]) -> str:
     return json.dumps([{"name": name} for name in names])
 
 
-def read_slots(texts: SqlTexts, counters: Collection[str]) -> Steps[Slots]:
+def read_slots(texts: SqlBuilder, counters: Collection[str]) -> Steps[RateLimitCounters]:
     """Reads the state of these rate limit counters without locking them. ``counters`` must not be empty. Runs outside a
     transaction."""
     result = yield texts.sql(
@@ -51,17 +53,17 @@ def read_slots(texts: SqlTexts, counters: Collection[str]) -> Steps[Slots]:
     return _to_slots(result.rows)
 
 
-def read_overrides(texts: SqlTexts) -> Steps[dict[str, Bounds]]:
+def read_overrides(texts: SqlBuilder) -> Steps[dict[str, RateAndConcurrencyBounds]]:
     """Returns the limits that operators have set in place of the declared ones, by the name of the limit. Runs in or outside a
     transaction."""
     result = yield texts.sql(
         f"select name, value from {{s}}.meta where {meta.BEGINS} limit {_OVERRIDES_MAX}", **meta.beginning(meta.LIMIT)
     )
     stored = {name.removeprefix(meta.LIMIT): json.loads(value) for name, value in result.rows}
-    return {name: Bounds(fields["rate"], fields["running"]) for name, fields in stored.items()}
+    return {name: RateAndConcurrencyBounds(fields["rate"], fields["running"]) for name, fields in stored.items()}
 
 
-def store_override(texts: SqlTexts, limit: str, bounds: Bounds) -> Steps[None]:
+def store_override(texts: SqlBuilder, limit: str, bounds: RateAndConcurrencyBounds) -> Steps[None]:
     """Stores an operator's ``bounds`` in place of the declared ones of a limit. Runs in the caller's transaction."""
     yield from texts.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",
@@ -72,12 +74,12 @@ def store_override(texts: SqlTexts, limit: str, bounds: Bounds) -> Steps[None]:
     )
 
 
-def remove_override(texts: SqlTexts, limit: str) -> Steps[None]:
+def remove_override(texts: SqlBuilder, limit: str) -> Steps[None]:
     """Deletes an operator's override, so that the limit's declared bounds apply again. Runs in the caller's transaction."""
     yield texts.change("delete from {s}.meta where name = :name", name=meta.LIMIT + limit)
 
 
-class LimitSteps(LineSteps):
+class RateLimitSteps(WaitQueueSteps):
     """Step functions that grant slots of rate and concurrency limits to handler runs.
 
     Slots are taken in a short transaction of their own. In the handler's transaction the counter would be a hot lock, and a
@@ -85,7 +87,7 @@ class LimitSteps(LineSteps):
     so it is freed when the marker is deleted or its worker dies.
     """
 
-    def lock_counters(self, counters: Collection[str]) -> Steps[Slots]:
+    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitCounters]:
         """Locks these limit counters, creating missing ones, and returns their state. Locks in the order of their names to
         avoid deadlocks. Must be the first step of the caller's transaction."""
         result = yield from self._texts.upsert(

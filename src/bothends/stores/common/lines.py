@@ -7,9 +7,9 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from bothends.core.states import KeyState
-from bothends.stores.common.parked_messages import KEY, ParkingSteps
-from bothends.stores.inbox_types import Lease
+from bothends.core.states import BlockedKeyState
+from bothends.stores.common.parked_messages import KEY, ParkedMessageSteps
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
@@ -18,8 +18,8 @@ __all__ = [
     "IN_LINE",
     "NAMED_LINES",
     "WOKEN_MAX",
-    "FirstTurns",
-    "LineSteps",
+    "WaitQueueHeadPositions",
+    "WaitQueueSteps",
     "band_of_turn",
     "select_end",
     "turn_of",
@@ -66,14 +66,14 @@ def band_of_turn(bands: Sequence[str], turn: int) -> int:
     return max(0, turn // _BAND_TURNS + len(bands) // 2)
 
 
-class FirstTurns(NamedTuple):
+class WaitQueueHeadPositions(NamedTuple):
     """The lowest sort value (turn) in a wait queue, and the lowest among its keys that have not been woken."""
 
     first: int
     asleep: int | None
 
 
-class LineSteps(ParkingSteps):
+class WaitQueueSteps(ParkedMessageSteps):
     """Step functions for wait queues. A wait queue (``line``) is a named queue of one consumer's ordering keys, which have the
     state ``waiting``.
 
@@ -98,11 +98,13 @@ class LineSteps(ParkingSteps):
                 asleep_s=ASLEEP_S,
             )
 
-    def return_to_line(self, consumer: int, lease: Lease, line: str, *, last: bool, bands: Sequence[str] = ()) -> Steps[None]:
+    def return_to_line(
+        self, consumer: int, lease: BlockedKeyLease, line: str, *, last: bool, bands: Sequence[str] = ()
+    ) -> Steps[None]:
         """Ends the lease on a key, and puts the key into a wait queue: at its own place, or as the ``last``. Messages that were
         parked behind a failure count as merely waiting from now on, and no longer against ``parked_max``. Runs in the caller's
         transaction, after ``hold``."""
-        if lease.state != KeyState.WAITING.value:
+        if lease.state != BlockedKeyState.WAITING.value:
             yield self._of(f"update {{s}}.parked set reason = 'waiting' where {KEY} and reason = 'behind'", consumer, lease.key)
         end = f"(select turn + 1 from {{s}}.blocked_keys where {IN_LINE} and line = :line order by turn desc limit 1)"
         yield self._of(
@@ -116,7 +118,7 @@ class LineSteps(ParkingSteps):
             asleep_s=ASLEEP_S,
         )
 
-    def leave_line(self, consumer: int, lease: Lease) -> Steps[None]:
+    def leave_line(self, consumer: int, lease: BlockedKeyLease) -> Steps[None]:
         """Takes a leased key out of its wait queue. The key stays due, and its time in the queue does not count as time spent
         failing. Runs outside a transaction. Safe to repeat."""
         yield self._of(
@@ -137,7 +139,7 @@ class LineSteps(ParkingSteps):
         )
         return [name for (name,) in result.rows]
 
-    def first_turns(self, consumer: int, lines: Collection[str]) -> Steps[dict[str, FirstTurns]]:
+    def first_turns(self, consumer: int, lines: Collection[str]) -> Steps[dict[str, WaitQueueHeadPositions]]:
         """Returns the lowest sort values (turns) of each of these wait queues that is not empty. Runs outside a transaction."""
         turn = f"select turn from {{s}}.blocked_keys where {IN_LINE} and line = asked.name"
         result = yield self._texts.sql(
@@ -148,7 +150,7 @@ class LineSteps(ParkingSteps):
             consumer=consumer,
             asked=json.dumps([{"name": line} for line in lines]),
         )
-        return {line: FirstTurns(first, asleep) for line, first, asleep in result.rows if first is not None}
+        return {line: WaitQueueHeadPositions(first, asleep) for line, first, asleep in result.rows if first is not None}
 
     def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
         """Makes the first keys of each wait queue due, or with ``from_end`` the newest: as many as ``counts`` says, at most

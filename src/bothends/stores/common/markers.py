@@ -6,18 +6,18 @@ import json
 from typing import NamedTuple
 
 from bothends.errors import InProgress, StoreUnavailable
-from bothends.stores.consumers import Recorded, by_name, recorded
+from bothends.stores.consumers import StoredConsumer, by_name, recorded
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["Marker", "MarkerKey", "MarkerSteps"]
+__all__ = ["ExistingInboxRow", "StandaloneInboxKey", "StandaloneInboxSteps"]
 
 _TRIES = 4
 _log = logs.get("inbox")
 
 
-class MarkerKey(NamedTuple):
+class StandaloneInboxKey(NamedTuple):
     """Identifies one inbox row. ``consumer`` is ``<service>.<consumer>``, without a group prefix."""
 
     consumer: str
@@ -27,7 +27,7 @@ class MarkerKey(NamedTuple):
     """Names that the consumer may have had before."""
 
 
-class Marker(NamedTuple):
+class ExistingInboxRow(NamedTuple):
     """The inbox row of a message that was recorded earlier: its state, payload hash and stored result."""
 
     state: str
@@ -36,7 +36,7 @@ class Marker(NamedTuple):
     result: bytes | None
 
 
-class MarkerSteps:
+class StandaloneInboxSteps:
     """Step functions that record in the application's own transaction that a message is handled, for use without a worker. They
     share inbox rows with a worker of the same consumer."""
 
@@ -46,7 +46,9 @@ class MarkerSteps:
         """A cache of the ``group_name`` of consumers whose row has a prefix or an older name. The name is looked up again if it
         matches no row, so a rolled-back transaction cannot leave a wrong entry."""
 
-    def add(self, key: MarkerKey, hash: bytes, result: bytes | None, *, keep_s: float, wait: bool) -> Steps[Marker | None]:
+    def add(
+        self, key: StandaloneInboxKey, hash: bytes, result: bytes | None, *, keep_s: float, wait: bool
+    ) -> Steps[ExistingInboxRow | None]:
         """Inserts a message's inbox row and returns None, or returns the row that exists already. Creates the consumer's row at
         its first use. Runs in the caller's transaction.
 
@@ -75,14 +77,14 @@ class MarkerSteps:
                 yield from self._register(key)
         raise StoreUnavailable(f"{key.consumer}: the inbox row of {key.id!r} can be neither written nor read; try again")
 
-    def read(self, key: MarkerKey) -> Steps[Marker | None]:
+    def read(self, key: StandaloneInboxKey) -> Steps[ExistingInboxRow | None]:
         """Returns a message's inbox row, or None. Writes nothing. Runs in or outside a transaction."""
         row = yield from self._row(key)
         if row is None and (yield from self._find(key)):
             row = yield from self._row(key)
         return row
 
-    def set_result(self, key: MarkerKey, result: bytes) -> Steps[bool]:
+    def set_result(self, key: StandaloneInboxKey, result: bytes) -> Steps[bool]:
         """Stores a result in a message's inbox row. Returns False if the row is missing or has a result already. Runs in the
         caller's transaction, after ``add``."""
         changed = yield from self._admin.change_returning(
@@ -99,10 +101,10 @@ class MarkerSteps:
         Runs in the caller's transaction."""
         return self._admin.lock(f"consumer {name}")
 
-    def _where(self, key: MarkerKey) -> dict[str, str]:
+    def _where(self, key: StandaloneInboxKey) -> dict[str, str]:
         return {"group": self._groups.get(key.consumer, key.consumer), "source": key.source, "id": key.id}
 
-    def _row(self, key: MarkerKey) -> Steps[Marker | None]:
+    def _row(self, key: StandaloneInboxKey) -> Steps[ExistingInboxRow | None]:
         selected = yield self._admin.sql(
             "select cast(state as {type:text}), hash, result from {s}.inbox where id = :id and source = :source "
             "and consumer = (select id from {s}.consumers where group_name = :group)",
@@ -111,9 +113,9 @@ class MarkerSteps:
         if not selected.rows:
             return None
         state, hash, result = selected.rows[0]
-        return Marker(state, bytes(hash), None if result is None else bytes(result))
+        return ExistingInboxRow(state, bytes(hash), None if result is None else bytes(result))
 
-    def _find(self, key: MarkerKey) -> Steps[bool]:
+    def _find(self, key: StandaloneInboxKey) -> Steps[bool]:
         """Looks up the consumer's row, caches its group name, and returns whether the row exists."""
         rows = yield from recorded(self._admin.table)
         names = (key.consumer, *key.former)
@@ -123,7 +125,7 @@ class MarkerSteps:
         self._groups[key.consumer] = key.consumer if row is None else row.group
         return row is not None
 
-    def _register(self, key: MarkerKey) -> Steps[None]:
+    def _register(self, key: StandaloneInboxKey) -> Steps[None]:
         """Creates the consumer's row, and warns if a similar name exists. It cannot refuse a likely rename, since nothing lists
         the names that the application still uses."""
         yield from self.lock_consumer(key.consumer)
@@ -145,7 +147,7 @@ class MarkerSteps:
         )
 
 
-def _with_prefix(row: Recorded, name: str) -> bool:
+def _with_prefix(row: StoredConsumer, name: str) -> bool:
     """Returns whether ``row`` is the consumer ``name`` with any group prefix. This process's own prefix is not consulted,
     because a web server that lacks the setting would otherwise start an empty inbox."""
     service = name.partition(".")[0]

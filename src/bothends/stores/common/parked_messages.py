@@ -6,12 +6,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, ClassVar
 
-from bothends.stores.dialect import SqlTexts
-from bothends.stores.inbox_types import HEADS_BYTES_MAX, Lease, Parked
+from bothends.stores.dialect import SqlBuilder
+from bothends.stores.inbox_types import HEADS_BYTES_MAX, BlockedKeyLease, ParkedMessageTotals
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["KEY", "LETTER", "MESSAGE", "PARKED", "Name", "ParkingSteps", "key_values", "message_values"]
+__all__ = ["KEY", "LETTER", "MESSAGE", "PARKED", "Name", "ParkedMessageSteps", "key_values", "message_values"]
 
 Name = tuple[str, str]
 """(source, id) of a message."""
@@ -59,7 +59,7 @@ def key_values(key: OrderingKey) -> dict[str, Any]:
     return {"topic": key.topic, "keyed": key.keyed, "key": key.key}
 
 
-class ParkingSteps(ABC):
+class ParkedMessageSteps(ABC):
     """Step functions that store failed messages for a retry, the ordering keys that they block, and dead letters.
 
     A key is blocked while it has a row in ``blocked_keys``. Its state is ``retrying``, ``schema`` (its first message has a
@@ -78,7 +78,7 @@ class ParkingSteps(ABC):
     """SQL for whether the worker of the start marker ``r`` is alive. It is null without a database server: all workers then
     share one machine, whose process table is asked instead."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
 
     def _of(self, text: str, consumer: int, key: OrderingKey, **params: Any) -> Sql:
@@ -97,7 +97,9 @@ class ParkingSteps(ABC):
         row belongs to another message. A message that was redriven from a dead letter (``dead_letter``) reopens that one.
         Copies of one record that conflicts or cannot be decoded make one dead letter. Runs in the caller's transaction."""
 
-    def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0) -> Steps[list[Lease]]:
+    def lease_due(
+        self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0
+    ) -> Steps[list[BlockedKeyLease]]:
         """Leases up to ``most`` blocked keys that are due for a retry and not leased by another process, the longest waiting
         first. A lease that ends later than possible was written before the clock was set back, and counts as expired. Called
         several times a second outside a transaction, so it must not wait for a lock while nothing is due.
@@ -131,11 +133,12 @@ class ParkingSteps(ABC):
             **self._texts.lease_clock(),
         )
         return [
-            Lease(OrderingKey(topic, bool(keyed), bytes(key)), state, epoch) for topic, keyed, key, state, epoch in result.rows
+            BlockedKeyLease(OrderingKey(topic, bool(keyed), bytes(key)), state, epoch)
+            for topic, keyed, key, state, epoch in result.rows
         ]
 
     @abstractmethod
-    def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
+    def renew(self, consumer: int, leases: Sequence[BlockedKeyLease], *, lease_s: float) -> Steps[None]:
         """Extends leases on blocked keys to ``lease_s`` seconds from now, if their epoch is unchanged. Skips a key that a
         transaction has locked, which nobody can lease meanwhile. Runs outside a transaction. Safe to repeat."""
 
@@ -154,7 +157,7 @@ class ParkingSteps(ABC):
             **self._texts.lease_clock(),
         )
 
-    def give_up(self, consumer: int, lease: Lease) -> Steps[None]:
+    def give_up(self, consumer: int, lease: BlockedKeyLease) -> Steps[None]:
         """Releases a lease on a blocked key if its epoch is unchanged, so that another process can take the key at once. Runs
         outside a transaction. Safe to repeat."""
         yield self._of(f"update {{s}}.blocked_keys set lease_until = null {_LEASE}", consumer, lease.key, epoch=lease.epoch)
@@ -194,7 +197,7 @@ class ParkingSteps(ABC):
             **self._texts.names(names),
         )
 
-    def hold(self, consumer: int, lease: Lease) -> Steps[bool]:
+    def hold(self, consumer: int, lease: BlockedKeyLease) -> Steps[bool]:
         """Locks a leased key's row until the transaction ends. Returns False if another worker has the lease by now; the caller
         must not commit then. Runs at the end of the caller's transaction."""
         result = yield self._of(f"select 1 from {{s}}.blocked_keys {_LEASE} {{lock}}", consumer, lease.key, epoch=lease.epoch)
@@ -242,7 +245,7 @@ class ParkingSteps(ABC):
             position=message.position,
         )
 
-    def reset(self, consumer: int, lease: Lease, *, state: str, delay_s: float) -> Steps[None]:
+    def reset(self, consumer: int, lease: BlockedKeyLease, *, state: str, delay_s: float) -> Steps[None]:
         """Ends the lease on a blocked key, and sets the key's state and the delay until its next run. Runs in the caller's
         transaction, after ``hold``."""
         yield self._of(
@@ -273,7 +276,7 @@ class ParkingSteps(ABC):
                 consumer=consumer,
             )
 
-    def measure(self, consumer: int, most: int) -> Steps[Parked]:
+    def measure(self, consumer: int, most: int) -> Steps[ParkedMessageTotals]:
         """Returns the number and total bytes of the consumer's parked messages, counting up to ``most``. Leaves out messages in
         wait queues. Runs outside a transaction."""
         result = yield self._texts.sql(
@@ -285,7 +288,7 @@ class ParkingSteps(ABC):
             most=most,
         )
         messages, size, full = result.rows[0]
-        return Parked(messages, size, bool(full))
+        return ParkedMessageTotals(messages, size, bool(full))
 
     def set_full(self, consumer: int, full: bool) -> Steps[None]:
         """Records whether the consumer is paused because too many messages are parked. Runs outside a transaction. Safe to

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 from bothends.codecs import erased
 from bothends.codecs.json import codec_for
-from bothends.codecs.requests import FAILED, Failed, Reply
+from bothends.codecs.requests import FAILED, EncodedReply, FailureReply
 from bothends.errors import PayloadConflict
-from bothends.stores.dialect import SqlTexts
-from bothends.stores.rows import EffectKey
+from bothends.stores.dialect import SqlBuilder
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
 __all__ = ["ASK", "add_request", "ask_again", "ended_requests", "record_call", "record_reply"]
@@ -23,7 +23,7 @@ _ONE = "where id = :id and source = :source"
 
 
 def add_request(
-    texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float, key_digest: bytes | None = None
+    texts: SqlBuilder, source: str, id: str, *, type: str, hash: bytes, timeout_s: float, key_digest: bytes | None = None
 ) -> Steps[str | None]:
     """Records a request that awaits a reply, and returns its deadline (RFC 3339). Returns None if its id is recorded already.
     Runs in the caller's transaction."""
@@ -41,7 +41,9 @@ def add_request(
     return str(added.rows[0][0]) if added.rows else None
 
 
-def ask_again(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, timeout_s: float) -> Steps[Reply | None]:
+def ask_again(
+    texts: SqlBuilder, source: str, id: str, *, type: str, hash: bytes, timeout_s: float
+) -> Steps[EncodedReply | None]:
     """Returns the stored reply to a repeated request, even a late reply. If there is none, extends the request's deadline and
     returns None. Raises PayloadConflict if the id belongs to another request. Runs in the caller's transaction."""
     result = yield from texts.change_returning(
@@ -57,10 +59,10 @@ def ask_again(texts: SqlTexts, source: str, id: str, *, type: str, hash: bytes, 
     if not result.rows:
         raise PayloadConflict(f"{source} has sent another request with the id {id!r}; give each request an id of its own")
     reply_type, version, body = result.rows[0]
-    return None if reply_type is None else Reply(reply_type, version, bytes(body))
+    return None if reply_type is None else EncodedReply(reply_type, version, bytes(body))
 
 
-def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[dict[str, Reply | None]]:
+def ended_requests(texts: SqlBuilder, source: str, ids: Sequence[str]) -> Steps[dict[str, EncodedReply | None]]:
     """Returns, by id, the requests that have a reply or have timed out: with the reply if it came in time, else with None. Runs
     outside a transaction."""
     result = yield texts.sql(
@@ -70,18 +72,20 @@ def ended_requests(texts: SqlTexts, source: str, ids: Sequence[str]) -> Steps[di
         ids=texts.values(ids),
     )
     return {
-        id: Reply(reply_type, version, bytes(body)) if in_time else None
+        id: EncodedReply(reply_type, version, bytes(body)) if in_time else None
         for id, in_time, reply_type, version, body in result.rows
     }
 
 
-def record_call(texts: SqlTexts, call: EffectKey, key_digest: bytes, reply: Reply | None, *, is_new: bool) -> Steps[None]:
+def record_call(
+    texts: SqlBuilder, call: ExternalCallKey, key_digest: bytes, reply: EncodedReply | None, *, is_new: bool
+) -> Steps[None]:
     """Records a request that a handler has sent as one of its message's external calls, in ``effects``. The outcome is unknown
     until a reply or an operator settles it. Runs in or outside a transaction."""
     state = "unknown" if is_new else None
     if reply is not None and reply.type != FAILED:
         state = "completed"
-    elif reply is not None and not (failed := codec_for(Failed).decode(reply.body)).is_of_dead_letter:
+    elif reply is not None and not (failed := codec_for(FailureReply).decode(reply.body)).is_of_dead_letter:
         state = _STATES.get(failed.reason)
     yield from texts.upsert(
         "insert into {s}.effects as e (consumer, source, message_id, name, state, key, key_digest) "
@@ -95,7 +99,7 @@ def record_call(texts: SqlTexts, call: EffectKey, key_digest: bytes, reply: Repl
     )
 
 
-def record_reply(texts: SqlTexts, source: str, id: str, reply: Reply) -> Steps[bool]:
+def record_reply(texts: SqlBuilder, source: str, id: str, reply: EncodedReply) -> Steps[bool]:
     """Counts a reply to a request, and stores it if it is the first. Only a stored failure is ever replaced, by the answer that
     comes after an operator has redriven the request; an erased reply is not. Returns False if there is no such request. Runs in
     the caller's transaction."""

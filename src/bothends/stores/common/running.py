@@ -6,13 +6,13 @@ import json
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from bothends.core.start_markers import Call, Handled
+from bothends.core.start_markers import StartMarkerCallInfo, StartMarkerInboxStatus
 from bothends.stores.common.sessions import Session
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["MARKERS_MAX", "Begun", "Note", "RunningSteps", "has_slow_run"]
+__all__ = ["MARKERS_MAX", "HandlerRunInProgress", "RunningCallNote", "RunningSteps", "has_slow_run"]
 
 MARKERS_MAX = 10_000
 _BEGUN = """
@@ -23,7 +23,7 @@ _BEGUN = """
     from {s}.runs r where r.consumer {any:consumers} and not r.voided order by r.id desc limit :most"""
 
 
-class Begun(NamedTuple):
+class HandlerRunInProgress(NamedTuple):
     """A handler run that has begun and not ended, as read from its start marker."""
 
     id: int
@@ -31,24 +31,24 @@ class Begun(NamedTuple):
     worker: str
     names: tuple[tuple[str, str], ...]
     """(source, id) of the messages that the start marker covers."""
-    call: Call | None
+    call: StartMarkerCallInfo | None
     """The handler call in progress. None if the marker covers several messages of which none has run for long, or was written
     by an earlier release."""
     age_s: float
     opened_at: str
-    handled: Handled
+    handled: StartMarkerInboxStatus
     worker_lives: bool | None = None
     """Whether the worker's process is alive; None if this process cannot determine that."""
 
 
-class Note(NamedTuple):
+class RunningCallNote(NamedTuple):
     """Identifies the handler call that is currently running within a batch, whose start marker is ``run``."""
 
     worker: str
     run: int
     session: Session | None
     """The database session of the batch's transaction."""
-    call: Call | None
+    call: StartMarkerCallInfo | None
     """The running call, or None if the call that was recorded before has ended."""
 
 
@@ -62,33 +62,33 @@ class RunningSteps:
     def __init__(self, texts: AdminSteps) -> None:
         self._texts = texts
 
-    def begun(self, consumers: Collection[int]) -> Steps[list[Begun]]:
+    def begun(self, consumers: Collection[int]) -> Steps[list[HandlerRunInProgress]]:
         """Returns the open start markers of these consumers, the newest first and at most MARKERS_MAX. Only reads. Runs outside
         a transaction."""
         result = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
         local_liveness = {name: lives(name, self._texts.dialect.has_server) for name in {row[2] for row in result.rows}}
         markers = [
-            Begun(
+            HandlerRunInProgress(
                 id,
                 consumer,
                 worker,
                 _names(names),
-                Call.decoded(call),
+                StartMarkerCallInfo.decoded(call),
                 age_s,
                 at,
-                Handled(handled or 0),
+                StartMarkerInboxStatus(handled or 0),
                 local_liveness[worker],
             )
             for id, consumer, worker, names, call, age_s, at, handled in result.rows
         ]
         return (yield from self._completed(markers)) if markers else []
 
-    def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
+    def _completed(self, markers: Sequence[HandlerRunInProgress]) -> Steps[list[HandlerRunInProgress]]:
         """Returns the start markers with any details added that only this kind of database can supply."""
         yield from ()
         return list(markers)
 
-    def note(self, notes: Sequence[Note]) -> Steps[bool]:
+    def note(self, notes: Sequence[RunningCallNote]) -> Steps[bool]:
         """Stores which call of each batch is running, for ``begun``. Returns False if that must be tried again. Runs outside a
         transaction. Safe to repeat.
 

@@ -7,10 +7,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bothends.core.sagas import Entry, Instance
+from bothends.core.sagas import SagaInstanceState, SagaTimelineEntry
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.stores.common.parked_messages import MESSAGE
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import OrderingKey, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -40,9 +40,9 @@ _POSTPONE = "update {s}.sagas set fire_at = :at where consumer = :consumer and k
 
 
 class SagaRecord(msgspec.Struct, omit_defaults=True):
-    instance: Instance = Instance()
+    instance: SagaInstanceState = SagaInstanceState()
     correlation_id: str | None = None
-    timeline: list[Entry] = msgspec.field(default_factory=list)
+    timeline: list[SagaTimelineEntry] = msgspec.field(default_factory=list)
 
 
 class SagaRow(NamedTuple):
@@ -54,7 +54,7 @@ class SagaRow(NamedTuple):
     age_s: float
 
 
-class _Saved(NamedTuple):
+class _SagaColumnValues(NamedTuple):
     """The columns of the table ``sagas`` that are written when an instance is saved."""
 
     id: str
@@ -86,7 +86,7 @@ def row_of(values: Sequence[Any]) -> SagaRow:
         ) from error
 
 
-def lock_or_add(texts: SqlTexts, consumer: int, new_ids: Mapping[str, str]) -> Steps[list[SagaRow]]:
+def lock_or_add(texts: SqlBuilder, consumer: int, new_ids: Mapping[str, str]) -> Steps[list[SagaRow]]:
     """Locks and returns the saga instances with the keys of ``new_ids``, inserting missing ones with the given ids. A second
     transaction waits, even for a new row, and then reads what the first has saved. Runs in the caller's transaction."""
     rows: list[SagaRow] = []
@@ -102,7 +102,7 @@ def lock_or_add(texts: SqlTexts, consumer: int, new_ids: Mapping[str, str]) -> S
     return rows
 
 
-def lock_by_ids(texts: SqlTexts, consumer: int, ids: Collection[str]) -> Steps[list[SagaRow]]:
+def lock_by_ids(texts: SqlBuilder, consumer: int, ids: Collection[str]) -> Steps[list[SagaRow]]:
     """Locks and returns the consumer's saga instances with these ids. Filters by consumer in Python, because without statistics
     the planner might prefer an index on that column. Runs in the caller's transaction."""
     if not ids:
@@ -113,25 +113,25 @@ def lock_by_ids(texts: SqlTexts, consumer: int, ids: Collection[str]) -> Steps[l
     return [row_of(row) for row in result.rows if row[0] == consumer]
 
 
-def save(texts: SqlTexts, rows: Iterable[SagaRow]) -> Steps[None]:
+def save(texts: SqlBuilder, rows: Iterable[SagaRow]) -> Steps[None]:
     """Saves saga instances: their records, and the columns derived from these. Runs in the caller's transaction, which must
     have locked the rows. Raises InvalidEvent, before yielding any statement, if an instance that has not ended is too large."""
     return _write(texts, [(row.consumer, row.key.encode(), *_saved_of(row)) for row in rows])
 
 
-def _write(texts: SqlTexts, rows: Sequence[tuple[Any, ...]]) -> Steps[None]:
+def _write(texts: SqlBuilder, rows: Sequence[tuple[Any, ...]]) -> Steps[None]:
     """Updates existing saga rows. It uses an upsert, which never inserts here but always finds each row by its key, whereas the
     plan of a join would depend on statistics."""
     for values, params in _as_values(rows):
         yield from texts.upsert(
-            f"insert into {{s}}.sagas (started, consumer, key, {', '.join(_Saved._fields)}) values {values}",
+            f"insert into {{s}}.sagas (started, consumer, key, {', '.join(_SagaColumnValues._fields)}) values {values}",
             unique="consumer, key",
-            update=", ".join(f"{name} = excluded.{name}" for name in _Saved._fields),
+            update=", ".join(f"{name} = excluded.{name}" for name in _SagaColumnValues._fields),
             **params,
         )
 
 
-def _saved_of(row: SagaRow) -> _Saved:
+def _saved_of(row: SagaRow) -> _SagaColumnValues:
     instance = row.record.instance
     record = msgspec.msgpack.encode(row.record)
     if len(record) > _RECORD_BYTES_MAX and instance.stage in ("unstarted", "running"):
@@ -139,7 +139,7 @@ def _saved_of(row: SagaRow) -> _Saved:
             f"the instance has {len(record)} bytes, the limit is {_RECORD_BYTES_MAX}; send references to large content"
         )
     alarm = instance.alarm()
-    return _Saved(
+    return _SagaColumnValues(
         id=row.id,
         record=record,
         status=instance.status,
@@ -162,7 +162,7 @@ def _as_values(rows: Sequence[tuple[Any, ...]]) -> Iterator[tuple[str, dict[str,
         rows = rows[count:]
 
 
-def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float]]:
+def find_due(texts: SqlBuilder, consumers: Sequence[int]) -> Steps[dict[int, float]]:
     """Returns the consumers that have a saga deadline due and are not paused, each with the database's time. Runs outside a
     transaction."""
     result = yield texts.sql(
@@ -173,7 +173,7 @@ def find_due(texts: SqlTexts, consumers: Sequence[int]) -> Steps[dict[int, float
     return {consumer: float(now_s) for consumer, now_s in result.rows}
 
 
-def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps[list[SagaRow]]:
+def lock_due(texts: SqlBuilder, consumer: int, until_s: float, most: int) -> Steps[list[SagaRow]]:
     """Locks and returns the first saga instances whose deadline was due at ``until_s``. Skips locked rows, and postpones
     damaged ones, which ``health`` then reports as overdue. Runs in the caller's transaction."""
     result = yield texts.sql(
@@ -192,13 +192,13 @@ def lock_due(texts: SqlTexts, consumer: int, until_s: float, most: int) -> Steps
     return rows
 
 
-def postpone(texts: SqlTexts, row: SagaRow, age_s: float) -> Steps[None]:
+def postpone(texts: SqlBuilder, row: SagaRow, age_s: float) -> Steps[None]:
     """Makes a saga instance's deadline due again when the instance is ``age_s`` seconds old. Runs in the caller's transaction,
     after ``lock_due``."""
     yield texts.change(_POSTPONE, consumer=row.consumer, key=row.key.encode(), at=row.started_s + age_s)
 
 
-def read_parked(texts: SqlTexts, consumer: int, after: StoredMessage | None, most: int) -> Steps[list[StoredMessage]]:
+def read_parked(texts: SqlBuilder, consumer: int, after: StoredMessage | None, most: int) -> Steps[list[StoredMessage]]:
     """Returns up to ``most`` of a consumer's parked messages, continuing after the message ``after``. Runs outside a
     transaction."""
     columns = ", ".join("''" if name in ("fingerprint", "history") else name for name in MESSAGE)

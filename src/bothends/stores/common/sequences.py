@@ -8,14 +8,22 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from bothends.stores.consumers import WORKER_GONE_S
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["JOB", "Entity", "JobState", "SequenceSteps", "after_absence", "may_be_parked", "wait_longer"]
+__all__ = [
+    "JOB",
+    "VersionedEntityKey",
+    "PeriodicJobState",
+    "EntityVersionSteps",
+    "after_absence",
+    "may_be_parked",
+    "wait_longer",
+]
 
 
-class Entity(NamedTuple):
+class VersionedEntityKey(NamedTuple):
     """An entity whose events carry version numbers: one key of one topic. A long key must be shortened by ``queue_key``."""
 
     topic: str
@@ -28,14 +36,14 @@ class Entity(NamedTuple):
         return OrderingKey(self.topic, False, f"{_prefix(self, version)}#{message}".encode())
 
 
-JOB = Entity("(job)", "runs")
+JOB = VersionedEntityKey("(job)", "runs")
 """The pseudo-entity of a periodic job. Its version number is the Unix time up to which the job's runs are planned."""
 _SCHEDULE = "(schedule)"
 """The topic of a periodic job's second row in ``sequences``. That row's key names a schedule, which is valid only while the
 row's number equals that of ``JOB``: releases up to 0.3.0 plan runs without recording the schedule."""
 
 
-class JobState(NamedTuple):
+class PeriodicJobState(NamedTuple):
     """How far a periodic job's runs have been planned, and whether one is unfinished. Times are Unix seconds."""
 
     planned_s: int
@@ -47,11 +55,11 @@ class JobState(NamedTuple):
     now_s: int
 
 
-def _prefix(entity: Entity, version: int) -> str:
+def _prefix(entity: VersionedEntityKey, version: int) -> str:
     return f"{entity.key}#{version:019}"
 
 
-def may_be_parked(texts: SqlTexts, consumer: int, entity: Entity, version: int) -> Steps[bool]:
+def may_be_parked(texts: SqlBuilder, consumer: int, entity: VersionedEntityKey, version: int) -> Steps[bool]:
     """Returns whether this version of the entity arrived early and is parked, or may be among the parked messages of the
     entity's key."""
     parked = "exists (select 1 from {s}.parked where consumer = :consumer and topic = :topic"
@@ -66,7 +74,7 @@ def may_be_parked(texts: SqlTexts, consumer: int, entity: Entity, version: int) 
     return bool(result.rows[0][0])
 
 
-def wait_longer(texts: SqlTexts, consumer: int, seconds: float, most_s: float) -> Steps[None]:
+def wait_longer(texts: SqlBuilder, consumer: int, seconds: float, most_s: float) -> Steps[None]:
     """Extends the wait of messages that are parked for a missing earlier version by ``seconds``, up to ``most_s`` from now.
     Skips locked keys. Runs in the caller's transaction."""
     where = "where consumer = :consumer and state = 'gap'"
@@ -80,7 +88,7 @@ def wait_longer(texts: SqlTexts, consumer: int, seconds: float, most_s: float) -
     )
 
 
-def after_absence(texts: SqlTexts, consumer: int, patience_s: float) -> Steps[None]:
+def after_absence(texts: SqlBuilder, consumer: int, patience_s: float) -> Steps[None]:
     """Extends the wait of messages that are parked for a missing version by the time in which no worker ran. Runs in the
     caller's transaction, when a worker starts."""
     result = yield texts.sql("select {age:seen_at} from {s}.consumers where id = :id", id=consumer)
@@ -88,13 +96,13 @@ def after_absence(texts: SqlTexts, consumer: int, patience_s: float) -> Steps[No
         yield from wait_longer(texts, consumer, away_s, patience_s)
 
 
-class SequenceSteps:
+class EntityVersionSteps:
     """Step functions that read and advance the last version of each entity that a consumer has applied."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
 
-    def lock(self, consumer: int, entities: Iterable[Entity]) -> Steps[dict[Entity, int]]:
+    def lock(self, consumer: int, entities: Iterable[VersionedEntityKey]) -> Steps[dict[VersionedEntityKey, int]]:
         """Returns the last applied version of each entity, 0 for a new one. In a transaction, it locks these rows until that
         ends; it may also run outside one."""
         result = yield from self._texts.upsert(
@@ -106,9 +114,9 @@ class SequenceSteps:
             consumer=consumer,
             given=json.dumps([{"t": topic, "k": key} for topic, key in sorted(set(entities))]),
         )
-        return {Entity(topic, key): reached for topic, key, reached in result.rows}
+        return {VersionedEntityKey(topic, key): reached for topic, key, reached in result.rows}
 
-    def read(self, consumer: int, entities: Iterable[Entity]) -> Steps[dict[Entity, int]]:
+    def read(self, consumer: int, entities: Iterable[VersionedEntityKey]) -> Steps[dict[VersionedEntityKey, int]]:
         """Returns the last applied version of each entity, 0 for a new one, without locking or writing. Runs outside a
         transaction."""
         result = yield self._texts.sql(
@@ -117,9 +125,9 @@ class SequenceSteps:
             consumer=consumer,
             given=json.dumps([{"t": topic, "k": key} for topic, key in set(entities)]),
         )
-        return {Entity(topic, key): reached or 0 for topic, key, reached in result.rows}
+        return {VersionedEntityKey(topic, key): reached or 0 for topic, key, reached in result.rows}
 
-    def advance(self, consumer: int, entities: Mapping[Entity, int]) -> Steps[None]:
+    def advance(self, consumer: int, entities: Mapping[VersionedEntityKey, int]) -> Steps[None]:
         """Stores each entity's last applied version, and makes parked messages due that waited for that version. Runs in the
         caller's transaction, after ``lock``."""
         for entity, reached in entities.items():
@@ -139,7 +147,7 @@ class SequenceSteps:
                 high=_prefix(entity, reached + 2).encode(),
             )
 
-    def job(self, consumer: int) -> Steps[JobState]:
+    def job(self, consumer: int) -> Steps[PeriodicJobState]:
         """Reads the planning state of a periodic job, without a lock. Runs outside a transaction."""
         result = yield self._texts.sql(
             "select (select reached from {s}.sequences where consumer = :consumer and topic = :topic and key = :key), "
@@ -151,7 +159,7 @@ class SequenceSteps:
             **JOB._asdict(),
         )
         reached, is_open, now_s, schedule = result.rows[0]
-        return JobState(reached or 0, schedule, bool(is_open), int(now_s))
+        return PeriodicJobState(reached or 0, schedule, bool(is_open), int(now_s))
 
     def advance_job(self, consumer: int, planned_s: int, schedule: str) -> Steps[None]:
         """Stores the time up to which a periodic job's runs are planned, and which schedule applies after it. Runs in the

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NewType
 
-from bothends.core.liveness import Heartbeat, SessionWatch
+from bothends.core.liveness import FrozenSessionDetector, SessionHeartbeat
 from bothends.stores.steps import Steps
 
 __all__ = ["HEARTBEATS_MAX", "Session", "SessionSteps"]
@@ -54,19 +54,19 @@ class SessionSteps:
         """Renews the heartbeats of all database sessions of this worker, from another process. Waits for no row lock."""
         yield from ()
 
-    def heartbeats(self) -> Steps[list[Heartbeat]]:
+    def heartbeats(self) -> Steps[list[SessionHeartbeat]]:
         """Returns up to HEARTBEATS_MAX heartbeats of database sessions, of all workers."""
         yield from ()
         return []
 
-    def expire(self, heartbeats: Sequence[Heartbeat]) -> Steps[int]:
+    def expire(self, heartbeats: Sequence[SessionHeartbeat]) -> Steps[int]:
         """Deletes those of ``heartbeats`` that have not been renewed since they were read, and terminates their sessions if
         they are in a transaction. Returns how many it terminated. A session that is committing, or that this role may not see
         or terminate, keeps its heartbeat for a later call or another role. Waits for no lock."""
         yield from ()
         return 0
 
-    def end_frozen(self, watch: SessionWatch, clock: Callable[[], float]) -> Steps[int]:
+    def end_frozen(self, watch: FrozenSessionDetector, clock: Callable[[], float]) -> Steps[int]:
         """Terminates the database sessions whose heartbeat ``watch`` has seen unchanged for a whole lease, and returns how
         many. ``clock`` is monotonic."""
         heartbeats = yield from self.heartbeats()

@@ -14,14 +14,14 @@ from typing import Any, Literal, NamedTuple
 from bothends.core.begun import failed_runs
 from bothends.stores import Store
 from bothends.stores.common.begun import WaitingMessage, select_not_begun
-from bothends.stores.common.running import Begun
+from bothends.stores.common.running import HandlerRunInProgress
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Sql, Steps, prefixed
 
 __all__ = [
     "OVERDUE_S",
-    "Call",
-    "Progress",
+    "TaskCallRow",
+    "TaskCallProgress",
     "add",
     "begin",
     "cancel",
@@ -68,7 +68,7 @@ _PROGRESS = f"""
     where i.consumer = ({_NAMED_CONSUMER}) and i.id = :id and i.source = :source"""
 
 
-class Call(NamedTuple):
+class TaskCallRow(NamedTuple):
     """One enqueued call of a Django task, as stored in the table ``tasks``."""
 
     id: str
@@ -80,7 +80,7 @@ class Call(NamedTuple):
     outcome: str | None = None
 
 
-class Progress(NamedTuple):
+class TaskCallProgress(NamedTuple):
     """The status, failures and result of a Django task call. Times are RFC 3339."""
 
     status: Literal["waiting", "succeeded", "failed", "cancelled"] = "waiting"
@@ -96,13 +96,13 @@ class Progress(NamedTuple):
         return json.dumps(self._asdict())
 
 
-def _stored(call: Call) -> Progress:
+def _stored(call: TaskCallRow) -> TaskCallProgress:
     fields = json.loads(call.outcome or "{}")
-    return Progress(**{name: fields[name] for name in fields.keys() & Progress._fields})
+    return TaskCallProgress(**{name: fields[name] for name in fields.keys() & TaskCallProgress._fields})
 
 
 def add(
-    admin: AdminSteps, call: Call, *, unique_key: bytes | None, after_s: float, keep_s: float, event: Sql | None = None
+    admin: AdminSteps, call: TaskCallRow, *, unique_key: bytes | None, after_s: float, keep_s: float, event: Sql | None = None
 ) -> Steps[None]:
     """Records a Django task call that is due at ``after_s`` (Unix seconds). An existing row is kept, since a handler that runs
     again gives the same id again. Runs in the caller's transaction.
@@ -129,7 +129,7 @@ def add(
     yield statement
 
 
-def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: bool) -> Steps[Call | None]:
+def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: bool) -> Steps[TaskCallRow | None]:
     """Returns a task call with this ``unique_key`` that has not begun and is due no later than ``after_s`` or now, so that a
     new call can be merged into it; or None. Runs in the caller's transaction.
 
@@ -149,14 +149,14 @@ def waiting_equal(store: Store, unique_key: bytes, *, after_s: float, in_turn: b
     )
     if not result.rows:
         return None
-    is_overdue, call = result.rows[0][0], Call(*result.rows[0][1:])
+    is_overdue, call = result.rows[0][0], TaskCallRow(*result.rows[0][1:])
     markers, progress = yield from _look(store, call)
     if markers or progress is None:
         return None if markers or (is_overdue and call.outcome is None) else call  # see ``copy_progress``
     return call if (yield from is_parked_and_not_begun(store, call)) else None
 
 
-def is_parked_and_not_begun(store: Store, call: Call) -> Steps[bool]:
+def is_parked_and_not_begun(store: Store, call: TaskCallRow) -> Steps[bool]:
     """Returns whether a task call is parked and has never started. The answer holds only while no run can begin or end. Runs in
     or outside a transaction."""
     result = yield store.admin.sql(
@@ -179,7 +179,7 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
     result = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE} {{skip}}", id=id, source=source)
     if not result.rows:
         return False
-    call = Call(*result.rows[0])
+    call = TaskCallRow(*result.rows[0])
     # A run writes its start marker before it calls ``begin``, so any run that got past ``begin`` is seen here.
     markers, seen = yield from _look(store, call)
     progress = _effective_progress(call, seen)
@@ -235,7 +235,7 @@ def _was_discarded(state: str, outcome: str | None) -> bool:
     return state == "ended" and json.loads(outcome or "{}").get("status") == "failed"
 
 
-def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> Steps[None]:
+def end(admin: AdminSteps, source: str, id: str, progress: TaskCallProgress | None) -> Steps[None]:
     """Marks a task call as ended, and stores its result. ``progress=None`` keeps the stored outcome of a call that has not run.
     Runs in the transaction that writes the call's inbox row."""
     yield admin.change(
@@ -247,7 +247,7 @@ def end(admin: AdminSteps, source: str, id: str, progress: Progress | None) -> S
     )
 
 
-def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list[Begun]] | None]:
+def read(store: Store, source: str, id: str) -> Steps[tuple[TaskCallRow, TaskCallProgress, list[HandlerRunInProgress]] | None]:
     """Returns a task call, its progress, and, if it is unfinished, its start markers, the newest first. Returns None for an
     unknown call. Runs in or outside a transaction."""
     if (call := (yield from row(store.admin, source, id))) is None:
@@ -261,7 +261,7 @@ def read(store: Store, source: str, id: str) -> Steps[tuple[Call, Progress, list
     return call, progress, markers if progress.status == "waiting" else []
 
 
-def _effective_progress(call: Call, seen: Progress | None) -> Progress:
+def _effective_progress(call: TaskCallRow, seen: TaskCallProgress | None) -> TaskCallProgress:
     """Chooses between a task call's stored outcome and the progress ``seen`` in the inbox. A success in the inbox overrides a
     cancellation, because a worker of an earlier release runs cancelled calls."""
     if seen is not None and _was_discarded(call.state, call.outcome) and (seen.status != "failed" or seen.failures):
@@ -272,12 +272,12 @@ def _effective_progress(call: Call, seen: Progress | None) -> Progress:
     return seen
 
 
-def row(admin: AdminSteps, source: str, id: str) -> Steps[Call | None]:
+def row(admin: AdminSteps, source: str, id: str) -> Steps[TaskCallRow | None]:
     result = yield admin.sql(f"select {_COLUMNS} from {{s}}.tasks where {_ONE}", id=id, source=source)
-    return Call(*result.rows[0]) if result.rows else None
+    return TaskCallRow(*result.rows[0]) if result.rows else None
 
 
-def _look(store: Store, call: Call) -> Steps[tuple[list[Begun], Progress | None]]:
+def _look(store: Store, call: TaskCallRow) -> Steps[tuple[list[HandlerRunInProgress], TaskCallProgress | None]]:
     """Returns a task call's start markers, and its progress according to the inbox. A marker is deleted only when the inbox has
     the outcome, so reading in this order misses no run."""
     [(number,)] = (yield store.admin.sql(_NAMED_CONSUMER, name=call.consumer)).rows
@@ -286,7 +286,7 @@ def _look(store: Store, call: Call) -> Steps[tuple[list[Begun], Progress | None]
     return markers, (yield from progress_of(store.admin, call))
 
 
-def progress_of(admin: AdminSteps, call: Call) -> Steps[Progress | None]:
+def progress_of(admin: AdminSteps, call: TaskCallRow) -> Steps[TaskCallProgress | None]:
     """Returns a task call's progress according to the inbox, or None if the inbox has no row for it."""
     result = yield admin.sql(
         _PROGRESS, name=call.consumer, id=call.id, source=call.source, topic=call.topic, key=call.id.encode()
@@ -294,14 +294,14 @@ def progress_of(admin: AdminSteps, call: Call) -> Steps[Progress | None]:
     return _progress(*result.rows[0]) if result.rows else None
 
 
-def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> Progress:
+def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> TaskCallProgress:
     runs = failed_runs(history)
     if state == "k":
-        return Progress("waiting", failures, runs)
+        return TaskCallProgress("waiting", failures, runs)
     if state == "p":
-        return Progress("succeeded", failures, runs, finished_at=changed_at)
+        return TaskCallProgress("succeeded", failures, runs, finished_at=changed_at)
     runs = runs or [{"at": changed_at, "error": error or "an operator has discarded the call"}]
-    return Progress("failed", failures, runs, finished_at=runs[-1].get("at") or changed_at)
+    return TaskCallProgress("failed", failures, runs, finished_at=runs[-1].get("at") or changed_at)
 
 
 def check_due(admin: AdminSteps, limit: int, *, lost_s: float) -> Steps[int]:
@@ -339,7 +339,7 @@ def unsettled(admin: AdminSteps) -> Steps[list[tuple[str, str]]]:
     return [(source, id) for source, id in result.rows]
 
 
-def copy_progress(admin: AdminSteps, source: str, id: str, progress: Progress, *, may_join: bool) -> Steps[None]:
+def copy_progress(admin: AdminSteps, source: str, id: str, progress: TaskCallProgress, *, may_join: bool) -> Steps[None]:
     """Stores the progress of an unfinished task call, as read from another database's inbox. Without ``may_join``, equal calls
     are no longer merged into it."""
     key = "unique_key" if may_join else "null"

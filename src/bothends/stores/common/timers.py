@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from typing import ClassVar, NamedTuple
 
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.timers import BATCH_MAX, EVER_S, TimerSet, TimerTimes
+from bothends.core.timers import BATCH_MAX, EVER_S, RequestedTimerTimes, TimerSet
 from bothends.stores.common.held import FIELDS
 from bothends.stores.common.outbox import columns
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
 __all__ = [
@@ -80,7 +80,7 @@ class TimerSteps(ABC):
     _due_unix: ClassVar[str]
     """The SQL for ``due_at`` in Unix seconds."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
         wanted = self._moment("wanted")
         latest = self._moment("latest")
@@ -96,7 +96,7 @@ class TimerSteps(ABC):
         at = self._from_unix.replace("{}", f"{name}_at_s")
         return f"coalesce({{in:{name}_after_s}}, case when {at} < {{now}} then {{now}} else {at} end)"
 
-    def set(self, name: str, row: OutboxRow, times: TimerTimes) -> Steps[TimerSet]:
+    def set(self, name: str, row: OutboxRow, times: RequestedTimerTimes) -> Steps[TimerSet]:
         """Creates the timer ``name`` for the row's source, or reschedules it and replaces its event, with the times of
         ``core.timers.due_and_latest``. Waits for an open transaction that has changed this timer. Runs in the caller's
         transaction."""

@@ -9,10 +9,10 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import listed, named
 from bothends.stores.steps import Steps
 
-__all__ = ["Pause", "add", "audit_rows", "last_pause", "of_target"]
+__all__ = ["ConsumerPauseRecord", "add", "audit_rows", "last_pause", "of_target"]
 
 
-class Pause(TypedDict):
+class ConsumerPauseRecord(TypedDict):
     by: str
     reason: str
     age_s: float
@@ -48,7 +48,7 @@ def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     return named(result, "at by verb reason")
 
 
-def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[Pause | None]:
+def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[ConsumerPauseRecord | None]:
     """Returns who has last paused the consumer with these names, why, and how long ago."""
     params: dict[str, Any] = {}
     result = yield admin.sql(
@@ -56,4 +56,4 @@ def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[Pause | None]
         f"and target in ({listed(params, 'name', sorted(names))}) order by at desc limit 1",
         **params,
     )
-    return next((Pause(by=by, reason=reason, age_s=age_s) for by, reason, age_s in result.rows), None)
+    return next((ConsumerPauseRecord(by=by, reason=reason, age_s=age_s) for by, reason, age_s in result.rows), None)

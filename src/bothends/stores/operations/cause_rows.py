@@ -12,16 +12,16 @@ from typing import Any, NamedTuple
 
 from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.message_names import name_in, of_task
-from bothends.stores.operations.letter_selection import Selection, conditions
+from bothends.stores.operations.letter_selection import DeadLetterSelection, conditions
 from bothends.stores.operations.queries import listed
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Cause",
-    "CountedCause",
-    "Example",
-    "OpenCause",
-    "Totals",
+    "DeadLetterCauseKey",
+    "DeadLetterCauseCount",
+    "DeadLetterCauseExample",
+    "OpenDeadLetterCause",
+    "DeadLetterTotals",
     "end_hold",
     "example_of",
     "largest",
@@ -35,15 +35,15 @@ __all__ = [
 _CAUSE = "consumer = :consumer and fingerprint = :fingerprint"
 
 
-class Cause(NamedTuple):
+class DeadLetterCauseKey(NamedTuple):
     consumer: int
     fingerprint: str
 
 
-class CountedCause(NamedTuple):
+class DeadLetterCauseCount(NamedTuple):
     """A cause of dead letters with their number, and the full name and owner of its consumer."""
 
-    cause: Cause
+    cause: DeadLetterCauseKey
     name: str
     owner: str
     letters: int
@@ -51,7 +51,7 @@ class CountedCause(NamedTuple):
     """The database's clock, in Unix seconds."""
 
 
-class Example(NamedTuple):
+class DeadLetterCauseExample(NamedTuple):
     """The oldest dead letter of a cause, shown as an example, with the time of the cause's newest one and an operator's hold on
     it. Without a hold, the ``hold_`` fields are None."""
 
@@ -72,7 +72,7 @@ class Example(NamedTuple):
     name: str
 
 
-class OpenCause(NamedTuple):
+class OpenDeadLetterCause(NamedTuple):
     """A group of one consumer's open dead letters with the same fingerprint, described by the oldest of them."""
 
     name: str
@@ -85,7 +85,7 @@ class OpenCause(NamedTuple):
     error: str
 
 
-class Totals(NamedTuple):
+class DeadLetterTotals(NamedTuple):
     """The totals of one consumer's open dead letters and their causes."""
 
     letters: int = 0
@@ -96,10 +96,10 @@ class Totals(NamedTuple):
     """The age of the oldest dead letter that is not on hold."""
 
 
-def largest(admin: AdminSteps, wanted: Selection, limit: int) -> Steps[list[CountedCause]]:
+def largest(admin: AdminSteps, wanted: DeadLetterSelection, limit: int) -> Steps[list[DeadLetterCauseCount]]:
     """Returns the causes of the ``wanted`` dead letters, those with the most dead letters first. If ``wanted`` selects by more
     than consumer and fingerprint, the dead letters themselves are counted, which takes longer."""
-    is_counted = wanted.of_any_cause() == Selection()
+    is_counted = wanted.of_any_cause() == DeadLetterSelection()
     where, params = conditions(admin, wanted._replace(states=()) if is_counted else wanted)
     table, count, where = (
         ("dead_counts", "sum(d.letters)", f"d.hour = 0 and {where}") if is_counted else ("dead_letters", "count(*)", where)
@@ -112,17 +112,19 @@ def largest(admin: AdminSteps, wanted: Selection, limit: int) -> Steps[list[Coun
         limit=limit,
     )
     return [
-        CountedCause(Cause(consumer, fingerprint), name, owner, int(letters), now_s)
+        DeadLetterCauseCount(DeadLetterCauseKey(consumer, fingerprint), name, owner, int(letters), now_s)
         for consumer, name, owner, fingerprint, letters, now_s in result.rows
     ]
 
 
-def _letters_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> tuple[str, dict[str, Any]]:
+def _letters_of(admin: AdminSteps, cause: DeadLetterCauseKey, wanted: DeadLetterSelection) -> tuple[str, dict[str, Any]]:
     where, params = conditions(admin, wanted.of_any_cause())
     return f"from {{s}}.dead_letters d where {_CAUSE} and {where}", params | cause._asdict()
 
 
-def example_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[Example | None]:
+def example_of(
+    admin: AdminSteps, cause: DeadLetterCauseKey, wanted: DeadLetterSelection
+) -> Steps[DeadLetterCauseExample | None]:
     """Returns the oldest ``wanted`` dead letter of a cause, as an example of it. None if there are none."""
     rows, params = _letters_of(admin, cause, wanted)
     result = yield admin.sql(
@@ -135,18 +137,18 @@ def example_of(admin: AdminSteps, cause: Cause, wanted: Selection) -> Steps[Exam
     )
     if not result.rows:
         return None
-    example = Example(*result.rows[0])
+    example = DeadLetterCauseExample(*result.rows[0])
     return example._replace(name=name_in(example.type, result.rows[0][-1]))
 
 
-def names_in(admin: AdminSteps, cause: Cause, wanted: Selection, limit: int) -> Steps[list[str]]:
+def names_in(admin: AdminSteps, cause: DeadLetterCauseKey, wanted: DeadLetterSelection, limit: int) -> Steps[list[str]]:
     """Returns the task name or event type of each of at most ``limit`` ``wanted`` dead letters of a cause."""
     rows, params = _letters_of(admin, cause, wanted)
     result = yield admin.sql(f"select type, {of_task('headers')} {rows} limit {limit:d}", **params)
     return [name_in(*row) for row in result.rows]
 
 
-def trends(admin: AdminSteps, causes: Sequence[Cause], hours: range) -> Steps[dict[Cause, list[int]]]:
+def trends(admin: AdminSteps, causes: Sequence[DeadLetterCauseKey], hours: range) -> Steps[dict[DeadLetterCauseKey, list[int]]]:
     """Returns, for each cause, how many messages became dead letters in each of these hours since 1970. Uses a single query,
     because one for each cause would slow the dashboard down."""
     params = {"hours": admin.values(hours), "consumers": admin.values([cause.consumer for cause in causes])}
@@ -156,13 +158,13 @@ def trends(admin: AdminSteps, causes: Sequence[Cause], hours: range) -> Steps[di
         f"and fingerprint in ({fingerprints})",
         **params,
     )
-    by_cause: dict[Cause, list[int]] = defaultdict(lambda: [0] * len(hours))
+    by_cause: dict[DeadLetterCauseKey, list[int]] = defaultdict(lambda: [0] * len(hours))
     for consumer, fingerprint, hour, letters in result.rows:
-        by_cause[Cause(consumer, fingerprint)][hour - hours[0]] += letters
+        by_cause[DeadLetterCauseKey(consumer, fingerprint)][hour - hours[0]] += letters
     return by_cause
 
 
-def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Totals, list[OpenCause]]]:
+def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[DeadLetterTotals, list[OpenDeadLetterCause]]]:
     """Returns the totals of a consumer's open dead letters, and its ``limit`` newest causes."""
     result = yield admin.sql(
         f"select {of_task('headers', 'd')}, d.type, "
@@ -181,10 +183,10 @@ def of_consumer(admin: AdminSteps, consumer: int, limit: int) -> Steps[tuple[Tot
         limit=limit,
     )
     if not result.rows:
-        return Totals(), []
+        return DeadLetterTotals(), []
     dead, on_hold, kinds, kinds_on_hold, oldest_age_s = result.rows[0][8:]
-    return Totals(int(dead), int(on_hold), kinds, int(kinds_on_hold), oldest_age_s), [
-        OpenCause(name_in(type_, headers), type_, fingerprint, int(letters), age_s, bool(quiet), reason, error)
+    return DeadLetterTotals(int(dead), int(on_hold), kinds, int(kinds_on_hold), oldest_age_s), [
+        OpenDeadLetterCause(name_in(type_, headers), type_, fingerprint, int(letters), age_s, bool(quiet), reason, error)
         for headers, type_, fingerprint, letters, age_s, quiet, reason, error, *_ in result.rows
     ]
 
@@ -195,7 +197,7 @@ def unix_now(admin: AdminSteps) -> Steps[float]:
     return now_s
 
 
-def save_hold(admin: AdminSteps, cause: Cause, *, note: str, by: str, until_s: float) -> Steps[bool]:
+def save_hold(admin: AdminSteps, cause: DeadLetterCauseKey, *, note: str, by: str, until_s: float) -> Steps[bool]:
     """Puts a cause of dead letters on hold until ``until_s``. Returns False if it already has a hold with this note and this
     end. Runs in the caller's transaction."""
     changed = yield from admin.upsert(
@@ -213,7 +215,7 @@ def save_hold(admin: AdminSteps, cause: Cause, *, note: str, by: str, until_s: f
     return bool(changed.count)
 
 
-def end_hold(admin: AdminSteps, cause: Cause) -> Steps[bool]:
+def end_hold(admin: AdminSteps, cause: DeadLetterCauseKey) -> Steps[bool]:
     """Ends the hold on a cause of dead letters. Returns False if it had none. Runs in the caller's transaction."""
     ended = yield admin.sql(f"delete from {{s}}.dead_holds where {_CAUSE} and until > {{unix}}", **cause._asdict())
     return bool(ended.count)

@@ -8,16 +8,16 @@ from collections.abc import Collection
 from typing import NamedTuple, TypedDict
 
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
-from bothends.stores.dialect import AdminSteps, SqlTexts
+from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.operations.queries import counted
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "BlockedKeys",
+    "BlockedKeyCount",
     "ConsumerState",
-    "HourCounts",
+    "ConsumerHourlyCounts",
     "IdleConsumer",
-    "Processed",
+    "ProcessedMessageStats",
     "blocked_keys",
     "due",
     "first_parked",
@@ -57,7 +57,7 @@ class IdleConsumer(NamedTuple):
     started_age_s: float
 
 
-class BlockedKeys(NamedTuple):
+class BlockedKeyCount(NamedTuple):
     """How many of a consumer's ordering keys are blocked in one state, and for how long the oldest has been."""
 
     state: str
@@ -65,7 +65,7 @@ class BlockedKeys(NamedTuple):
     oldest_age_s: float
 
 
-class HourCounts(TypedDict):
+class ConsumerHourlyCounts(TypedDict):
     """How many messages a consumer has handled, and received as duplicates or redeliveries, in one hour."""
 
     hour: int
@@ -74,7 +74,7 @@ class HourCounts(TypedDict):
     redelivered: int
 
 
-class Processed(NamedTuple):
+class ProcessedMessageStats(NamedTuple):
     """Statistics about a consumer's newest processed inbox rows: how many were sampled, how many of those are within a time
     window, and the age of the oldest."""
 
@@ -83,7 +83,7 @@ class Processed(NamedTuple):
     oldest_age_s: float | None
 
 
-def states(texts: SqlTexts, only: Collection[int] | None) -> Steps[list[ConsumerState]]:
+def states(texts: SqlBuilder, only: Collection[int] | None) -> Steps[list[ConsumerState]]:
     """Returns all consumers, or those with the ids ``only``, by name."""
     result = yield texts.sql(
         "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
@@ -97,7 +97,7 @@ def states(texts: SqlTexts, only: Collection[int] | None) -> Steps[list[Consumer
     ]
 
 
-def idle(texts: SqlTexts, ids: Collection[int]) -> Steps[list[IdleConsumer]]:
+def idle(texts: SqlBuilder, ids: Collection[int]) -> Steps[list[IdleConsumer]]:
     result = yield texts.sql(
         "select id, owner, {age:seen_at}, {age:started_at} from {s}.consumers where id {any:ids} "
         "and seen_at < {ago:gone_s} order by name",
@@ -107,18 +107,18 @@ def idle(texts: SqlTexts, ids: Collection[int]) -> Steps[list[IdleConsumer]]:
     return [IdleConsumer(*row) for row in result.rows]
 
 
-def started_age_s(texts: SqlTexts, consumer: int) -> Steps[float]:
+def started_age_s(texts: SqlBuilder, consumer: int) -> Steps[float]:
     """Returns the seconds since the consumer's first start."""
     result = yield texts.sql("select {age:started_at} from {s}.consumers where id = :id", id=consumer)
     return float(result.rows[0][0])
 
 
-def topics_ever_read(texts: SqlTexts, group: str) -> Steps[list[str]]:
+def topics_ever_read(texts: SqlBuilder, group: str) -> Steps[list[str]]:
     result = yield texts.sql("select topic_ids from {s}.consumers where group_name = :group", group=group)
     return [topic for (ids,) in result.rows for topic in json.loads(ids)]
 
 
-def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[BlockedKeys]]:
+def blocked_keys(texts: SqlBuilder, consumer: int, count_max: int) -> Steps[list[BlockedKeyCount]]:
     result = yield texts.sql(
         """select state, count(*), max({age:since}) from
                (select state, since from {s}.blocked_keys where consumer = :consumer and state <> 'waiting' limit :cap) counted
@@ -127,7 +127,7 @@ def blocked_keys(texts: SqlTexts, consumer: int, count_max: int) -> Steps[list[B
         consumer=consumer,
         cap=count_max,
     )
-    return [BlockedKeys(*row) for row in result.rows]
+    return [BlockedKeyCount(*row) for row in result.rows]
 
 
 def parked(admin: AdminSteps, consumer: int, count_max: int) -> Steps[int]:
@@ -136,7 +136,7 @@ def parked(admin: AdminSteps, consumer: int, count_max: int) -> Steps[int]:
     return counted(admin, "{s}.parked where consumer = :consumer and reason <> 'waiting'", cap=count_max, consumer=consumer)
 
 
-def first_parked(texts: SqlTexts, consumer: int) -> Steps[tuple[str, str] | None]:
+def first_parked(texts: SqlBuilder, consumer: int) -> Steps[tuple[str, str] | None]:
     """Returns the id and the last error of the consumer's first parked message."""
     result = yield texts.sql(
         "select id, error from {s}.parked where consumer = :consumer order by topic, key, keyed, position limit 1",
@@ -158,7 +158,7 @@ def due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[tuple[int, i
     return keys, messages
 
 
-def hours(texts: SqlTexts, consumer: int) -> Steps[list[HourCounts]]:
+def hours(texts: SqlBuilder, consumer: int) -> Steps[list[ConsumerHourlyCounts]]:
     """Returns a consumer's message counts for the last 25 hours in which it had messages, the latest first."""
     result = yield texts.sql(
         "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
@@ -171,7 +171,7 @@ def hours(texts: SqlTexts, consumer: int) -> Steps[list[HourCounts]]:
     ]
 
 
-def recently_processed(texts: SqlTexts, consumer: int, rows_max: int, window_s: float) -> Steps[Processed]:
+def recently_processed(texts: SqlBuilder, consumer: int, rows_max: int, window_s: float) -> Steps[ProcessedMessageStats]:
     result = yield texts.sql(
         """select count(*), count(case when changed_at >= {ago:window_s} then 1 end), {age:min(changed_at)} from
            (select changed_at from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit :cap) r
@@ -180,10 +180,10 @@ def recently_processed(texts: SqlTexts, consumer: int, rows_max: int, window_s: 
         cap=rows_max,
         window_s=window_s,
     )
-    return Processed(*result.rows[0])
+    return ProcessedMessageStats(*result.rows[0])
 
 
-def last_processed_id(texts: SqlTexts, consumer: int) -> Steps[str | None]:
+def last_processed_id(texts: SqlBuilder, consumer: int) -> Steps[str | None]:
     """Returns the highest id among the consumer's processed messages. For a periodic job, the id of a run is its planned
     time."""
     # COALESCE keeps the planner from using the index of processed rows, which it would read whole.
@@ -194,7 +194,7 @@ def last_processed_id(texts: SqlTexts, consumer: int) -> Steps[str | None]:
     return highest
 
 
-def redriving(texts: SqlTexts, jobs_max: int) -> Steps[set[str]]:
+def redriving(texts: SqlBuilder, jobs_max: int) -> Steps[set[str]]:
     """Returns the names of the consumers with an unfinished redrive job."""
     result = yield texts.sql(
         "select consumers from {s}.redrive_jobs where next_at is not null and coalesce(state = 'running', false) "

@@ -11,7 +11,7 @@ from bothends.stores.operations.queries import counted
 from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.steps import Steps
 
-__all__ = ["ListedConsumer", "belongings", "change_identity", "every", "mark_forgotten", "set_paused"]
+__all__ = ["ListedConsumer", "count_rows_by_kind", "change_identity", "every", "mark_forgotten", "set_paused"]
 
 
 class ListedConsumer(NamedTuple):
@@ -60,7 +60,7 @@ def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
     yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
 
 
-def belongings(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
+def count_rows_by_kind(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
     """Counts a consumer's rows by kind, up to ``COUNT_MAX``: ``inbox``, ``effects``, ``parked``, and ``dead`` for open dead
     letters. ``missing`` and ``sagas`` are included only if events are missing, or saga instances are open."""
     counts = {}

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
 __all__ = ["are_wrong", "by_reason", "recount_script"]
 
 
-def by_reason(texts: SqlTexts, consumer: int) -> Steps[dict[str, int]]:
+def by_reason(texts: SqlBuilder, consumer: int) -> Steps[dict[str, int]]:
     """Counts a consumer's open dead letters by reason. All dead letters of one cause are counted under the reason of its oldest
     one."""
     result = yield texts.sql(
@@ -23,7 +23,7 @@ def by_reason(texts: SqlTexts, consumer: int) -> Steps[dict[str, int]]:
     return {reason: count for reason, count in result.rows}
 
 
-def are_wrong(texts: SqlTexts) -> Steps[bool]:
+def are_wrong(texts: SqlBuilder) -> Steps[bool]:
     """Returns whether the totals in ``dead_counts`` differ from the actual numbers of open dead letters."""
     result = yield texts.sql(
         f"select 1 from (select hour, consumer, fingerprint, -letters as letters from {texts.table('dead_counts')} "
@@ -32,7 +32,7 @@ def are_wrong(texts: SqlTexts) -> Steps[bool]:
     return bool(result.rows)
 
 
-def recount_script(texts: SqlTexts) -> str:
+def recount_script(texts: SqlBuilder) -> str:
     """Returns an SQL script with which an operator rebuilds the totals of open dead letters in ``dead_counts``."""
     counts = texts.table("dead_counts")
     return (
@@ -41,5 +41,5 @@ def recount_script(texts: SqlTexts) -> str:
     )
 
 
-def _true_counts(texts: SqlTexts) -> str:
+def _true_counts(texts: SqlBuilder) -> str:
     return f"select 0, consumer, fingerprint, count(*) from {texts.table('dead_letters')} where state = 'open' group by 2, 3"

@@ -12,18 +12,18 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.operations.effect_rows import OF_MESSAGE
 from bothends.stores.operations.inbox_rows import INBOX, InboxKey
-from bothends.stores.operations.key_rows import Queue, record_from
-from bothends.stores.operations.letter_selection import Moment, Selection, conditions
+from bothends.stores.operations.key_rows import ConsumerOrderingKey, record_from
+from bothends.stores.operations.letter_selection import DeadLetterCutoff, DeadLetterSelection, conditions
 from bothends.stores.operations.queries import listed
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Body",
-    "Contents",
+    "DeadLetterBody",
+    "DeadLetterContents",
     "DeadLetter",
-    "Envelope",
-    "Namesake",
+    "DeadLetterEnvelope",
+    "MessageWithSameId",
     "add_skipped",
     "body_of",
     "close",
@@ -40,7 +40,7 @@ __all__ = [
     "mark_discarded",
     "mark_redriven",
     "mark_skipped",
-    "namesake_of",
+    "find_message_with_same_id",
     "page",
     "record_of",
     "reopen_skipped",
@@ -103,8 +103,8 @@ class DeadLetter(NamedTuple):
     name: str
 
     @property
-    def queue(self) -> Queue:
-        return Queue(self.consumer_id, self.topic, self.keyed, self.key)
+    def queue(self) -> ConsumerOrderingKey:
+        return ConsumerOrderingKey(self.consumer_id, self.topic, self.keyed, self.key)
 
     @property
     def inbox(self) -> InboxKey:
@@ -132,14 +132,14 @@ def _letter(row: tuple[Any, ...]) -> DeadLetter:
     return letter._replace(keyed=bool(letter.keyed), key=key, record_key=record_key, name=name_in(letter.type, row[-1]))
 
 
-class Body(NamedTuple):
+class DeadLetterBody(NamedTuple):
     """A dead letter's current body, which an operator may have edited, and the hash of its original body."""
 
     value: bytes | None
     hash: bytes | None
 
 
-class Contents(NamedTuple):
+class DeadLetterContents(NamedTuple):
     """The large fields of a dead letter, which ``DeadLetter`` leaves out: body, headers, failure history and hashes."""
 
     body: bytes | None
@@ -151,7 +151,7 @@ class Contents(NamedTuple):
     changed_at: str
 
 
-class Envelope(NamedTuple):
+class DeadLetterEnvelope(NamedTuple):
     """The fields of a dead letter that are needed to send a reply to its message."""
 
     message_id: str
@@ -160,7 +160,7 @@ class Envelope(NamedTuple):
     changed_at: str
 
 
-class Namesake(NamedTuple):
+class MessageWithSameId(NamedTuple):
     """Another message with the same source and id as a dead letter but a different body, found when the inbox row does not
     belong to the dead letter's content."""
 
@@ -169,15 +169,17 @@ class Namesake(NamedTuple):
     """The other message's dead letter, if ``kind`` is ``copy`` or ``dead``."""
 
 
-def this_moment(admin: AdminSteps) -> Steps[Moment]:
+def this_moment(admin: AdminSteps) -> Steps[DeadLetterCutoff]:
     """Returns the highest dead letter id and the current time. As ``DeadLetterSelection.seen``, it leaves out dead letters that
     are added or changed later."""
     result = yield admin.sql("select (select max(id) from {s}.dead_letters), {at:moment} from (select {now} as moment) clock")
     last_id, at = result.rows[0]
-    return Moment(last_id or 0, at)
+    return DeadLetterCutoff(last_id or 0, at)
 
 
-def page(admin: AdminSteps, wanted: Selection, *, limit: int, after: tuple[int, int] | None) -> Steps[list[DeadLetter]]:
+def page(
+    admin: AdminSteps, wanted: DeadLetterSelection, *, limit: int, after: tuple[int, int] | None
+) -> Steps[list[DeadLetter]]:
     """Returns dead letters in the order in which their messages first failed. ``after`` is the position and the id of the last
     one on the page before."""
     where, params = conditions(admin, wanted)
@@ -228,28 +230,28 @@ def consumers_of(admin: AdminSteps, ids: Sequence[int]) -> Steps[dict[int, str]]
     return names
 
 
-def body_of(admin: AdminSteps, letter_id: int) -> Steps[Body]:
+def body_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterBody]:
     """Returns the body of a dead letter, which must exist."""
     result = yield admin.sql("select body, hash from {s}.dead_letters where id = :id", id=letter_id)
-    return Body(*result.rows[0])
+    return DeadLetterBody(*result.rows[0])
 
 
-def contents_of(admin: AdminSteps, letter_id: int) -> Steps[Contents]:
+def contents_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterContents]:
     """Returns the body, headers, failure history and hashes of a dead letter, which must exist."""
     result = yield admin.sql(
         "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
     )
     body, headers, history, hash_, edited_hash, changed_at = result.rows[0]
-    return Contents(body, unpack_headers(bytes(headers)), history, hash_, edited_hash, changed_at)
+    return DeadLetterContents(body, unpack_headers(bytes(headers)), history, hash_, edited_hash, changed_at)
 
 
-def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[Envelope]:
+def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterEnvelope]:
     """Returns the fields needed to reply to the message of a dead letter, which must exist."""
     result = yield admin.sql(
         "select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
     )
     [(message_id, type_, headers, changed_at)] = result.rows
-    return Envelope(message_id, type_, unpack_headers(bytes(headers)), changed_at)
+    return DeadLetterEnvelope(message_id, type_, unpack_headers(bytes(headers)), changed_at)
 
 
 def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record] | None]:
@@ -291,14 +293,14 @@ def inbox_matches(admin: AdminSteps, ids: Iterable[int]) -> Steps[dict[int, Lite
     return {id_: match for id_, match in result.rows if match}
 
 
-def namesake_of(admin: AdminSteps, letter: DeadLetter) -> Steps[Namesake | None]:
+def find_message_with_same_id(admin: AdminSteps, letter: DeadLetter) -> Steps[MessageWithSameId | None]:
     """Returns another message with the same source and id that prevents a redrive of ``letter``, or None. The inbox row then
     belongs to a different body, and says nothing about whether this one has run."""
     result = yield admin.sql(_NAMESAKES, **letter.inbox._asdict(), letter=letter.id)
-    return Namesake(*result.rows[0]) if result.rows else None
+    return MessageWithSameId(*result.rows[0]) if result.rows else None
 
 
-def holding(admin: AdminSteps, queue: Queue) -> Steps[list[int]]:
+def holding(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[list[int]]:
     """Returns the id of the dead letter that blocks a held key, as a list of at most one.
 
     No later message of the key has run since, so it is normally the latest. A dead letter with an unknown outcome takes
@@ -358,7 +360,7 @@ def reopen_skipped(admin: AdminSteps, letter_id: int) -> Steps[None]:
     )
 
 
-def add_skipped(admin: AdminSteps, queue: Queue, position: int) -> Steps[int]:
+def add_skipped(admin: AdminSteps, queue: ConsumerOrderingKey, position: int) -> Steps[int]:
     """Copies a parked message to a new dead letter with the reason ``skipped``, and returns its id. Runs in the caller's
     transaction."""
     made = yield from admin.change_returning(

@@ -10,7 +10,7 @@ from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.queries import named
 from bothends.stores.steps import Steps
 
-__all__ = ["OF_MESSAGE", "EffectState", "decide", "details", "states"]
+__all__ = ["OF_MESSAGE", "ExternalCallState", "decide", "details", "states"]
 
 OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 """The SQL condition for the external calls, or the dead letters, of one message. Its parameters are the fields of an
@@ -18,7 +18,7 @@ OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 _CALLS = f"{OF_MESSAGE} and name <> '{ON_DEAD}'"
 
 
-class EffectState(NamedTuple):
+class ExternalCallState(NamedTuple):
     """The name and state of one call that a handler has made to another system with ``ctx.once``."""
 
     name: str
@@ -27,12 +27,12 @@ class EffectState(NamedTuple):
     """The verdict of an operator."""
 
 
-def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[EffectState]]:
+def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[ExternalCallState]]:
     """Returns the states of a message's external calls. ``lock`` locks their rows until the transaction ends."""
     result = yield admin.sql(
         f"select name, state, decided_by from {{s}}.effects where {_CALLS} {'{lock}' if lock else ''}", **message._asdict()
     )
-    return [EffectState(*row) for row in result.rows]
+    return [ExternalCallState(*row) for row in result.rows]
 
 
 def details(admin: AdminSteps, message: InboxKey) -> Steps[list[dict[str, Any]]]:

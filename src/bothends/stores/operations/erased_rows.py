@@ -20,8 +20,8 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.kept_events import now_s
 from bothends.stores.operations import saga_rows
 from bothends.stores.operations.dropped_rows import IS_LEASED, LEASE_MAX_S
-from bothends.stores.operations.key_rows import Queue
-from bothends.stores.operations.key_search import AT_REST, DUE_SOON_S, EventTable, Mention
+from bothends.stores.operations.key_rows import ConsumerOrderingKey
+from bothends.stores.operations.key_search import AT_REST, DUE_SOON_S, EventTable, RowMentioningKey
 from bothends.stores.rows import pack_headers
 from bothends.stores.steps import Steps
 
@@ -134,7 +134,7 @@ def erase_kept(admin: AdminSteps, page: int, ids: Collection[str]) -> Steps[None
 # A consumer's messages
 
 
-def lock_unless_leased(admin: AdminSteps, queue: Queue) -> Steps[bool]:
+def lock_unless_leased(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[bool]:
     """Locks a blocked key, so that no worker can lease it. Returns False if a worker has a lease on it already."""
     result = yield admin.sql(
         f"select {IS_LEASED} from {{s}}.blocked_keys where {KEY} {{lock}}",
@@ -145,7 +145,7 @@ def lock_unless_leased(admin: AdminSteps, queue: Queue) -> Steps[bool]:
     return not any(is_leased for (is_leased,) in result.rows)
 
 
-def lock_parked(admin: AdminSteps, queue: Queue, position: int) -> Steps[tuple[int | None] | None]:
+def lock_parked(admin: AdminSteps, queue: ConsumerOrderingKey, position: int) -> Steps[tuple[int | None] | None]:
     """Locks a parked message. Returns a 1-tuple with the id of the dead letter from which it was redriven, if any; None if the
     message is no longer parked."""
     result = yield admin.sql(
@@ -187,7 +187,7 @@ def erase_dead_letters(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
     yield from _erase_spent_decisions(admin)
 
 
-def erase_mention(admin: AdminSteps, mention: Mention) -> Steps[None]:
+def erase_mention(admin: AdminSteps, mention: RowMentioningKey) -> Steps[None]:
     """Removes an erased key from a row that mentions it, such as an audit row or a saga instance. Skips a row of ``runs`` or
     ``sessions`` that a worker has locked."""
     if mention.table == "audit" and mention.ref[1] == "scheduled":
@@ -302,5 +302,7 @@ def erase_task(store: Store, source: str, id: str) -> Steps[None]:
         source=source,
         call=json.dumps(json.loads(call.call) | {"args": [], "kwargs": {}, "erased": True}),
         state="cancelled" if progress.status == "waiting" else call.state,
-        outcome=tasks.Progress("failed" if progress.status == "failed" else "cancelled", 1, history, finished_at=at).text(),
+        outcome=tasks.TaskCallProgress(
+            "failed" if progress.status == "failed" else "cancelled", 1, history, finished_at=at
+        ).text(),
     )

@@ -12,7 +12,7 @@ from bothends.stores.steps import Steps
 
 __all__ = [
     "HeldEvent",
-    "HeldState",
+    "HeldEventState",
     "Request",
     "dead",
     "heads",
@@ -46,7 +46,7 @@ class HeldEvent(NamedTuple):
     name: str
 
 
-class HeldState(NamedTuple):
+class HeldEventState(NamedTuple):
     """The state of an event that a relay could not publish, and any operator's request for it that the relay has yet to carry
     out."""
 
@@ -110,10 +110,10 @@ def heads_of_key(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[dict
     return {held_topic: int(seq) for held_topic, seq in result.rows}
 
 
-def lock(admin: AdminSteps, seq: int) -> Steps[HeldState | None]:
+def lock(admin: AdminSteps, seq: int) -> Steps[HeldEventState | None]:
     """Locks a held event, and returns its state; None if it is not held. Runs in the caller's transaction."""
     row = yield admin.sql("select id, source, state, owner_request from {s}.held where seq = :seq {lock}", seq=seq)
-    return HeldState(*row.rows[0]) if row.rows else None
+    return HeldEventState(*row.rows[0]) if row.rows else None
 
 
 def lock_dead(admin: AdminSteps, seq: int) -> Steps[tuple[str, bytes | None] | None]:

@@ -14,16 +14,16 @@ from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Head",
-    "ListedKey",
-    "Queue",
-    "QueueState",
+    "FirstParkedMessage",
+    "ListedBlockedKey",
+    "ConsumerOrderingKey",
+    "WaitingKeyStatus",
     "block",
     "count_parked",
     "delete_parked",
     "end_lease",
     "find",
-    "go_on",
+    "resume_key",
     "head_record",
     "is_held",
     "is_held_once_locked",
@@ -37,7 +37,7 @@ __all__ = [
 ]
 
 
-class Queue(NamedTuple):
+class ConsumerOrderingKey(NamedTuple):
     """Identifies one ordering key of one consumer, whose parked messages run in order. The fields are the parameters of
     ``KEY``."""
 
@@ -49,14 +49,14 @@ class Queue(NamedTuple):
     """None only for a dead letter that could not be decoded."""
 
 
-class QueueState(NamedTuple):
+class WaitingKeyStatus(NamedTuple):
     """A blocked ordering key, and the state that says why it is blocked."""
 
-    queue: Queue
+    queue: ConsumerOrderingKey
     state: str
 
 
-class ListedKey(NamedTuple):
+class ListedBlockedKey(NamedTuple):
     """A blocked ordering key, as shown in the operators' list. ``type`` and ``name`` are only set for a single message without
     a key."""
 
@@ -71,7 +71,7 @@ class ListedKey(NamedTuple):
     name: str | None
 
 
-class Head(NamedTuple):
+class FirstParkedMessage(NamedTuple):
     """The first parked message of a blocked key, which must succeed or be skipped before the others run."""
 
     position: int
@@ -83,7 +83,9 @@ class Head(NamedTuple):
     hash: bytes
 
 
-def longest_waiting(admin: AdminSteps, consumer: int, *, state: str | None, limit: int, cap: int) -> Steps[list[ListedKey]]:
+def longest_waiting(
+    admin: AdminSteps, consumer: int, *, state: str | None, limit: int, cap: int
+) -> Steps[list[ListedBlockedKey]]:
     """Returns a consumer's blocked keys, the longest blocked first, and those in wait queues last. The messages of each are
     counted up to ``cap``."""
     from_parked = (
@@ -104,13 +106,13 @@ def longest_waiting(admin: AdminSteps, consumer: int, *, state: str | None, limi
     return [_listed_key(row) for row in result.rows]
 
 
-def _listed_key(row: tuple[Any, ...]) -> ListedKey:
-    key = ListedKey(*row)
+def _listed_key(row: tuple[Any, ...]) -> ListedBlockedKey:
+    key = ListedBlockedKey(*row)
     name = name_in(key.type, row[-1]) if key.type else key.type
     return key._replace(name=name)
 
 
-def find(admin: AdminSteps, consumer: int, key: bytes, topic: str | None, *, lock: bool) -> Steps[list[QueueState]]:
+def find(admin: AdminSteps, consumer: int, key: bytes, topic: str | None, *, lock: bool) -> Steps[list[WaitingKeyStatus]]:
     """Returns the consumer's blocked keys with the value ``key``, in ``topic`` or with None in any. ``lock`` locks the rows
     until the transaction ends."""
     result = yield admin.sql(
@@ -120,22 +122,24 @@ def find(admin: AdminSteps, consumer: int, key: bytes, topic: str | None, *, loc
         key=key,
         topic=topic,
     )
-    return [QueueState(Queue(consumer, key_topic, keyed, key), state) for key_topic, keyed, state in result.rows]
+    return [
+        WaitingKeyStatus(ConsumerOrderingKey(consumer, key_topic, keyed, key), state) for key_topic, keyed, state in result.rows
+    ]
 
 
-def is_held(admin: AdminSteps, queue: Queue) -> Steps[bool]:
+def is_held(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[bool]:
     """Returns whether a dead letter blocks the key until an operator acts. Takes no lock."""
     result = yield admin.sql(f"select 1 from {{s}}.blocked_keys where {KEY} and state = 'held'", **queue._asdict())
     return bool(result.rows)
 
 
-def is_held_once_locked(admin: AdminSteps, queue: Queue) -> Steps[bool]:
+def is_held_once_locked(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[bool]:
     """Locks a key, and returns whether a dead letter blocks it until an operator acts. Runs in the caller's transaction."""
     row = yield admin.sql(f"select state from {{s}}.blocked_keys where {KEY} {{lock}}", **queue._asdict())
     return bool(row.rows) and row.rows[0][0] == "held"
 
 
-def block(admin: AdminSteps, queue: Queue) -> Steps[None]:
+def block(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[None]:
     """Blocks a key, and makes its first parked message due now. Runs in the caller's transaction."""
     yield from admin.upsert(
         "insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at) "
@@ -147,7 +151,7 @@ def block(admin: AdminSteps, queue: Queue) -> Steps[None]:
     )
 
 
-def go_on(admin: AdminSteps, queue: Queue) -> Steps[None]:
+def resume_key(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[None]:
     """Resumes a key that the caller's transaction has locked: unblocks it if no message is parked, and otherwise makes its
     first message due now."""
     params = queue._asdict()
@@ -158,7 +162,7 @@ def go_on(admin: AdminSteps, queue: Queue) -> Steps[None]:
         yield admin.sql(f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} where {KEY}", **params)
 
 
-def end_lease(admin: AdminSteps, queue: Queue) -> Steps[None]:
+def end_lease(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[None]:
     """Invalidates any lease on a key, so that a worker that is running its first message cannot commit and undo the repair.
     Runs in the caller's transaction."""
     yield admin.sql(f"update {{s}}.blocked_keys set epoch = epoch + 1 where {KEY} and epoch > 0", **queue._asdict())
@@ -173,7 +177,7 @@ def void_markers(admin: AdminSteps, runs: Sequence[int]) -> Steps[None]:
     )
 
 
-def parked(admin: AdminSteps, queue: Queue, limit: int) -> Steps[list[dict[str, Any]]]:
+def parked(admin: AdminSteps, queue: ConsumerOrderingKey, limit: int) -> Steps[list[dict[str, Any]]]:
     """Returns the first parked messages of a key, without their bodies and headers."""
     result = yield admin.sql(
         f"""select position, id, source, type, record_partition, record_offset, attempts, crashes, redrives, reason,
@@ -185,12 +189,12 @@ def parked(admin: AdminSteps, queue: Queue, limit: int) -> Steps[list[dict[str, 
     return [row | {"name": name_in(row["type"], row["name"])} for row in rows]
 
 
-def count_parked(admin: AdminSteps, queue: Queue) -> Steps[int]:
+def count_parked(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[int]:
     """Counts the parked messages of a key, up to ``COUNT_MAX``."""
     return (yield from counted(admin, f"{{s}}.parked where {KEY}", **queue._asdict()))
 
 
-def lock_head(admin: AdminSteps, queue: Queue) -> Steps[Head | None]:
+def lock_head(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[FirstParkedMessage | None]:
     """Locks and returns the first parked message of a key; None if there is none. Runs in the caller's transaction."""
     outages = f"case when reason in ('unavailable', 'waiting') and {admin.contains('history', 'outage')} then 1 else 0 end"
     result = yield admin.sql(
@@ -199,10 +203,10 @@ def lock_head(admin: AdminSteps, queue: Queue) -> Steps[Head | None]:
         **queue._asdict(),
         outage='"outage":',
     )
-    return Head(*result.rows[0]) if result.rows else None
+    return FirstParkedMessage(*result.rows[0]) if result.rows else None
 
 
-def head_record(admin: AdminSteps, queue: Queue) -> Steps[Record | None]:
+def head_record(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[Record | None]:
     """Returns the record of a key's first message. None if no message waits."""
     row = yield admin.sql(
         f"select topic, record_log, record_partition, record_offset, record_key, body, headers, timestamp_ms "
@@ -228,7 +232,7 @@ def record_from(
     return Record(position, raw_key, raw_body, unpack_headers(bytes(headers)), timestamp_ms, log)
 
 
-def park_letter(admin: AdminSteps, queue: Queue, letter_id: int) -> Steps[None]:
+def park_letter(admin: AdminSteps, queue: ConsumerOrderingKey, letter_id: int) -> Steps[None]:
     """Parks the message of a dead letter again, at the position where it first failed. Runs in the caller's transaction."""
     # The hash stays that of the original body, with which copies from the broker's log are compared.
     yield from admin.insert_new(
@@ -245,7 +249,7 @@ def park_letter(admin: AdminSteps, queue: Queue, letter_id: int) -> Steps[None]:
     )
 
 
-def replace_body(admin: AdminSteps, queue: Queue, position: int, body: bytes | None) -> Steps[None]:
+def replace_body(admin: AdminSteps, queue: ConsumerOrderingKey, position: int, body: bytes | None) -> Steps[None]:
     """Replaces the body of a parked message. Runs in the caller's transaction."""
     yield admin.sql(
         f"update {{s}}.parked set body = :body where {KEY} and position = :position",
@@ -255,6 +259,6 @@ def replace_body(admin: AdminSteps, queue: Queue, position: int, body: bytes | N
     )
 
 
-def delete_parked(admin: AdminSteps, queue: Queue, position: int) -> Steps[None]:
+def delete_parked(admin: AdminSteps, queue: ConsumerOrderingKey, position: int) -> Steps[None]:
     """Deletes one parked message. Runs in the caller's transaction."""
     yield admin.sql(f"delete from {{s}}.parked where {KEY} and position = :position", **queue._asdict(), position=position)

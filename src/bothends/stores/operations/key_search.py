@@ -17,7 +17,7 @@ import msgspec
 
 from bothends.codecs import erased
 from bothends.core.message_names import TASK_TYPE
-from bothends.core.start_markers import Call
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.errors import ConfigError
 from bothends.message import Record
 from bothends.stores import Store, meta
@@ -33,14 +33,14 @@ __all__ = [
     "AT_REST",
     "DUE_SOON_S",
     "DigestTable",
-    "EventRow",
+    "ErasableEventRow",
     "EventTable",
-    "Mention",
-    "ReceivedRow",
+    "RowMentioningKey",
+    "ParkedOrDeadMessageRow",
     "ReceivedTable",
     "Ref",
-    "Scan",
-    "Wanted",
+    "ErasureTableScan",
+    "ErasureSearchCriteria",
     "audit_rows",
     "audit_scan",
     "candidates",
@@ -111,7 +111,7 @@ _MAY_BE_TASK = f"e.type in ('', '{TASK_TYPE}')"
 headers."""
 
 
-class Wanted(NamedTuple):
+class ErasureSearchCriteria(NamedTuple):
     """The criteria of a search for rows to erase: rows with one of ``keys``, and rows without a key whose id or a header value
     is one of them."""
 
@@ -132,7 +132,7 @@ class Wanted(NamedTuple):
             return True
 
 
-class Scan(NamedTuple):
+class ErasureTableScan(NamedTuple):
     """Describes how to scan one table for rows to erase. ``selects`` gets the values of ``columns`` of each row, and returns
     whether it may match."""
 
@@ -149,7 +149,7 @@ class Scan(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class EventRow:
+class ErasableEventRow:
     """An event that a search has found in one of the producer's tables: the outbox, held, delayed or kept events, or timers."""
 
     ref: Ref
@@ -162,7 +162,7 @@ class EventRow:
 
 
 @dataclass(frozen=True, slots=True)
-class ReceivedRow:
+class ParkedOrDeadMessageRow:
     """A parked message or a dead letter."""
 
     ref: Ref
@@ -177,7 +177,7 @@ class ReceivedRow:
     record: Record
 
 
-class Mention(NamedTuple):
+class RowMentioningKey(NamedTuple):
     """A row that contains a key to erase but is not a message, such as an audit row or a saga instance."""
 
     table: Literal["runs", "sessions", "resent_keys", "audit", "sagas"]
@@ -185,7 +185,7 @@ class Mention(NamedTuple):
     """The row's primary key. If only some steps of a saga instance have the key, their names follow."""
 
 
-def candidates(admin: AdminSteps, scan: Scan, after: Ref | None) -> Steps[tuple[list[Ref], Ref | None]]:
+def candidates(admin: AdminSteps, scan: ErasureTableScan, after: Ref | None) -> Steps[tuple[list[Ref], Ref | None]]:
     """Scans the next part of a table, after the primary key ``after``. Returns the primary keys of the rows that ``scan``
     selects, and the key at which to continue, or None at the end of the table."""
     names = _KEYS[scan.table]
@@ -223,7 +223,7 @@ def _has_marker(admin: AdminSteps, column: str, marker: bytes | str) -> str:
     return admin.contains(column, "marker") if marker else f"{column} is not null"
 
 
-def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: Wanted) -> str:
+def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: ErasureSearchCriteria) -> str:
     """Returns three SQL columns that are only filled for rows without a key: the id, the headers, and whether the row may be a
     matching task call."""
     is_call = "false" if wanted.header else f"{_MAY_BE_TASK} and {_has_marker(admin, 'e.body', wanted.marker)}"
@@ -234,21 +234,21 @@ def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: Wanted) -> str:
     )
 
 
-def event_scan(admin: AdminSteps, table: EventTable, wanted: Wanted) -> Scan:
+def event_scan(admin: AdminSteps, table: EventTable, wanted: ErasureSearchCriteria) -> ErasureTableScan:
     def selects(key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
         return is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys
 
-    return Scan(table, f"e.key, {_if_keyless(admin, 'e.key', 'e.id', wanted)}", selects, {"marker": wanted.marker})
+    return ErasureTableScan(table, f"e.key, {_if_keyless(admin, 'e.key', 'e.id', wanted)}", selects, {"marker": wanted.marker})
 
 
-def event_rows(store: Store, table: EventTable, refs: Sequence[Ref]) -> Steps[list[EventRow]]:
+def event_rows(store: Store, table: EventTable, refs: Sequence[Ref]) -> Steps[list[ErasableEventRow]]:
     """Reads the events with these primary keys from a table of the producer. ``state`` is empty for an event that relays have
     already dealt with, and for a cancelled delayed event."""
     matches = yield from _read(store.admin, table, f"{_STATE[table]}, {AT_REST[table]}, {FIELDS}", refs, soon_s=DUE_SOON_S)
     seqs = [ref[0] for ref, _ in matches if table == "outbox"]
     passed = (yield from store.erasure.passed_by_relays(seqs)) if seqs else set()
     return [
-        EventRow(ref, _as_fetched(*fields), "" if ref[0] in passed else state, bool(at_rest))
+        ErasableEventRow(ref, _as_fetched(*fields), "" if ref[0] in passed else state, bool(at_rest))
         for ref, (state, at_rest, *fields) in matches
     ]
 
@@ -258,17 +258,19 @@ def _as_fetched(id: str, *fields: Any) -> tuple[Any, ...]:
     return 0, 0, 0, id.encode(), *before, time.encode(), version, attributes, headers
 
 
-def kept_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
-    return Scan("kept", _has_marker(admin, "e.events", wanted.marker), bool, {"marker": wanted.marker})
+def kept_scan(admin: AdminSteps, wanted: ErasureSearchCriteria) -> ErasureTableScan:
+    return ErasureTableScan("kept", _has_marker(admin, "e.events", wanted.marker), bool, {"marker": wanted.marker})
 
 
-def kept_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[EventRow]]:
+def kept_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[ErasableEventRow]]:
     """Returns all events in the pages ``refs`` of events that are kept for resending."""
     matches = yield from _read(admin, "kept", "at, events", refs)
-    return [EventRow(ref, tuple(row), kept_s=at) for ref, (at, page) in matches for row in msgspec.msgpack.decode(page)]
+    return [ErasableEventRow(ref, tuple(row), kept_s=at) for ref, (at, page) in matches for row in msgspec.msgpack.decode(page)]
 
 
-def received_scan(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, short_keys: Collection[bytes]) -> Scan:
+def received_scan(
+    admin: AdminSteps, table: ReceivedTable, wanted: ErasureSearchCriteria, short_keys: Collection[bytes]
+) -> ErasureTableScan:
     """Returns the scan that finds the ``wanted`` parked messages or dead letters. ``short_keys`` are the keys as ``queue_key``
     shortens them."""
 
@@ -276,41 +278,45 @@ def received_scan(admin: AdminSteps, table: ReceivedTable, wanted: Wanted, short
         return short in short_keys or (is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys)
 
     keyless = _if_keyless(admin, "e.record_key", "e.id" if table == "parked" else "e.message_id", wanted)
-    return Scan(table, f"case when e.keyed then e.key end, e.record_key, {keyless}", selects, {"marker": wanted.marker})
+    return ErasureTableScan(
+        table, f"case when e.keyed then e.key end, e.record_key, {keyless}", selects, {"marker": wanted.marker}
+    )
 
 
-def received_rows(admin: AdminSteps, table: ReceivedTable, refs: Sequence[Ref]) -> Steps[list[ReceivedRow]]:
+def received_rows(admin: AdminSteps, table: ReceivedTable, refs: Sequence[Ref]) -> Steps[list[ParkedOrDeadMessageRow]]:
     """Reads the parked messages or dead letters with these primary keys. Leaves out dead letters that are erased already."""
     id, state = ("id", "'parked'") if table == "parked" else ("message_id", "state")
     columns = f"error, consumer, source, {id}, {state}, reason, case when keyed then key end, {_RECORD}"
     matches = yield from _read(admin, table, columns, refs)
     return [
-        ReceivedRow(ref, consumer, source, message_id, row_state, reason, key, record_from(*record))
+        ParkedOrDeadMessageRow(ref, consumer, source, message_id, row_state, reason, key, record_from(*record))
         for ref, (error, consumer, source, message_id, row_state, reason, key, *record) in matches
         if table == "parked" or error != erased.ERROR
     ]
 
 
-def digest_scan(table: DigestTable, consumer: int | None, selects: Callable[[bytes | None], bool]) -> Scan:
+def digest_scan(table: DigestTable, consumer: int | None, selects: Callable[[bytes | None], bool]) -> ErasureTableScan:
     """Returns the scan that finds rows of ``table`` by the digest of their message's key. The inbox is scanned for one
     ``consumer``."""
-    return Scan(
+    return ErasureTableScan(
         table, "e.key_digest", selects, {"consumer": consumer}, "true" if consumer is None else "e.consumer = :consumer"
     )
 
 
-def saga_scan(admin: AdminSteps, wanted: Wanted, ids: Collection[str]) -> Scan:
+def saga_scan(admin: AdminSteps, wanted: ErasureSearchCriteria, ids: Collection[str]) -> ErasureTableScan:
     """Returns the scan that finds saga instances with a ``wanted`` key or one of the ``ids``, and those that seem to have
     stored a message with such a key."""
 
     def selects(key: bytes, id: str, has_marker: bool) -> bool:
         return has_marker or key in wanted.keys or id in ids
 
-    return Scan("sagas", f"e.key, e.id, {_has_marker(admin, 'e.record', wanted.marker)}", selects, {"marker": wanted.marker})
+    return ErasureTableScan(
+        "sagas", f"e.key, e.id, {_has_marker(admin, 'e.record', wanted.marker)}", selects, {"marker": wanted.marker}
+    )
 
 
 def saga_instances(
-    admin: AdminSteps, wanted: Wanted, ids: Collection[str], refs: Sequence[Ref]
+    admin: AdminSteps, wanted: ErasureSearchCriteria, ids: Collection[str], refs: Sequence[Ref]
 ) -> Steps[list[tuple[Ref, SagaRow]]]:
     """Reads and decodes those saga instances among ``refs`` that may concern the ``wanted`` keys. Others are not decoded, so
     that a damaged instance of another key stops nothing."""
@@ -329,11 +335,13 @@ def _stored_keys(record: bytes) -> Iterator[bytes]:
         yield record[begin : begin + (short[0] & 0x1F if short else int.from_bytes(longer))]
 
 
-def task_scan(admin: AdminSteps, wanted: Wanted) -> Scan:
+def task_scan(admin: AdminSteps, wanted: ErasureSearchCriteria) -> ErasureTableScan:
     """Returns the scan that finds task calls whose id is a ``wanted`` key, or whose arguments or result may contain one."""
     marker = wanted.marker.decode() if wanted.marker.isascii() else ""  # this table's JSON escapes all other characters
     has_marker = f"{_has_marker(admin, 'e.call', marker)} or {_has_marker(admin, 'e.outcome', marker)}"
-    return Scan("tasks", f"e.id, {has_marker}", lambda id, has: has or id.encode() in wanted.keys, {"marker": marker})
+    return ErasureTableScan(
+        "tasks", f"e.id, {has_marker}", lambda id, has: has or id.encode() in wanted.keys, {"marker": marker}
+    )
 
 
 def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, str, str | None]]]:
@@ -372,25 +380,25 @@ def lane_owners(admin: AdminSteps) -> Steps[list[tuple[int, int, str, bool]]]:
     return [(lane, relay, process, bool(lasts)) for lane, relay, process, lasts in result.rows]
 
 
-def marked_calls(admin: AdminSteps) -> Steps[list[tuple[bytes | None, Mention]]]:
+def marked_calls(admin: AdminSteps) -> Steps[list[tuple[bytes | None, RowMentioningKey]]]:
     """Returns the start markers and session rows that name a running handler call, each with that call's key as ``queue_key``
     shortens it."""
     runs = yield admin.sql(f"select id, call from {{s}}.runs where call <> '' order by id desc limit {_MENTIONS_MAX}")
-    mentions = [(_key_of(call), Mention("runs", (id, call))) for id, call in runs.rows]
+    mentions = [(_key_of(call), RowMentioningKey("runs", (id, call))) for id, call in runs.rows]
     if admin.dialect.has_server:
         sessions = yield admin.sql(f"select name, call from {{s}}.sessions where call <> '' limit {_MENTIONS_MAX}")
-        mentions += [(_key_of(call), Mention("sessions", (name, call))) for name, call in sessions.rows]
+        mentions += [(_key_of(call), RowMentioningKey("sessions", (name, call))) for name, call in sessions.rows]
     return mentions
 
 
-def resent_key_scan(short_keys: Collection[bytes]) -> Scan:
-    return Scan("resent_keys", "e.key", short_keys.__contains__, {})
+def resent_key_scan(short_keys: Collection[bytes]) -> ErasureTableScan:
+    return ErasureTableScan("resent_keys", "e.key", short_keys.__contains__, {})
 
 
-def audit_scan() -> Scan:
+def audit_scan() -> ErasureTableScan:
     """Returns the scan that finds audit rows of commands that may name a key, or a limit's value."""
     verbs = "'keys retry', 'keys skip', 'keys replace', 'keys advance', 'consumers drop'"
-    return Scan("audit", f"substr(verb, 1, 10) = 'scheduled ' or verb in ({verbs})", bool, {})
+    return ErasureTableScan("audit", f"substr(verb, 1, 10) = 'scheduled ' or verb in ({verbs})", bool, {})
 
 
 def audit_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[int, str, str, dict[str, Any]]]]:
@@ -400,5 +408,5 @@ def audit_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[int, 
 
 
 def _key_of(text: str) -> bytes | None:
-    call = Call.decoded(text)
+    call = StartMarkerCallInfo.decoded(text)
     return None if call is None else call.key

@@ -9,13 +9,13 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import is_named
 from bothends.stores.operations.queries import listed
 
-__all__ = ["Moment", "Selection", "conditions"]
+__all__ = ["DeadLetterCutoff", "DeadLetterSelection", "conditions"]
 
 _STATES = ("open", "redriven", "done", "discarded")
 _FINGERPRINT_DIGITS = 16
 
 
-class Moment(NamedTuple):
+class DeadLetterCutoff(NamedTuple):
     """The highest dead letter id at some moment, and that time as RFC 3339 text. It limits a selection to dead letters that
     existed then and have not changed since."""
 
@@ -23,9 +23,9 @@ class Moment(NamedTuple):
     at: str
 
 
-class Selection(NamedTuple):
-    """The conditions that select dead letters; all given ones must match. It is a ``Filter`` of ``repairs/dead_letters.py``,
-    which explains the fields, with its consumer looked up and its mark parsed."""
+class DeadLetterSelection(NamedTuple):
+    """The conditions that select dead letters; all given ones must match. It is a ``DeadLetterFilter`` of
+    ``repairs/dead_letters.py``, which explains the fields, with its consumer looked up and its mark parsed."""
 
     ids: Sequence[int] = ()
     consumer: int | None = None
@@ -34,15 +34,15 @@ class Selection(NamedTuple):
     older_than_s: float | None = None
     states: Sequence[str] = ("open",)
     prefixes: Sequence[str] = ()
-    seen: Moment | None = None
+    seen: DeadLetterCutoff | None = None
     name: str | None = None
 
-    def of_any_cause(self) -> Selection:
+    def of_any_cause(self) -> DeadLetterSelection:
         """Returns the selection without its conditions on consumers and fingerprints."""
         return self._replace(consumer=None, fingerprint=None, prefixes=())
 
 
-def conditions(admin: AdminSteps, wanted: Selection) -> tuple[str, dict[str, Any]]:
+def conditions(admin: AdminSteps, wanted: DeadLetterSelection) -> tuple[str, dict[str, Any]]:
     """Returns the conditions of a query on ``dead_letters d`` and ``consumers c``, with their parameters."""
     params: dict[str, Any] = {"fingerprint": wanted.fingerprint, "reason": wanted.reason, "older": wanted.older_than_s}
     if wanted.consumer is not None:

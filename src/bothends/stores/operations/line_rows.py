@@ -10,7 +10,7 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.steps import Steps
 
-__all__ = ["LISTED_MAX", "ListedLine", "count_waiting", "list_lines"]
+__all__ = ["LISTED_MAX", "WaitQueueSummary", "count_waiting", "list_lines"]
 
 LISTED_MAX = 1_000
 _FROM_QUEUED_KEYS = f"from {{s}}.blocked_keys k where {IN_LINE} and line = named.name"
@@ -21,7 +21,7 @@ _LINES = f"""
     from named where name is not null"""
 
 
-class ListedLine(NamedTuple):
+class WaitQueueSummary(NamedTuple):
     """A wait queue, as shown to operators: its name, its number of keys, and the seconds for which its first message has been
     parked."""
 
@@ -35,8 +35,10 @@ def count_waiting(admin: AdminSteps, consumer: int) -> Steps[int]:
     return counted(admin, "{s}.parked where consumer = :consumer and reason = 'waiting'", cap=SCAN_MAX, consumer=consumer)
 
 
-def list_lines(admin: AdminSteps, consumer: int) -> Steps[list[ListedLine]]:
+def list_lines(admin: AdminSteps, consumer: int) -> Steps[list[WaitQueueSummary]]:
     """Returns a consumer's first ``LISTED_MAX`` wait queues, sorted by name. The keys of each are counted up to
     ``COUNT_MAX``."""
     result = yield admin.sql(_LINES, consumer=consumer, after="", most=LISTED_MAX, cap=COUNT_MAX)
-    return [ListedLine(name, at_least(keys, keys >= COUNT_MAX), max(0.0, age_s or 0.0)) for name, keys, age_s in result.rows]
+    return [
+        WaitQueueSummary(name, at_least(keys, keys >= COUNT_MAX), max(0.0, age_s or 0.0)) for name, keys, age_s in result.rows
+    ]

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.codecs.manifests import Page, decode_pages
-from bothends.stores.dialect import AdminSteps, SqlTexts
+from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.received_manifests import FORGOTTEN
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Dismissed",
-    "Totals",
+    "DismissedManifest",
+    "MissingEventTotals",
     "close_gaps",
     "delete_missing",
     "id_and_group",
@@ -26,7 +26,7 @@ __all__ = [
 _OPEN = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
 
 
-class Totals(NamedTuple):
+class MissingEventTotals(NamedTuple):
     """Totals over a consumer's open manifests: how many events are missing, and since when. Times are Unix seconds."""
 
     now_s: float
@@ -37,7 +37,7 @@ class Totals(NamedTuple):
     """How many of the missing events belong to manifests that a restored producer no longer knows."""
 
 
-class Dismissed(NamedTuple):
+class DismissedManifest(NamedTuple):
     """A manifest that an operator has dismissed, with the events that were still missing from it."""
 
     origin: int
@@ -46,13 +46,13 @@ class Dismissed(NamedTuple):
     """The missing events, encoded for ``decode_pages``."""
 
 
-def id_and_group(texts: SqlTexts, name: str) -> Steps[tuple[int, str] | None]:
+def id_and_group(texts: SqlBuilder, name: str) -> Steps[tuple[int, str] | None]:
     """Returns the id and consumer group of the consumer with this full name, or None."""
     result = yield texts.sql("select id, group_name from {s}.consumers where name = :name", name=name)
     return next(((id, group) for id, group in result.rows), None)
 
 
-def recent_sources(texts: SqlTexts, consumer: int, rows_max: int) -> Steps[list[str]]:
+def recent_sources(texts: SqlBuilder, consumer: int, rows_max: int) -> Steps[list[str]]:
     """Returns the sources of the messages that the consumer has processed last."""
     result = yield texts.sql(
         "select distinct source from (select source from {s}.inbox where consumer = :consumer and state = 'p' "
@@ -63,7 +63,7 @@ def recent_sources(texts: SqlTexts, consumer: int, rows_max: int) -> Steps[list[
     return [source for (source,) in result.rows]
 
 
-def totals(texts: SqlTexts, consumer: int, origins: Sequence[int]) -> Steps[Totals]:
+def totals(texts: SqlBuilder, consumer: int, origins: Sequence[int]) -> Steps[MissingEventTotals]:
     result = yield texts.sql(
         "select {unix}, min(since), min(case when missing then since end), "
         "cast(coalesce(sum(case when missing then count end), 0) as {type:bigint}), "
@@ -71,11 +71,11 @@ def totals(texts: SqlTexts, consumer: int, origins: Sequence[int]) -> Steps[Tota
         consumer=consumer,
         origins=texts.values(origins),
     )
-    return Totals(*result.rows[0])
+    return MissingEventTotals(*result.rows[0])
 
 
 def incomplete_manifests(
-    texts: SqlTexts, consumer: int, origins: Sequence[int], rows_max: int, *, with_pages: bool
+    texts: SqlBuilder, consumer: int, origins: Sequence[int], rows_max: int, *, with_pages: bool
 ) -> Steps[list[tuple[int, Sequence[Page]]]]:
     """Returns the number of each of the consumer's manifests that has missing events, and with ``with_pages`` also those
     events."""
@@ -89,7 +89,7 @@ def incomplete_manifests(
     return [(number, decode_pages(pages) if with_pages else ()) for number, pages in result.rows]
 
 
-def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[Dismissed]]:
+def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[DismissedManifest]]:
     """Locks the consumer's manifests, deletes those that have missing events, and returns them."""
     yield from admin.lock(f"manifests {consumer}")
     gone = yield from admin.change_returning(
@@ -97,15 +97,15 @@ def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[Dismissed]]:
         returning="origin, count, pages",
         consumer=consumer,
     )
-    return [Dismissed(*row) for row in gone.rows]
+    return [DismissedManifest(*row) for row in gone.rows]
 
 
-def now_s(texts: SqlTexts) -> Steps[float]:
+def now_s(texts: SqlBuilder) -> Steps[float]:
     """Returns the database's Unix time."""
     return float((yield texts.sql("select {unix}")).rows[0][0])
 
 
-def close_gaps(texts: SqlTexts, origin: int, *, ended: bool, unverified: int) -> Steps[None]:
+def close_gaps(texts: SqlBuilder, origin: int, *, ended: bool, unverified: int) -> Steps[None]:
     """Stops expecting the manifests of a source that have not arrived, and adds ``unverified`` to its count of events that
     cannot be checked."""
     yield texts.change(

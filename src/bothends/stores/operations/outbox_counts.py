@@ -10,10 +10,10 @@ from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "Held",
+    "HeldEventCount",
     "RelayStatus",
-    "SlotStatus",
-    "Waiting",
+    "ReplicationSlotStatus",
+    "UnpublishedEventCount",
     "backlog",
     "delayed",
     "has_live_relay",
@@ -26,7 +26,7 @@ __all__ = [
 ]
 
 
-class Waiting(NamedTuple):
+class UnpublishedEventCount(NamedTuple):
     """The number of unpublished events of one topic in the outbox, and the time of the oldest."""
 
     topic: str
@@ -37,7 +37,7 @@ class Waiting(NamedTuple):
     """False if the scan has stopped before the end."""
 
 
-class Held(NamedTuple):
+class HeldEventCount(NamedTuple):
     """The number of held events with one topic and state, and the time of the oldest."""
 
     topic: str
@@ -61,7 +61,7 @@ class RelayStatus(TypedDict):
     lanes: int
 
 
-class SlotStatus(TypedDict):
+class ReplicationSlotStatus(TypedDict):
     """A replication slot of the outbox. Its `wal_status` is "missing" if the server no longer has it."""
 
     slot: str
@@ -73,9 +73,9 @@ class SlotStatus(TypedDict):
     temporary: bool
 
 
-def waiting(admin: AdminSteps, count_max: int, scan_max: int) -> Steps[list[Waiting]]:
+def waiting(admin: AdminSteps, count_max: int, scan_max: int) -> Steps[list[UnpublishedEventCount]]:
     result = yield admin.waiting(count_max, scan_max)
-    return [Waiting(*row) for row in result.rows]
+    return [UnpublishedEventCount(*row) for row in result.rows]
 
 
 def backlog(admin: AdminSteps) -> Steps[int]:
@@ -83,14 +83,14 @@ def backlog(admin: AdminSteps) -> Steps[int]:
     return int((yield admin.backlog()).rows[0][0])
 
 
-def held(admin: AdminSteps, count_max: int) -> Steps[list[Held]]:
+def held(admin: AdminSteps, count_max: int) -> Steps[list[HeldEventCount]]:
     result = yield admin.sql(
         """select topic, state, count(*), min(time) from
            (select topic, state, time from {s}.held order by seq limit :cap) counted
            group by topic, state""",
         cap=count_max,
     )
-    return [Held(*row) for row in result.rows]
+    return [HeldEventCount(*row) for row in result.rows]
 
 
 def delayed(admin: AdminSteps) -> Steps[tuple[int, int]]:
@@ -139,7 +139,7 @@ def has_live_relay(admin: AdminSteps) -> Steps[bool]:
     return bool((yield admin.sql("select 1 from {s}.relays where lease_until > {now} limit 1")).rows)
 
 
-def slots(admin: AdminSteps) -> Steps[list[SlotStatus]]:
+def slots(admin: AdminSteps) -> Steps[list[ReplicationSlotStatus]]:
     return [
         {
             "slot": slot,

@@ -8,7 +8,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from bothends.core.message_names import TASK_TYPE
-from bothends.core.sagas import Instance
+from bothends.core.sagas import SagaInstanceState
 from bothends.errors import ConfigError
 from bothends.stores.common.sagas import COLUMNS, row_of
 from bothends.stores.consumers import recorded
@@ -18,7 +18,7 @@ from bothends.stores.operations.saga_rows import find_consumers
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
-__all__ = ["SAMPLE", "Owed", "find_owed"]
+__all__ = ["SAMPLE", "FutureWorkKind", "find_owed"]
 
 SAMPLE = 400
 """Rows of each table, and instances of each saga, that a partial search reads. It is also the size of a page of instances."""
@@ -28,7 +28,7 @@ _NOT_CANCELLED = (
 )
 
 
-class Owed(NamedTuple):
+class FutureWorkKind(NamedTuple):
     """A kind of future work that is in no topic yet, such as a timer or a saga step. It is meant for the readers of ``topic``,
     or for one ``consumer``."""
 
@@ -39,13 +39,13 @@ class Owed(NamedTuple):
     consumer: int | None = None
 
 
-def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[Owed, int]]:
+def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[FutureWorkKind, int]]:
     """Counts, by kind, the future work that is in no topic yet. No index has the topic, so a ``whole`` search reads every row.
     Otherwise it reads only the events that are due first, and the first saga instances by key. Runs outside a transaction.
 
     The outbox is read before ``delayed``, so an event that a relay moves meanwhile may be counted twice, but is not missed.
     """
-    counts = Counter[Owed]()
+    counts = Counter[FutureWorkKind]()
     for kind, table, order, condition in (
         ("delayed event", admin.unread_events(), "", f"{NOT_WITHDRAWN} and {_NOT_CANCELLED}"),
         ("delayed event", "{s}.delayed", "order by deliver_at", f"{NOT_WITHDRAWN} and {_NOT_CANCELLED}"),
@@ -56,18 +56,18 @@ def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[Owed, int]]:
             f"select count(*), topic, type, version from {rows} e where {condition} group by topic, type, version",
             scan_max=2**62 if whole else SAMPLE,
         )
-        counts.update({Owed._make((kind, *names, None)): count for count, *names in groups.rows})
+        counts.update({FutureWorkKind._make((kind, *names, None)): count for count, *names in groups.rows})
     sagas = yield from find_consumers(admin)
     for row in (yield from recorded(admin.table)):
         if row.service and row.id in sagas:
             counts.update((yield from _of_saga(admin, row.id, whole=whole)))
         elif row.service and not (row.topics or row.loop) and (yield from first_parked(admin, row.id)):
-            counts[Owed("open run", consumer=row.id)] += 1
+            counts[FutureWorkKind("open run", consumer=row.id)] += 1
     return dict(counts)
 
 
-def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[Owed]]:
-    counts = Counter[Owed]()
+def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[FutureWorkKind]]:
+    counts = Counter[FutureWorkKind]()
     after = b""
     while True:
         page = yield admin.sql(
@@ -77,7 +77,7 @@ def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[
             after=after,
         )
         for values in page.rows:
-            counts[Owed("open instance", consumer=consumer)] += 1
+            counts[FutureWorkKind("open instance", consumer=consumer)] += 1
             with suppress(ConfigError):  # an unreadable instance must not hide the others; `sagas list` reports it
                 counts.update(_of_instance(row_of(values).record.instance))
         if not whole or len(page.rows) < SAMPLE:
@@ -85,11 +85,11 @@ def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[
         after = bytes(page.rows[-1][1])
 
 
-def _of_instance(instance: Instance) -> Iterator[Owed]:
+def _of_instance(instance: SagaInstanceState) -> Iterator[FutureWorkKind]:
     """Yields the commands that a saga instance may still send: unfinished steps, and undo commands. A finished instance cannot
     abort, so it only undoes the steps that it has given up."""
     for step in instance.steps:
         if step.status in ("open", "failed"):
-            yield Owed("saga step", step.command.topic, step.command.type, step.command.version)
+            yield FutureWorkKind("saga step", step.command.topic, step.command.type, step.command.version)
         if step.undo and step.status not in ("refused", "undone") and (step.is_given_up or instance.stage != "finished"):
-            yield Owed("undo", step.undo.topic, step.undo.type, step.undo.version)
+            yield FutureWorkKind("undo", step.undo.topic, step.undo.type, step.undo.version)

@@ -17,7 +17,7 @@ from bothends.stores.steps import Steps
 
 __all__ = [
     "CONSUMER_TABLES",
-    "InboxAges",
+    "InboxRowAges",
     "delete_audit_rows",
     "delete_dead_letters",
     "delete_dropped",
@@ -146,7 +146,7 @@ _AUDIT = """delete from {s}.audit where id in (
     select id from (select id, at from {s}.audit order by id limit :limit) oldest where at < {ago:keep_s})"""
 
 
-class InboxAges(NamedTuple):
+class InboxRowAges(NamedTuple):
     """The ages of one consumer's processed inbox rows, in seconds."""
 
     name: str
@@ -158,7 +158,7 @@ class InboxAges(NamedTuple):
     """True if the consumer has records of dropped events."""
 
 
-def inbox_ages(admin: AdminSteps, names: Iterable[str], grace_s: float) -> Steps[list[InboxAges]]:
+def inbox_ages(admin: AdminSteps, names: Iterable[str], grace_s: float) -> Steps[list[InboxRowAges]]:
     """Returns the ages of the oldest and newest processed inbox rows of each consumer with one of these full names, with a
     single query. Runs outside a transaction."""
     processed = "from {s}.inbox i where i.consumer = c.id and i.state = 'p'"
@@ -170,7 +170,7 @@ def inbox_ages(admin: AdminSteps, names: Iterable[str], grace_s: float) -> Steps
         names=admin.values(names),
         grace_s=grace_s,
     )
-    return [InboxAges(name, oldest_s, last_s, bool(dropped)) for name, oldest_s, last_s, dropped in result.rows]
+    return [InboxRowAges(name, oldest_s, last_s, bool(dropped)) for name, oldest_s, last_s, dropped in result.rows]
 
 
 def last_activity_s(admin: AdminSteps, consumer: int, grace_s: float) -> Steps[float | None]:

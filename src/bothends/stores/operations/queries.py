@@ -7,7 +7,7 @@ from typing import Any
 
 from bothends.core.capped_counts import at_least
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.steps import Result, Steps
+from bothends.stores.steps import SqlResult, Steps
 
 __all__ = ["COUNT_MAX", "SCAN_MAX", "counted", "listed", "named"]
 
@@ -24,12 +24,12 @@ def listed(params: dict[str, Any], name: str, values: Sequence[Any]) -> str:
     return ", ".join(f":{key}" for key in keys)
 
 
-def named(result: Result, names: str) -> list[dict[str, Any]]:
+def named(result: SqlResult, names: str) -> list[dict[str, Any]]:
     """Returns a query's rows as dicts. ``names`` has the column names, separated by spaces."""
     return [dict(zip(names.split(), row, strict=True)) for row in result.rows]
 
 
 def counted(admin: AdminSteps, rows: str, *, cap: int = COUNT_MAX, **params: Any) -> Steps[int]:
-    """Counts ``rows`` (a table, with its conditions). At ``cap`` it stops, and returns an ``AtLeast``."""
+    """Counts ``rows`` (a table, with its conditions). At ``cap`` it stops, and returns an ``CappedCount``."""
     result = yield admin.sql(f"select count(*) from (select 1 from {rows} limit :cap) counted", cap=cap, **params)
     return at_least(int(result.rows[0][0]), result.rows[0][0] >= cap)

@@ -8,15 +8,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.operations.letter_selection import Selection, conditions
+from bothends.stores.operations.letter_selection import DeadLetterSelection, conditions
 from bothends.stores.steps import Steps
 
 __all__ = [
     "COUNTS",
-    "Chosen",
+    "DeadLetterToRedrive",
     "Fate",
-    "Job",
-    "LockedJob",
+    "RedriveJob",
+    "LockedRedriveJob",
     "add",
     "add_letters",
     "begin",
@@ -55,7 +55,7 @@ Fate = Literal["done", "failed_again", "runnable", "held"]
 """The outcome of a redriven message. With the last two it still waits; ``held`` means that it cannot run now."""
 
 
-class Job(NamedTuple):
+class RedriveJob(NamedTuple):
     """One redrive job with its progress."""
 
     id: int
@@ -78,7 +78,7 @@ class Job(NamedTuple):
     unattended: bool
 
 
-class LockedJob(NamedTuple):
+class LockedRedriveJob(NamedTuple):
     """The fields of a locked redrive job that are needed to run its next batch, besides those of ``RedriveJob``."""
 
     decisions: list[str]
@@ -87,7 +87,7 @@ class LockedJob(NamedTuple):
     now_s: float
 
 
-class Chosen(NamedTuple):
+class DeadLetterToRedrive(NamedTuple):
     """A dead letter that a redrive job has selected, with the state and the number of redrives that it had at the job's
     start."""
 
@@ -130,7 +130,7 @@ def number_of(admin: AdminSteps, request: str | None) -> Steps[int]:
     return int((yield admin.sql("select id from {s}.redrive_jobs where request = :request", request=request)).rows[0][0])
 
 
-def add_letters(admin: AdminSteps, job: int, wanted: Selection, most: int) -> Steps[int]:
+def add_letters(admin: AdminSteps, job: int, wanted: DeadLetterSelection, most: int) -> Steps[int]:
     """Adds the first ``most`` ``wanted`` dead letters to a redrive job, and returns how many it added. Runs in the caller's
     transaction."""
     where, params = conditions(admin, wanted)
@@ -169,19 +169,19 @@ def begin(admin: AdminSteps, job: int, total: int, consumers: Sequence[str]) -> 
     )
 
 
-def find(admin: AdminSteps, job: int, *, unattended_s: float) -> Steps[Job | None]:
+def find(admin: AdminSteps, job: int, *, unattended_s: float) -> Steps[RedriveJob | None]:
     """Returns the redrive job with this number, or None. A running job counts as unattended once it has been due for
     ``unattended_s``."""
     jobs = yield from _jobs(admin, "where id = :job", job=job, silent_s=unattended_s)
     return jobs[0] if jobs else None
 
 
-def newest(admin: AdminSteps, limit: int, *, unattended_s: float) -> Steps[list[Job]]:
+def newest(admin: AdminSteps, limit: int, *, unattended_s: float) -> Steps[list[RedriveJob]]:
     """Returns the newest redrive jobs. A running job counts as unattended once it has been due for ``unattended_s``."""
     return (yield from _jobs(admin, "order by id desc limit :limit", limit=limit, silent_s=unattended_s))
 
 
-def _jobs(admin: AdminSteps, clauses: str, **params: Any) -> Steps[list[Job]]:
+def _jobs(admin: AdminSteps, clauses: str, **params: Any) -> Steps[list[RedriveJob]]:
     result = yield admin.sql(
         f"select {', '.join(_FIELDS)}, {{at:at}}, {{at:changed_at}}, state = 'running' and next_at < {{ago:silent_s}} "
         f"from {{s}}.redrive_jobs {clauses}",
@@ -190,9 +190,9 @@ def _jobs(admin: AdminSteps, clauses: str, **params: Any) -> Steps[list[Job]]:
     return [_job(row) for row in result.rows]
 
 
-def _job(row: tuple[Any, ...]) -> Job:
+def _job(row: tuple[Any, ...]) -> RedriveJob:
     consumers, refusals = (json.loads(row[_FIELDS.index(name)]) for name in ("consumers", "refusals"))
-    return Job(*row)._replace(consumers=consumers, refusals=refusals, unattended=bool(row[-1]))
+    return RedriveJob(*row)._replace(consumers=consumers, refusals=refusals, unattended=bool(row[-1]))
 
 
 def cancel(admin: AdminSteps, job: int) -> Steps[bool]:
@@ -221,13 +221,13 @@ def take_over(admin: AdminSteps, job: int, due_in_s: float) -> Steps[bool]:
     return bool(taken.count)
 
 
-def lock(admin: AdminSteps, job: int) -> Steps[LockedJob | None]:
+def lock(admin: AdminSteps, job: int) -> Steps[LockedRedriveJob | None]:
     """Locks a redrive job to run one batch. Returns None if it has nothing left to do, or another process has locked it. Runs
     in the caller's transaction."""
     locked = yield admin.sql(
         "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=job
     )
-    return next((LockedJob(json.loads(decisions), paced, now_s) for decisions, paced, now_s in locked.rows), None)
+    return next((LockedRedriveJob(json.loads(decisions), paced, now_s) for decisions, paced, now_s in locked.rows), None)
 
 
 def save_progress(
@@ -287,7 +287,7 @@ def delete_sent(admin: AdminSteps, job: int, letters: Iterable[int]) -> Steps[No
     )
 
 
-def next_unsent(admin: AdminSteps, job: int, count: int) -> Steps[list[Chosen]]:
+def next_unsent(admin: AdminSteps, job: int, count: int) -> Steps[list[DeadLetterToRedrive]]:
     """Returns the next ``count`` dead letters that a redrive job has not dealt with yet."""
     result = yield admin.sql(
         "select position, letter, state, redrives from {s}.redrive_letters where job = :job and sent = 0 "
@@ -295,10 +295,10 @@ def next_unsent(admin: AdminSteps, job: int, count: int) -> Steps[list[Chosen]]:
         job=job,
         count=count,
     )
-    return [Chosen(*row) for row in result.rows]
+    return [DeadLetterToRedrive(*row) for row in result.rows]
 
 
-def settle_unsent(admin: AdminSteps, job: int, chosen: Chosen, *, sent: bool) -> Steps[None]:
+def settle_unsent(admin: AdminSteps, job: int, chosen: DeadLetterToRedrive, *, sent: bool) -> Steps[None]:
     """Records that a redrive job has dealt with a dead letter. If it was redriven (``sent``), it stays in the job until its
     outcome is counted; otherwise it is removed. Runs in the caller's transaction."""
     change = "update {s}.redrive_letters set sent = 1" if sent else "delete from {s}.redrive_letters"

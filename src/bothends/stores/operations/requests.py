@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
@@ -27,7 +27,7 @@ class RequestRow(NamedTuple):
     """The reply's body. Only read when a single request is looked up by its id."""
 
 
-def latest_requests(texts: SqlTexts, source: str, *, id: str | None, limit: int) -> Steps[list[RequestRow]]:
+def latest_requests(texts: SqlBuilder, source: str, *, id: str | None, limit: int) -> Steps[list[RequestRow]]:
     """Returns the request ``id`` of ``source``, or those with the latest deadlines."""
     result = yield texts.sql(
         "select id, type, {at:asked_at}, {at:deadline}, {at:replied_at}, coalesce(replied_at, {now}) > deadline, replies, "
@@ -45,7 +45,7 @@ def latest_requests(texts: SqlTexts, source: str, *, id: str | None, limit: int)
     ]
 
 
-def count_unanswered(texts: SqlTexts, source: str, *, recent_s: float, overdue_s: float) -> Steps[dict[str, int]]:
+def count_unanswered(texts: SqlBuilder, source: str, *, recent_s: float, overdue_s: float) -> Steps[dict[str, int]]:
     """Counts by type, up to ``COUNT_MAX`` in all, the requests without a reply whose deadline passed between ``recent_s`` and
     ``overdue_s`` seconds ago."""
     result = yield texts.sql(

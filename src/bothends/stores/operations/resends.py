@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bothends.stores import dated_rows, meta
-from bothends.stores.dialect import AdminSteps, SqlTexts
+from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives, this_process
 
@@ -24,19 +24,19 @@ def try_lease(admin: AdminSteps, resend: str) -> Steps[bool]:
     return True
 
 
-def release_lease(texts: SqlTexts, resend: str) -> Steps[None]:
+def release_lease(texts: SqlBuilder, resend: str) -> Steps[None]:
     """Releases the lease that lets only one resend run at a time, unless another resend has taken it. Runs outside a
     transaction."""
     yield texts.change("delete from {s}.meta where name = :row and value like :mine", row=meta.RESENDING, mine=f"%{resend}%")
 
 
-def latest_audit(texts: SqlTexts) -> Steps[tuple[int, float]]:
+def latest_audit(texts: SqlBuilder) -> Steps[tuple[int, float]]:
     """Returns the id of the latest audit row, or 0, and the database's time in Unix seconds."""
     [(id, now_s)] = (yield texts.sql("select coalesce(max(id), 0), {unix} from {s}.audit")).rows
     return id, now_s
 
 
-def has_resend_after(texts: SqlTexts, source: str, audit_id: int) -> Steps[bool]:
+def has_resend_after(texts: SqlBuilder, source: str, audit_id: int) -> Steps[bool]:
     """Returns whether a later audit row than this one records a resend of the source's events."""
     result = yield texts.sql(
         "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",

@@ -12,12 +12,12 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.meta import BEGINS, RETENTION, beginning
 from bothends.stores.steps import Steps
 
-__all__ = ["Retention", "save", "stored"]
+__all__ = ["ServiceRetentionPeriods", "save", "stored"]
 
 _SERVICES_MAX = 10_000
 
 
-class Retention(NamedTuple):
+class ServiceRetentionPeriods(NamedTuple):
     """The seconds for which one service keeps its history, and the ids that callers gave for its ``source``."""
 
     service: str
@@ -26,7 +26,7 @@ class Retention(NamedTuple):
     given_ids_s: float
 
 
-def stored(admin: AdminSteps) -> Steps[dict[str, Retention]]:
+def stored(admin: AdminSteps) -> Steps[dict[str, ServiceRetentionPeriods]]:
     """Returns the retention periods that services have stored, by service name. Raises ConfigError for a row that cannot be
     read."""
     rows = yield admin.sql(
@@ -34,13 +34,13 @@ def stored(admin: AdminSteps) -> Steps[dict[str, Retention]]:
     )
     retentions = {}
     for name, value in rows.rows:
-        if (fields := json_rows.parsed(value, json_rows.RetentionFields)) is None:
+        if (fields := json_rows.parsed(value, json_rows.ServiceRetentionFields)) is None:
             raise json_rows.unreadable(name)
-        retentions[fields.service] = Retention(*astuple(fields))
+        retentions[fields.service] = ServiceRetentionPeriods(*astuple(fields))
     return retentions
 
 
-def save(admin: AdminSteps, retention: Retention) -> Steps[None]:
+def save(admin: AdminSteps, retention: ServiceRetentionPeriods) -> Steps[None]:
     """Stores the retention periods of one service. Runs in the caller's transaction."""
     yield from admin.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",

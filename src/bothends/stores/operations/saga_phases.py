@@ -11,7 +11,7 @@ from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.saga_rows import Selection
 from bothends.stores.steps import Steps
 
-__all__ = ["Listed", "count_phases", "list_instances", "sample_paths"]
+__all__ = ["ListedSagaInstance", "count_phases", "list_instances", "sample_paths"]
 
 SAMPLE_MAX = 100
 _SAMPLED_BYTES_MAX = 100_000
@@ -20,7 +20,7 @@ _OPEN = f"{_ALL} and closed is null order by key"
 _CLOSED = f"{_ALL} and closed is not null order by closed desc"
 
 
-class Listed(NamedTuple):
+class ListedSagaInstance(NamedTuple):
     key: bytes
     status: str
     phase: str
@@ -57,7 +57,9 @@ def sample_paths(admin: AdminSteps, consumer: int) -> Steps[list[list[str]]]:
     return paths
 
 
-def list_instances(admin: AdminSteps, consumer: int, selection: Selection, after: bytes, most: int) -> Steps[list[Listed]]:
+def list_instances(
+    admin: AdminSteps, consumer: int, selection: Selection, after: bytes, most: int
+) -> Steps[list[ListedSagaInstance]]:
     """Returns a page of a saga's instances in the order of their keys, without reading their records. Of the stuck ones, only
     the latest ``COUNT_MAX`` are found."""
     columns = "key, status, phase, started"
@@ -73,4 +75,6 @@ def list_instances(admin: AdminSteps, consumer: int, selection: Selection, after
         consumer=consumer,
         after=after,
     )
-    return [Listed(bytes(key), status, phase, float(at_s), trouble) for key, status, phase, at_s, trouble in result.rows]
+    return [
+        ListedSagaInstance(bytes(key), status, phase, float(at_s), trouble) for key, status, phase, at_s, trouble in result.rows
+    ]

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple
 from bothends.core.lanes import LANES, lane
 from bothends.stores.common.held import FIELDS
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.operations.scheduled_rows import LAST_S, Entry
+from bothends.stores.operations.scheduled_rows import LAST_S, ScheduledEventRow
 from bothends.stores.steps import Steps
 
-__all__ = ["Act", "Withdrawn", "acts_on", "delete_withdrawn", "is_in_outbox", "put_back", "withdraw"]
+__all__ = ["ScheduledEventAuditEntry", "Withdrawn", "acts_on", "delete_withdrawn", "is_in_outbox", "put_back", "withdraw"]
 
 _NEVER_S = 253_370_764_800.0
 """The year 9999. Not infinity, with which the statements of earlier releases cannot compute."""
@@ -32,7 +32,7 @@ Withdrawn = dict[str, Any]
 """The columns of an event, by name."""
 
 
-class Act(NamedTuple):
+class ScheduledEventAuditEntry(NamedTuple):
     """What an operator has done to a scheduled event."""
 
     verb: str
@@ -42,12 +42,12 @@ class Act(NamedTuple):
     source: str
 
 
-def is_in_outbox(admin: AdminSteps, entry: Entry) -> Steps[bool]:
+def is_in_outbox(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[bool]:
     """Returns whether the outbox still has the event's row, which ``withdraw`` then updates."""
     return bool((yield admin.sql(f"select 1 from {{s}}.outbox where {_ONE}", seq=entry.seq, id=entry.id)).rows)
 
 
-def withdraw(admin: AdminSteps, entry: Entry) -> Steps[Withdrawn | None]:
+def withdraw(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[Withdrawn | None]:
     """Takes a delayed event off the schedule, so that no relay reads it as due after the commit. Returns its columns, or None
     if it no longer exists. Runs in the caller's transaction.
 
@@ -105,11 +105,14 @@ def delete_withdrawn(admin: AdminSteps, limit: int) -> Steps[int]:
     return result.count
 
 
-def acts_on(admin: AdminSteps, target: str) -> Steps[list[Act]]:
+def acts_on(admin: AdminSteps, target: str) -> Steps[list[ScheduledEventAuditEntry]]:
     """Returns the first 100 audit rows of ``bothends scheduled`` about this target."""
     result = yield admin.sql(
         "select verb, {at:at}, by, reason, detail from {s}.audit where target = :target and substr(verb, 1, 10) = 'scheduled ' "
         "order by id + 0 limit 100",
         target=target,
     )
-    return [Act(verb, at, by, reason, json.loads(detail)["source"]) for verb, at, by, reason, detail in result.rows]
+    return [
+        ScheduledEventAuditEntry(verb, at, by, reason, json.loads(detail)["source"])
+        for verb, at, by, reason, detail in result.rows
+    ]

@@ -19,12 +19,12 @@ __all__ = [
     "LAST_S",
     "NOT_WITHDRAWN",
     "SEARCH_MAX",
-    "Content",
-    "Entry",
+    "ScheduledEventContent",
+    "ScheduledEventRow",
     "Kind",
-    "Position",
+    "ScheduledEventCursor",
     "Table",
-    "Wanted",
+    "ScheduledEventSearchCriteria",
     "content_of",
     "has_unsearched_events",
     "now_s",
@@ -49,7 +49,7 @@ _TABLES: dict[Kind, tuple[Table, ...]] = {"delayed": ("outbox", "delayed"), "tim
 _EQUALS_MAX = 10
 
 
-class Entry(NamedTuple):
+class ScheduledEventRow(NamedTuple):
     """A timer or a delayed event, without its body."""
 
     table: Table
@@ -73,7 +73,7 @@ class Entry(NamedTuple):
         return "timer" if self.table == "timers" else "delayed"
 
 
-class Wanted(NamedTuple):
+class ScheduledEventSearchCriteria(NamedTuple):
     """The criteria of a search for timers and delayed events. ``name`` is an event type, a task name or a timer name. Both ends
     of the time range are included."""
 
@@ -84,7 +84,7 @@ class Wanted(NamedTuple):
     name: str | None = None
 
 
-class Position(NamedTuple):
+class ScheduledEventCursor(NamedTuple):
     """A pagination position among timers or delayed events that are due at the same time."""
 
     seq: int
@@ -92,7 +92,7 @@ class Position(NamedTuple):
     timer: str
 
 
-class Content(NamedTuple):
+class ScheduledEventContent(NamedTuple):
     body: bytes | None
     headers: list[tuple[str, bytes]]
 
@@ -101,7 +101,7 @@ def now_s(admin: AdminSteps) -> Steps[float]:
     return float((yield admin.sql("select {unix}")).rows[0][0])
 
 
-def search_end(admin: AdminSteps, wanted: Wanted) -> Steps[float]:
+def search_end(admin: AdminSteps, wanted: ScheduledEventSearchCriteria) -> Steps[float]:
     """Returns the due time up to which a search for scheduled events may go: ``wanted.until_s``, or less if that range has too
     many rows."""
     until_s = wanted.until_s
@@ -124,11 +124,15 @@ def has_unsearched_events(admin: AdminSteps) -> Steps[bool]:
 
 
 def page(
-    admin: AdminSteps, kind: Kind, wanted: Wanted, limit: int, after: Position | Literal["all"] | None
-) -> Steps[list[Entry]]:
+    admin: AdminSteps,
+    kind: Kind,
+    wanted: ScheduledEventSearchCriteria,
+    limit: int,
+    after: ScheduledEventCursor | Literal["all"] | None,
+) -> Steps[list[ScheduledEventRow]]:
     """Returns the first timers or delayed events that are ``wanted``, by due time. ``after`` skips those due at
     ``wanted.since_s`` up to a position, or all of them."""
-    entries: list[Entry] = []
+    entries: list[ScheduledEventRow] = []
     for table in _TABLES[kind]:
         condition, params = _condition(admin, table, wanted)
         if after == "all":
@@ -141,23 +145,27 @@ def page(
     return _each_once(entries)[:limit]
 
 
-def with_id(admin: AdminSteps, kinds: Sequence[Kind], wanted: Wanted, id: str) -> Steps[list[Entry]]:
+def with_id(
+    admin: AdminSteps, kinds: Sequence[Kind], wanted: ScheduledEventSearchCriteria, id: str
+) -> Steps[list[ScheduledEventRow]]:
     """Returns the timers and delayed events with this event id. Scans all that are due in the ``wanted`` time range."""
-    entries: list[Entry] = []
+    entries: list[ScheduledEventRow] = []
     for table in (table for kind in kinds for table in _TABLES[kind]):
         condition, params = _condition(admin, table, wanted)
         entries += yield from _entries(admin, table, f"{condition} and id = :id", params | {"id": id}, _EQUALS_MAX, "id = :id")
     return _each_once(entries)
 
 
-def with_timer_name(admin: AdminSteps, sources: Sequence[str], name: str, *, lock: bool = False) -> Steps[list[Entry]]:
+def with_timer_name(
+    admin: AdminSteps, sources: Sequence[str], name: str, *, lock: bool = False
+) -> Steps[list[ScheduledEventRow]]:
     """Returns the timer of this name in each source that has one. ``lock`` locks the rows, and waits for transactions that set,
     cancel or fire them."""
     params = {"sources": admin.values(sources), "name": name}
     return (yield from _entries(admin, "timers", "source {text:sources} and name = :name", params, _EQUALS_MAX, lock=lock))
 
 
-def content_of(admin: AdminSteps, entry: Entry) -> Steps[Content | None]:
+def content_of(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[ScheduledEventContent | None]:
     """Returns the body and headers of a timer's event or a delayed event, or None if it no longer exists."""
     for table in _TABLES[entry.kind]:
         condition = "source = :source and name = :timer" if table == "timers" else "seq = :seq"
@@ -169,11 +177,13 @@ def content_of(admin: AdminSteps, entry: Entry) -> Steps[Content | None]:
             id=entry.id,
         )
         for body, headers in result.rows:
-            return Content(None if body is None else bytes(body), list(unpack_headers(bytes(headers))) if headers else [])
+            return ScheduledEventContent(
+                None if body is None else bytes(body), list(unpack_headers(bytes(headers))) if headers else []
+            )
     return None
 
 
-def _condition(admin: AdminSteps, table: Table, wanted: Wanted) -> tuple[str, dict[str, Any]]:
+def _condition(admin: AdminSteps, table: Table, wanted: ScheduledEventSearchCriteria) -> tuple[str, dict[str, Any]]:
     # Without statistics PostgreSQL expects so few rows to pass an equality that it reads the whole table. COALESCE hides it.
     params: dict[str, Any] = {"sources": admin.values(wanted.sources), "since": wanted.since_s, "until": wanted.until_s}
     filters = ["source {text:sources}"]
@@ -200,7 +210,7 @@ def _entries(
     indexed: str = "",
     *,
     lock: bool = False,
-) -> Steps[list[Entry]]:
+) -> Steps[list[ScheduledEventRow]]:
     due = _DUE[table]
     rows = admin.unread_events(indexed) if table == "outbox" else f"{{s}}.{table}"
     is_timer = table == "timers"
@@ -214,14 +224,14 @@ def _entries(
         scan_max=SCAN_MAX,
         **params,
     )
-    entries = [Entry._make((table, *row)) for row in result.rows]
+    entries = [ScheduledEventRow._make((table, *row)) for row in result.rows]
     return [
         entry._replace(key=None if entry.key is None else bytes(entry.key), name=name_in(entry.type, entry.name))
         for entry in entries
     ]
 
 
-def _each_once(entries: Sequence[Entry]) -> list[Entry]:
+def _each_once(entries: Sequence[ScheduledEventRow]) -> list[ScheduledEventRow]:
     """Removes duplicates from scheduled events, and sorts them by due time. A relay that reads the log copies an event to
     ``delayed`` some seconds before it stores its cursor, so the event may be read twice; the copy wins. The sort is stable, so
     timers stay in the database's order of names."""

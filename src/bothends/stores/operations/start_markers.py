@@ -5,28 +5,28 @@ from __future__ import annotations
 import json
 from typing import NamedTuple
 
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.inbox_types import LAPSES_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["Marker", "crashed_with", "exclusive", "is_crashing", "opened_within"]
+__all__ = ["HandlerStartMarker", "crashed_with", "exclusive", "is_crashing", "opened_within"]
 
 _CRASHING = "r.crashes + r.lapses > case when r.alone then 0 else 1 end"
 """The SQL condition for a start marker whose messages have seen at least two process deaths. A marker counts the deaths after
 the first one, and that of a run that no longer runs by itself counts one more in advance."""
 
 
-class Marker(NamedTuple):
+class HandlerStartMarker(NamedTuple):
     worker: str
     messages: list[tuple[str, str]]
     """The source and id of each message that the marker covers."""
 
 
-def _marker(worker: str, messages: str) -> Marker:
-    return Marker(worker, [tuple(name) for name in json.loads(messages)])
+def _marker(worker: str, messages: str) -> HandlerStartMarker:
+    return HandlerStartMarker(worker, [tuple(name) for name in json.loads(messages)])
 
 
-def is_crashing(texts: SqlTexts, consumer: int, since_s: float) -> Steps[bool]:
+def is_crashing(texts: SqlBuilder, consumer: int, since_s: float) -> Steps[bool]:
     """Returns whether processes have died at least twice while running a message that is still unfinished. An inbox row from
     before the run is ignored: without an inbox, or when a dead letter is published again, the message runs despite that row."""
     result = yield texts.sql(
@@ -41,7 +41,7 @@ def is_crashing(texts: SqlTexts, consumer: int, since_s: float) -> Steps[bool]:
     return bool(result.rows)
 
 
-def crashed_with(texts: SqlTexts, consumer: int, source: str, id: str) -> Steps[list[int]]:
+def crashed_with(texts: SqlBuilder, consumer: int, source: str, id: str) -> Steps[list[int]]:
     """Returns the start markers which say that processes have died at least twice with this message. Its parked row does not
     count those deaths."""
     result = yield texts.sql(
@@ -54,7 +54,7 @@ def crashed_with(texts: SqlTexts, consumer: int, source: str, id: str) -> Steps[
     return [int(run) for (run,) in result.rows]
 
 
-def exclusive(texts: SqlTexts, consumer: int) -> Steps[list[tuple[Marker, float]]]:
+def exclusive(texts: SqlBuilder, consumer: int) -> Steps[list[tuple[HandlerStartMarker, float]]]:
     """Returns the markers of crash suspects that run exclusively, each with its age in seconds."""
     result = yield texts.sql(
         "select messages, worker, {age:opened} from {s}.runs where consumer = :consumer and alone and lapses >= :lapses "
@@ -65,7 +65,7 @@ def exclusive(texts: SqlTexts, consumer: int) -> Steps[list[tuple[Marker, float]
     return [(_marker(worker, messages), age_s) for messages, worker, age_s in result.rows]
 
 
-def opened_within(texts: SqlTexts, consumer: int, age_s: float) -> Steps[list[Marker]]:
+def opened_within(texts: SqlBuilder, consumer: int, age_s: float) -> Steps[list[HandlerStartMarker]]:
     result = yield texts.sql(
         "select worker, messages from {s}.runs where consumer = :consumer and not voided and opened > {ago:ago_s} limit 1000",
         consumer=consumer,

@@ -7,7 +7,7 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.core.message_names import TASK_TYPE
 from bothends.stores.common.parked_messages import KEY
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.on_dead import ON_DEAD
 from bothends.stores.operations.queries import SCAN_MAX, listed
@@ -16,15 +16,15 @@ from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
 __all__ = [
-    "AddedEvent",
-    "Content",
+    "OutboxEventTrace",
+    "TracedEventContent",
     "ContentTable",
     "DeadLetterTrace",
-    "EffectTrace",
+    "ExternalCallTrace",
     "InboxTrace",
-    "KeyEvent",
+    "EventFoundByKey",
     "OutboxTable",
-    "ParkedTrace",
+    "ParkedMessageTrace",
     "added_events",
     "content_of",
     "dead_letter_rows",
@@ -53,7 +53,7 @@ _CONTENT: dict[ContentTable, str] = {
 }
 
 
-class AddedEvent(NamedTuple):
+class OutboxEventTrace(NamedTuple):
     """An event that a trace has found in the outbox. In all classes of this module, times are RFC 3339, and ``name`` is a
     task's name, or None for other messages."""
 
@@ -73,7 +73,7 @@ class InboxTrace(NamedTuple):
     at: str
 
 
-class ParkedTrace(NamedTuple):
+class ParkedMessageTrace(NamedTuple):
     source: str
     topic: str
     partition: int
@@ -100,7 +100,7 @@ class DeadLetterTrace(NamedTuple):
     name: str | None
 
 
-class EffectTrace(NamedTuple):
+class ExternalCallTrace(NamedTuple):
     effect: str
     source: str
     state: str
@@ -109,13 +109,13 @@ class EffectTrace(NamedTuple):
     at: str
 
 
-class Content(NamedTuple):
+class TracedEventContent(NamedTuple):
     body: bytes | None
     headers: bytes
     """The packed headers, or empty."""
 
 
-class KeyEvent(NamedTuple):
+class EventFoundByKey(NamedTuple):
     """An event that a search by key has found, and the table in which it was."""
 
     id: str
@@ -127,7 +127,7 @@ class KeyEvent(NamedTuple):
 # One event
 
 
-def added_events(texts: SqlTexts, table: OutboxTable, ids: Sequence[str]) -> Steps[list[AddedEvent]]:
+def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> Steps[list[OutboxEventTrace]]:
     """Returns the events with these ids in one of the outbox's tables, from any source."""
     params: dict[str, Any] = {}
     not_withdrawn = f" and {NOT_WITHDRAWN}" if table == "delayed" else ""
@@ -136,27 +136,27 @@ def added_events(texts: SqlTexts, table: OutboxTable, ids: Sequence[str]) -> Ste
         f"where id in ({listed(params, 'id', ids)}){not_withdrawn} limit 1000",
         **params,
     )
-    return [AddedEvent._make(_decode_task_name(row)) for row in result.rows]
+    return [OutboxEventTrace._make(_decode_task_name(row)) for row in result.rows]
 
 
-def inbox_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[InboxTrace]]:
+def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[InboxTrace]]:
     result = yield texts.sql(
         f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}", consumer=consumer, id=id
     )
     return [InboxTrace._make(row) for row in result.rows]
 
 
-def parked_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[ParkedTrace]]:
+def parked_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ParkedMessageTrace]]:
     result = yield texts.sql(
         "select source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, "
         f"{of_task('headers')} from {{s}}.parked where id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [ParkedTrace._make(_decode_task_name(row)) for row in result.rows]
+    return [ParkedMessageTrace._make(_decode_task_name(row)) for row in result.rows]
 
 
-def dead_letter_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[DeadLetterTrace]]:
+def dead_letter_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[DeadLetterTrace]]:
     result = yield texts.sql(
         "select id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
         f"{of_task('headers')} from {{s}}.dead_letters where message_id {_OF_ONE_EVENT}",
@@ -166,14 +166,14 @@ def dead_letter_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[Dead
     return [DeadLetterTrace._make(_decode_task_name(row)) for row in result.rows]
 
 
-def effect_rows(texts: SqlTexts, consumer: int, id: str) -> Steps[list[EffectTrace]]:
+def effect_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ExternalCallTrace]]:
     result = yield texts.sql(
         f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects "
         f"where name <> '{ON_DEAD}' and message_id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [EffectTrace._make(row) for row in result.rows]
+    return [ExternalCallTrace._make(row) for row in result.rows]
 
 
 def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
@@ -181,7 +181,7 @@ def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
     return *row[:-1], name_in(TASK_TYPE, row[-1]) if row[-1] else None
 
 
-def received_sources(texts: SqlTexts, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
+def received_sources(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
     """Returns (id, source) of those of these events that the consumer's inbox has."""
     params: dict[str, Any] = {}
     result = yield texts.sql(
@@ -192,7 +192,9 @@ def received_sources(texts: SqlTexts, consumer: int, ids: Sequence[str]) -> Step
     return [(id, source) for id, source in result.rows]
 
 
-def content_of(texts: SqlTexts, table: ContentTable, source: str, id: str, consumer: int | None) -> Steps[Content | None]:
+def content_of(
+    texts: SqlBuilder, table: ContentTable, source: str, id: str, consumer: int | None
+) -> Steps[TracedEventContent | None]:
     """Returns the body and headers of an event in ``table``, or None if it is not there. The tables of the outbox need no
     ``consumer``."""
     result = yield texts.sql(
@@ -204,15 +206,15 @@ def content_of(texts: SqlTexts, table: ContentTable, source: str, id: str, consu
     if not result.rows:
         return None
     body, headers = result.rows[0]
-    return Content(None if body is None else bytes(body), bytes(headers or b""))
+    return TracedEventContent(None if body is None else bytes(body), bytes(headers or b""))
 
 
 # One key
 
 
-def key_in_all_tables(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
+def key_in_all_tables(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByKey]]:
     """Returns events of ``key`` that are still in the outbox, or that are parked or dead at a consumer. Reads whole tables."""
-    events: dict[str, KeyEvent] = {}
+    events: dict[str, EventFoundByKey] = {}
     for table, id_, column, at in (
         ("outbox", "id", "key", "time"),
         ("held", "id", "key", "time"),
@@ -225,26 +227,26 @@ def key_in_all_tables(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
             f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key
         )
         for row in rows.rows:
-            events.setdefault(row[0], KeyEvent(row[0], row[1], row[2], table))
+            events.setdefault(row[0], EventFoundByKey(row[0], row[1], row[2], table))
     return list(events.values())
 
 
-def key_in_latest_rows(texts: SqlTexts, key: bytes) -> Steps[list[KeyEvent]]:
+def key_in_latest_rows(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByKey]]:
     """Returns the events of ``key`` among the latest ``SCAN_MAX`` rows of the outbox, and as many held ones."""
-    events: list[KeyEvent] = []
+    events: list[EventFoundByKey] = []
     for table in ("outbox", "held"):
         rows = yield texts.sql(
             f"select id, type, time, '{table}' from (select id, type, time, key from {{s}}.{table} order by seq desc "
             f"limit {SCAN_MAX}) latest where key = :key limit {_KEY_EVENTS_MAX}",
             key=key,
         )
-        events += map(KeyEvent._make, rows.rows)
+        events += map(EventFoundByKey._make, rows.rows)
     return events
 
 
-def key_at_consumer(texts: SqlTexts, consumer: int, topic: str, key: bytes) -> Steps[list[KeyEvent]]:
+def key_at_consumer(texts: SqlBuilder, consumer: int, topic: str, key: bytes) -> Steps[list[EventFoundByKey]]:
     """Returns the parked messages and open dead letters of ``key`` in one topic, which an index finds."""
-    events: list[KeyEvent] = []
+    events: list[EventFoundByKey] = []
     for select in (
         "id, type, {at:parked_at}, 'parked' from {s}.parked where",
         "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and",
@@ -252,5 +254,5 @@ def key_at_consumer(texts: SqlTexts, consumer: int, topic: str, key: bytes) -> S
         rows = yield texts.sql(
             f"select {select} {KEY} limit {_KEY_EVENTS_MAX}", consumer=consumer, topic=topic, keyed=True, key=queue_key(key)
         )
-        events += map(KeyEvent._make, rows.rows)
+        events += map(EventFoundByKey._make, rows.rows)
     return events

@@ -9,28 +9,28 @@ from urllib.parse import parse_qsl
 
 from bothends.config import passwords
 from bothends.config.urls import mask, parts_of
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 from bothends.stores.connection import AsyncConnection, Connection, is_pooled
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.connection_limit import connection_limit
-from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
+from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.erasure import PostgresqlErasure
-from bothends.stores.postgresql.groups import PostgresqlGroups
-from bothends.stores.postgresql.hosts import PostgresqlHosts
+from bothends.stores.postgresql.groups import PostgresqlConsumerGroups
+from bothends.stores.postgresql.hosts import PostgresqlMultiConsumerSteps
 from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
 from bothends.stores.postgresql.risks import risks
-from bothends.stores.postgresql.running import PostgresqlRunning
-from bothends.stores.postgresql.sessions import PostgresqlSessions
+from bothends.stores.postgresql.running import PostgresqlRunningHandlers
+from bothends.stores.postgresql.sessions import PostgresqlSessionHeartbeats
 from bothends.stores.postgresql.timers import PostgresqlTimers
 from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
     from bothends.stores.guard import Guard
-    from bothends.stores.log_tables import LogTables
-    from bothends.stores.postgresql.wal.replication import Replication
+    from bothends.stores.log_tables import BrokerTables
+    from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
 __all__ = ["PostgresqlStore"]
 
@@ -39,7 +39,7 @@ class PostgresqlStore(Store):
     """Opens one PostgreSQL database by URL."""
 
     dialect = POSTGRESQL
-    sessions: PostgresqlSessions
+    sessions: PostgresqlSessionHeartbeats
 
     def __init__(self, url: str, schema: str = "bothends") -> None:
         """Raises ConfigError for a URL that asks for a replication connection, or whose ``password_from`` is no name."""
@@ -49,28 +49,28 @@ class PostgresqlStore(Store):
                 f"the database URL {mask(url)!r} has the parameter replication=, with which PostgreSQL takes no ordinary "
                 "statements; leave it out: relays open their replication connection by themselves, where relay_source says so"
             )
-        admin = PostgresqlAdmin(schema)
+        admin = PostgresqlAdminSteps(schema)
         super().__init__(url, schema, admin)
         self.outbox = PostgresqlOutbox(schema)
         self.inbox = PostgresqlInbox(admin)
         self.timers = PostgresqlTimers(admin)
-        self.hosts = PostgresqlHosts(self)
-        self.sessions = PostgresqlSessions(admin)
+        self.hosts = PostgresqlMultiConsumerSteps(self)
+        self.sessions = PostgresqlSessionHeartbeats(admin)
         self.erasure = PostgresqlErasure(admin)
-        self.running = PostgresqlRunning(admin)
-        self.groups = PostgresqlGroups(admin)
+        self.running = PostgresqlRunningHandlers(admin)
+        self.groups = PostgresqlConsumerGroups(admin)
 
     @cached_property
     def messages(self) -> OutboxSteps:
-        from bothends.stores.postgresql.wal.messages import PostgresqlMessages
+        from bothends.stores.postgresql.wal.messages import WalMessageOutbox
 
-        return PostgresqlMessages(self.schema)
+        return WalMessageOutbox(self.schema)
 
     @cached_property
     def relay(self) -> RelaySteps:
-        from bothends.stores.postgresql.relay import PostgresqlRelay
+        from bothends.stores.postgresql.relay import PostgresqlRelaySteps
 
-        return PostgresqlRelay(PostgresqlAdmin(self.schema))
+        return PostgresqlRelaySteps(PostgresqlAdminSteps(self.schema))
 
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
         from bothends.stores.guard import Guard
@@ -91,22 +91,22 @@ class PostgresqlStore(Store):
         return connect(self.url, name=name, options=UNANSWERED, ends_with_client=True)
 
     def guard_class(self, *, is_async: bool) -> type[Guard]:
-        from bothends.stores.postgresql.guard import GuardedAsyncPsycopg, GuardedPsycopg
+        from bothends.stores.postgresql.guard import GuardedAsyncPsycopgConnection, GuardedPsycopgConnection
 
-        return GuardedAsyncPsycopg if is_async else GuardedPsycopg
+        return GuardedAsyncPsycopgConnection if is_async else GuardedPsycopgConnection
 
     def connection_limit(self) -> Steps[ConnectionLimit]:
         return connection_limit()
 
-    def risks(self, connection: Connection) -> list[Risk]:
+    def risks(self, connection: Connection) -> list[ConfigurationRisk]:
         return run(risks(pooled=is_pooled(connection)), connection) + run(self.sessions.risks(), connection)
 
-    def log_tables(self, time_left: Callable[[float], float]) -> LogTables:
-        from bothends.stores.postgresql.log_tables import PostgresqlLogTables
+    def log_tables(self, time_left: Callable[[float], float]) -> BrokerTables:
+        from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
 
-        return PostgresqlLogTables(self.url, time_left)
+        return PostgresqlBrokerTables(self.url, time_left)
 
-    def replicate(self, *, name: str) -> Replication:
-        from bothends.stores.postgresql.wal.replication import Replication
+    def replicate(self, *, name: str) -> ReplicationConnection:
+        from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
-        return Replication(self.url, name)
+        return ReplicationConnection(self.url, name)

@@ -23,10 +23,16 @@ from bothends.config.urls import mask, normal_database, parts_of
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused, NoAnswer
 from bothends.stores.guard import Guard
-from bothends.stores.postgresql.dialect import POSTGRESQL, put_right, wrong_settings
+from bothends.stores.postgresql.dialect import POSTGRESQL, apply_corrections, wrong_settings
 from bothends.stores.postgresql.encoding import fitted, restored
-from bothends.stores.postgresql.pooler import KEPT_FOR_CLIENTS, RESET_ALL, Bound, Pooler, is_made_up
-from bothends.stores.steps import Calls, Result, Sql, Steps, drive, drive_async, numbered
+from bothends.stores.postgresql.pooler import (
+    KEPT_FOR_CLIENTS,
+    RESET_ALL,
+    BoundSqlStatement,
+    PooledSessionState,
+    has_fake_backend_pid,
+)
+from bothends.stores.steps import Calls, Sql, SqlResult, Steps, drive, drive_async, numbered
 
 try:
     import psycopg
@@ -34,7 +40,7 @@ try:
     from psycopg.pq import ConnStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 
-    from bothends.stores.postgresql.round_trips import RoundTrips, result_of
+    from bothends.stores.postgresql.round_trips import PipelinedStatementSender, result_of
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
     _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
     raise MissingExtra(
@@ -173,12 +179,12 @@ def limited(sending: Generator[Any, Any, Any], may_wait: Callable[[float], bool]
         return done.value
 
 
-class _Base:
+class _PostgresqlConnectionBase:
     """The logic that synchronous and asynchronous PostgreSQL connections share. It reads the state that libpq keeps, without
     asking the server, and decides which statements are sent together."""
 
     driver: Any
-    pooler: Pooler | None = None
+    pooler: PooledSessionState | None = None
     """Set if a pooler stands between this connection and the server."""
     # Each of these returns a coroutine on an asynchronous connection.
     _at_once: Callable[..., Any]
@@ -187,7 +193,7 @@ class _Base:
     def __init__(self, driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> None:
         self.driver = driver
         self._guard = driver if isinstance(driver, Guard) else None
-        self._round_trips = RoundTrips(driver)
+        self._round_trips = PipelinedStatementSender(driver)
         self._codec = self._round_trips.codec
 
     def in_transaction(self) -> bool:
@@ -207,26 +213,26 @@ class _Base:
         # Trust ``bothends.pooler=off`` only if this client sent it and the server has it. A pooler passes no options on, so a
         # value on the server alone may be the role's default.
         is_direct = server.has_pooler_off and b"bothends.pooler" in driver.pgconn.options
-        if is_direct or not is_made_up(driver, server.pid):
-            yield from put_right(corrections)
+        if is_direct or not has_fake_backend_pid(driver, server.pid):
+            yield from apply_corrections(corrections)
             if ends_with_client:
                 yield Sql(ending_with_client(server.pid))
             return
         # Behind a pooler, a SET would stay with one server process and reach its next client. So the settings are kept here,
         # and repeated in each transaction.
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
-        self.pooler = Pooler(driver, corrections, kept)
+        self.pooler = PooledSessionState(driver, corrections, kept)
         # Try the corrections once, so that a role that may not make them fails at login instead of in every transaction.
         if corrections:
             yield Sql(f"do $$ begin {''.join(f'set local {correction}; ' for correction in corrections)}end $$")
 
-    def _in_time(self, statement: Sql) -> Generator[Any, Any, Result]:
+    def _in_time(self, statement: Sql) -> Generator[Any, Any, SqlResult]:
         """Runs a statement of ``_setting_up``. Raises StoreUnavailable if no answer comes within the URL's ``connect_timeout``:
         a pooler accepts a login by itself, and may then let the first statement wait for minutes."""
         limit_s = float(self.driver.info.get_parameters().get("connect_timeout") or 0)
         sending = self._round_trips.send([statement])
         try:
-            result: Result = yield from limited(sending, lambda silent_s: not 0 < limit_s <= silent_s)
+            result: SqlResult = yield from limited(sending, lambda silent_s: not 0 < limit_s <= silent_s)
         except NoAnswer:
             self.driver.pgconn.finish()
             raise StoreUnavailable(
@@ -235,7 +241,7 @@ class _Base:
             ) from None
         return result
 
-    def _beginning(self) -> list[Sql | Bound]:
+    def _beginning(self) -> list[Sql | BoundSqlStatement]:
         return [BEGIN] if self.pooler is None else [BEGIN, *self.pooler.after_begin()]
 
     def _committing(self, checks: Sequence[Sql]) -> tuple[list[Sql], int]:
@@ -261,7 +267,7 @@ class _Base:
         if self.pooler is not None and self._has_session_state():
             self.driver.left_session_state = False
 
-    def _with_state(self, pooler: Pooler, statement: Sql) -> Calls[Result] | None:
+    def _with_state(self, pooler: PooledSessionState, statement: Sql) -> Calls[SqlResult] | None:
         """Returns the calls that run a statement behind a pooler together with the settings that it needs, or None if it needs
         none."""
         if statement in POSTGRESQL.begin_reading:
@@ -278,22 +284,24 @@ class _Base:
         # SET LOCAL lasts for one transaction only, so a statement outside a transaction gets one of its own.
         return self._send_and_pick_result([BEGIN, *before, statement, COMMIT], -2)
 
-    def _setup(self) -> Sequence[Bound]:
+    def _setup(self) -> Sequence[BoundSqlStatement]:
         """Returns the statements that restore an ORM's settings after RESET ALL, on a connection without a pooler."""
         return () if self._guard is None else self._guard.setup
 
-    def _send_and_pick_result(self, statements: Sequence[Sql | Bound], place: int) -> Calls[Result]:
+    def _send_and_pick_result(self, statements: Sequence[Sql | BoundSqlStatement], place: int) -> Calls[SqlResult]:
         """Sends statements in one round trip, and returns the result of the one at index ``place``. If they fail, a transaction
         that they have begun is rolled back."""
         try:
-            result: Result = yield partial(self._at_once, statements, place)
+            result: SqlResult = yield partial(self._at_once, statements, place)
         except (Exception, asyncio.CancelledError):
             if statements[0] is BEGIN:
                 yield self.rollback
             raise
         return result
 
-    def _sending(self, statements: Sequence[Sql | Bound], place: int, text: str | None) -> Generator[Any, Any, Result]:
+    def _sending(
+        self, statements: Sequence[Sql | BoundSqlStatement], place: int, text: str | None
+    ) -> Generator[Any, Any, SqlResult]:
         """Returns the psycopg generator that sends statements in one round trip. They are only prepared on a worker's direct
         connection, and not after a handler has left session state, since it may also have deallocated the prepared
         statements."""
@@ -302,7 +310,7 @@ class _Base:
         return self._round_trips.send(statements, place, prepare=prepare, query=text)
 
 
-class PostgresqlConnection(_Base):
+class PostgresqlConnection(_PostgresqlConnectionBase):
     def __init__(self, driver: psycopg.Connection[Any]) -> None:
         super().__init__(driver)
         # A raw cursor does not rewrite placeholders, which saves 12 us for each statement.
@@ -315,7 +323,7 @@ class PostgresqlConnection(_Base):
             self._setting_up(ends_with_client=ends_with_client), lambda sql: waiting.wait_poll(self._in_time(sql), socket, 0.1)
         )
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return drive(calls, call)
         # RESET ALL also undoes the settings with which an ORM set the connection up, so they are repeated right after it.
@@ -326,11 +334,11 @@ class PostgresqlConnection(_Base):
         cursor = self._cursor
         cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = cursor.fetchall() if cursor.rownumber is not None else []
-        return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
+        return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1, text: str | None = None) -> Result:
+    def _at_once(self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, text: str | None = None) -> SqlResult:
         with self.driver.lock:
-            result: Result = self.driver.wait(self._sending(statements, place, text))
+            result: SqlResult = self.driver.wait(self._sending(statements, place, text))
         return result
 
     def begin(self) -> None:
@@ -339,7 +347,7 @@ class PostgresqlConnection(_Base):
         else:
             self._at_once(self._beginning())
 
-    def begin_with(self, first: Sql, /) -> Result:
+    def begin_with(self, first: Sql, /) -> SqlResult:
         return self._at_once([*self._beginning(), first])
 
     def commit(self) -> None:
@@ -370,7 +378,7 @@ class PostgresqlConnection(_Base):
         self.driver.close()
 
 
-class PostgresqlAsyncConnection(_Base):
+class PostgresqlAsyncConnection(_PostgresqlConnectionBase):
     def __init__(self, driver: psycopg.AsyncConnection[Any]) -> None:
         super().__init__(driver)
         self._cursor = psycopg.AsyncRawCursor(driver, row_factory=tuple_row)
@@ -378,7 +386,7 @@ class PostgresqlAsyncConnection(_Base):
     async def set_up(self) -> None:
         await drive_async(self._setting_up(ends_with_client=False), lambda sql: self.driver.wait(self._in_time(sql)))
 
-    async def execute(self, statement: Sql, /) -> Result:
+    async def execute(self, statement: Sql, /) -> SqlResult:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:
             return await drive_async(calls, call)
         if statement is RESET_ALL and (setup := self._setup()):
@@ -388,11 +396,13 @@ class PostgresqlAsyncConnection(_Base):
         cursor = self._cursor
         await cursor.execute(*numbered(fitted(statement, self._codec)))
         rows = await cursor.fetchall() if cursor.rownumber is not None else []
-        return restored(Result(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
+        return restored(SqlResult(rows, cursor.rowcount, cursor.statusmessage or ""), self._codec)
 
-    async def _at_once(self, statements: Sequence[Sql | Bound], place: int = -1, text: str | None = None) -> Result:
+    async def _at_once(
+        self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, text: str | None = None
+    ) -> SqlResult:
         async with self.driver.lock:
-            result: Result = await self.driver.wait(self._sending(statements, place, text))
+            result: SqlResult = await self.driver.wait(self._sending(statements, place, text))
         return result
 
     async def begin(self) -> None:
@@ -401,7 +411,7 @@ class PostgresqlAsyncConnection(_Base):
         else:
             await self._at_once(self._beginning())
 
-    async def begin_with(self, first: Sql, /) -> Result:
+    async def begin_with(self, first: Sql, /) -> SqlResult:
         return await self._at_once([*self._beginning(), first])
 
     async def commit(self) -> None:

@@ -10,10 +10,10 @@ from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
 from bothends.stores.postgresql import migration_locks, rotation, sequences
 from bothends.stores.postgresql.risks import objects
-from bothends.stores.postgresql.wal.slots import SlotSteps
-from bothends.stores.steps import Result, Sql, Steps
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
+from bothends.stores.steps import Sql, SqlResult, Steps
 
-__all__ = ["POSTGRESQL", "PostgresqlAdmin", "booleans", "byteas", "put_right", "texts", "wrong_settings"]
+__all__ = ["POSTGRESQL", "PostgresqlAdminSteps", "booleans", "byteas", "apply_corrections", "texts", "wrong_settings"]
 
 POSTGRESQL = Dialect(
     name="postgresql",
@@ -34,7 +34,7 @@ _UNIX = "(select extract(epoch from clock_timestamp())::float8)"
 _IN = "(select clock_timestamp() + make_interval(secs => cast(:{} as float8)))"
 
 
-class PostgresqlAdmin(AdminSteps):
+class PostgresqlAdminSteps(AdminSteps):
     dialect = POSTGRESQL
     types: ClassVar[Mapping[str, str]] = {"blob": "bytea"}
     fragments: ClassVar[Mapping[str, str]] = {
@@ -183,11 +183,11 @@ class PostgresqlAdmin(AdminSteps):
     def repair_sequences(self) -> Steps[None]:
         return sequences.catch_up(self)
 
-    def slots(self) -> Steps[Result]:
+    def slots(self) -> Steps[SqlResult]:
         """Returns the recorded replication slots, and any temporary slot from which a relay reads rows instead: (name, carries
         messages, done up to, in use, wal_status, bytes of log that it keeps, temporary). Values that the server does not know
         are null."""
-        kept = yield from SlotSteps(self.schema).name()
+        kept = yield from ReplicationSlotSteps(self.schema).name()
         return (
             yield self.sql(
                 """
@@ -218,13 +218,13 @@ def _reject_sql_ascii() -> Steps[None]:
         )
 
 
-def put_right(corrections: Sequence[str]) -> Steps[None]:
+def apply_corrections(corrections: Sequence[str]) -> Steps[None]:
     """Applies the ``corrections`` that ``wrong_settings`` returned, with SET, for the whole session."""
     for correction in corrections:
         yield Sql(f"set {correction}", rows=False)
 
 
-class ServerProcess(NamedTuple):
+class PostgresqlBackendInfo(NamedTuple):
     """Describes the server process that has answered a statement."""
 
     pid: int
@@ -233,7 +233,7 @@ class ServerProcess(NamedTuple):
     """Whether its session has the setting ``bothends.pooler = off``."""
 
 
-def wrong_settings() -> Steps[tuple[ServerProcess, list[str]]]:
+def wrong_settings() -> Steps[tuple[PostgresqlBackendInfo, list[str]]]:
     """Returns a description of the server process, and corrections (``name = value``) for two settings that a role or a
     database may have changed. Raises ConfigError if the server is too old.
 
@@ -256,7 +256,7 @@ def wrong_settings() -> Steps[tuple[ServerProcess, list[str]]]:
         corrections.append("session_replication_role = origin")
     if isolation != "read committed":
         corrections.append("default_transaction_isolation = 'read committed'")
-    return ServerProcess(pid, standby == "on", pooler == "off"), corrections
+    return PostgresqlBackendInfo(pid, standby == "on", pooler == "off"), corrections
 
 
 # Arrays as PostgreSQL text. The driver's own conversion of lists costs more than the statement itself: a batch of a hundred

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 
 __all__ = ["codec_of", "fitted", "restored"]
 
@@ -50,7 +50,7 @@ def fitted(statement: Sql, codec: str | None) -> Sql:
     return statement._replace(params={name: _each_text(value, escape) for name, value in params.items()})
 
 
-def restored(result: Result, codec: str | None) -> Result:
+def restored(result: SqlResult, codec: str | None) -> SqlResult:
     """Returns a query result with the characters unescaped that ``fitted`` escaped for the database's encoding."""
     if codec is None:
         return result

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from bothends.stores.common.erasure import ErasureSteps
-from bothends.stores.postgresql.dialect import PostgresqlAdmin
+from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.identity import is_moved
 from bothends.stores.postgresql.moved_outbox import missing_identities
 from bothends.stores.postgresql.rotation import CURSORS
@@ -15,7 +15,7 @@ __all__ = ["PostgresqlErasure"]
 
 
 class PostgresqlErasure(ErasureSteps):
-    def __init__(self, texts: PostgresqlAdmin) -> None:
+    def __init__(self, texts: PostgresqlAdminSteps) -> None:
         self._texts = texts
 
     def passed_by_relays(self, seqs: Sequence[int]) -> Steps[set[int]]:

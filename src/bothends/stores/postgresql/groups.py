@@ -7,10 +7,10 @@ from typing import Any
 from bothends.stores.groups import DIGESTS, RENEW, GroupRows
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlGroups"]
+__all__ = ["PostgresqlConsumerGroups"]
 
 
-class PostgresqlGroups(GroupRows):
+class PostgresqlConsumerGroups(GroupRows):
     _server = "extract(epoch from pg_postmaster_start_time())::text"
     _impatience = "(select set_config('lock_timeout', '100ms', true)) is not null"  # leaves nothing in a pooler's session
 

@@ -20,20 +20,23 @@ from psycopg.adapt import AdaptersMap
 from psycopg.errors import InFailedSqlTransaction
 from psycopg.pq import ConnStatus, TransactionStatus
 
-from bothends.stores.connection import NoAnswer, PipelineGivenUp, TransactionIs
+from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
 from bothends.stores.faults import StoreFault, fault_of, is_cancelled_twice
-from bothends.stores.guard import Guard, Phase, flushes
+from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
 from bothends.stores.postgresql.connection import limited
 from bothends.stores.postgresql.orm_settings import noting, recording
-from bothends.stores.postgresql.pooler import Bound, Pooler, pooler_of
+from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionState, pooler_of
 
 if TYPE_CHECKING:
-    from bothends.stores.postgresql.pipeline import Pipeline
+    from bothends.stores.postgresql.pipeline import HandlerWritePipeline
 
-__all__ = ["GuardedAsyncPsycopg", "GuardedPsycopg"]
+__all__ = ["GuardedAsyncPsycopgConnection", "GuardedPsycopgConnection"]
 
 
-_STATES: dict[int, TransactionIs] = {TransactionStatus.IDLE: TransactionIs.ENDED, TransactionStatus.INTRANS: TransactionIs.OPEN}
+_STATES: dict[int, DriverTransactionState] = {
+    TransactionStatus.IDLE: DriverTransactionState.ENDED,
+    TransactionStatus.INTRANS: DriverTransactionState.OPEN,
+}
 _IDLE = int(TransactionStatus.IDLE)
 _WAKES = tuple(map(int, re.findall(r"\d+", psycopg.__version__))) >= (3, 2, 11)
 """Whether psycopg's usual synchronous wait wakes a generator while the server is silent. Its ``wait_poll`` always does."""
@@ -124,7 +127,7 @@ def _is_plain_write(text: str) -> bool:
     return _WRITE.match(text) is not None and not any(_classify_statement(text)) and not flushes(text)
 
 
-class _Adapters(AdaptersMap):
+class _ChangeTrackingAdaptersMap(AdaptersMap):
     """A psycopg adapters map that records whether a handler has registered a dumper or loader, so that it can be reset."""
 
     changed = False
@@ -138,14 +141,14 @@ class _Adapters(AdaptersMap):
         super().register_loader(*arguments)
 
 
-class _PsycopgGuard(Guard):
+class _PsycopgConnectionGuard(Guard):
     """The guard logic that synchronous and asynchronous psycopg connections share."""
 
     _attribute_names = ("row_factory", "cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
-    _current_adapters: _Adapters | None = None
-    _saved_adapters: _Adapters
-    _write_pipeline: Pipeline | None = None
-    _setup_statements: list[Bound] | None = None
+    _current_adapters: _ChangeTrackingAdaptersMap | None = None
+    _saved_adapters: _ChangeTrackingAdaptersMap
+    _write_pipeline: HandlerWritePipeline | None = None
+    _setup_statements: list[BoundSqlStatement] | None = None
     """The list to which an ORM's setup statements are added during ``noting_setup``, and None at other times."""
     _raised_is_disconnect = False
     """Whether ``raised`` is the error with which the connection was lost."""
@@ -153,21 +156,21 @@ class _PsycopgGuard(Guard):
     pgconn: psycopg.pq.abc.PGconn
 
     @property
-    def adapters(self) -> _Adapters:
+    def adapters(self) -> _ChangeTrackingAdaptersMap:
         if self._current_adapters is None:
-            self._current_adapters = _Adapters(psycopg.adapters)
+            self._current_adapters = _ChangeTrackingAdaptersMap(psycopg.adapters)
         return self._current_adapters
 
     def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
         """Makes handlers use an ORM's type adapters and cursor class on this connection. Must be called before
         ``remember_settings``."""
-        self._current_adapters = _Adapters(adapters)
+        self._current_adapters = _ChangeTrackingAdaptersMap(adapters)
         self.cursor_factory = cursor_factory
 
     def remember_settings(self, *arguments: Any, **options: Any) -> None:
         super().remember_settings(*arguments, **options)
-        self._saved_adapters = _Adapters(self.adapters)
-        self._current_adapters = _Adapters(self.adapters)
+        self._saved_adapters = _ChangeTrackingAdaptersMap(self.adapters)
+        self._current_adapters = _ChangeTrackingAdaptersMap(self.adapters)
 
     @contextmanager
     def noting_setup(self) -> Iterator[None]:
@@ -177,10 +180,10 @@ class _PsycopgGuard(Guard):
         finally:
             self._setup_statements = None
 
-    def state(self) -> TransactionIs:
+    def state(self) -> DriverTransactionState:
         if self.pgconn.pipeline_status:  # a handler has left a pipeline open, in which statements may have failed unseen
-            return TransactionIs.FAILED
-        return _STATES.get(self.pgconn.transaction_status, TransactionIs.FAILED)
+            return DriverTransactionState.FAILED
+        return _STATES.get(self.pgconn.transaction_status, DriverTransactionState.FAILED)
 
     def is_cut(self) -> bool:
         try:
@@ -196,14 +199,14 @@ class _PsycopgGuard(Guard):
         super().end_run()
         # A handler registered an adapter. Restore the saved ones, or the next handler's values would be converted by it too.
         if self._current_adapters is not None and self._current_adapters.changed:
-            self._current_adapters = _Adapters(self._saved_adapters)
+            self._current_adapters = _ChangeTrackingAdaptersMap(self._saved_adapters)
 
     def drop_pipeline(self) -> None:
         self.pipelining = False
         if self._write_pipeline is not None:
             self._write_pipeline.clear()
 
-    def _choose_pipeline(self, query: Any) -> Pipeline | None:
+    def _choose_pipeline(self, query: Any) -> HandlerWritePipeline | None:
         """Returns the write pipeline if ``query`` may be queued in it, and otherwise None. Only plain writes may, and only
         while no handler has changed the connection's settings or adapters."""
         if not (
@@ -218,9 +221,9 @@ class _PsycopgGuard(Guard):
         if self._write_pipeline is None:
             # Imported late, because it relies on psycopg's internals. Handlers that do not use pipelining must keep working if
             # those change.
-            from bothends.stores.postgresql.pipeline import Pipeline
+            from bothends.stores.postgresql.pipeline import HandlerWritePipeline
 
-            self._write_pipeline = Pipeline(self, AdaptersMap(self._saved_adapters))
+            self._write_pipeline = HandlerWritePipeline(self, AdaptersMap(self._saved_adapters))
         return self._write_pipeline
 
     def _must_send_pipeline(self, sending: Any) -> bool:
@@ -273,19 +276,23 @@ class _PsycopgGuard(Guard):
         self._record_error(error := psycopg.OperationalError(*silence.args))
         return error
 
-    def _record_behind_pooler(self, pooler: Pooler, sending: Any) -> Any:
+    def _record_behind_pooler(self, pooler: PooledSessionState, sending: Any) -> Any:
         """Behind a pooler, wraps the psycopg generator ``sending`` to record the settings that an ORM makes while it sets the
         connection up. Returns the generator to wait for."""
-        if self.phase is Phase.FREE and self.pgconn.transaction_status == _IDLE and not self.pgconn.pipeline_status:
+        if (
+            self.phase is ConnectionGuardPhase.FREE
+            and self.pgconn.transaction_status == _IDLE
+            and not self.pgconn.pipeline_status
+        ):
             return recording(self, pooler, sending, alters=_changes_setting(sending))
         return sending
 
     def _must_write_events_first(self, sending: Any) -> bool:
         """Inspects the statement that ``sending`` is about to send, and returns whether buffered events must be written before
         it. Also refuses a handler's COMMIT, and records changes to settings and session state."""
-        if self.phase is not Phase.HANDLER:
+        if self.phase is not ConnectionGuardPhase.HANDLER:
             # The handler is inside ``ctx.reading()``. Its rollback undoes settings, but does not release session locks.
-            if self.phase is Phase.OUTSIDE:
+            if self.phase is ConnectionGuardPhase.OUTSIDE:
                 self.left_session_state = self.left_session_state or _classify_statement(_read_statement_text(sending) or "")[1]
             return False
         # The handler has ended the worker's transaction with SQL. This statement would now be committed at once, without the
@@ -310,7 +317,7 @@ class _PsycopgGuard(Guard):
         return bool(self.emitted) and (status != TransactionStatus.ACTIVE or bool(self.info.pipeline_status))
 
 
-class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
+class GuardedPsycopgConnection(_PsycopgConnectionGuard, psycopg.Connection[Any]):
     def execute(self, query: Any, params: Any = None, **options: Any) -> Any:
         if self.pipelining and not options and (pipeline := self._choose_pipeline(query)) is not None:
             with self.lock:
@@ -333,7 +340,7 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
         # Send queued writes before this statement, so that the database sees all statements in the handler's order.
         if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             self._send_pipelined_writes()
-        if self.phase is not Phase.FREE and self._must_write_events_first(gen):
+        if self.phase is not ConnectionGuardPhase.FREE and self._must_write_events_first(gen):
             # psycopg holds the connection's lock while it calls ``wait``. ``write`` sends a statement of its own and needs the
             # same lock, so it would deadlock unless the lock is released first.
             self.lock.release()
@@ -372,7 +379,7 @@ class GuardedPsycopg(_PsycopgGuard, psycopg.Connection[Any]):
             super().__exit__(*reason)
 
 
-class GuardedAsyncPsycopg(_PsycopgGuard, psycopg.AsyncConnection[Any]):
+class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnection[Any]):
     async def execute(self, query: Any, params: Any = None, **options: Any) -> Any:
         if self.pipelining and not options and (pipeline := self._choose_pipeline(query)) is not None:
             return pipeline.add(query, params) or await super().execute(query, params, prepare=True)
@@ -391,8 +398,8 @@ class GuardedAsyncPsycopg(_PsycopgGuard, psycopg.AsyncConnection[Any]):
         self.admit()
         if (self.pipelining or self._write_pipeline) and self._must_send_pipeline(gen):
             await self._send_pipelined_writes()
-        if self.phase is not Phase.FREE and self._must_write_events_first(gen):
-            # ``write`` needs the lock that psycopg holds here: see ``GuardedPsycopg.wait``.
+        if self.phase is not ConnectionGuardPhase.FREE and self._must_write_events_first(gen):
+            # ``write`` needs the lock that psycopg holds here: see ``GuardedPsycopgConnection.wait``.
             self.lock.release()
             try:
                 await self.write()

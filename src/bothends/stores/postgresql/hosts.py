@@ -6,19 +6,19 @@ import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from bothends.codecs.manifests import Manifest
+from bothends.codecs.manifests import PublishedEventsManifest
 from bothends.core.times import unix_of
 from bothends.stores import received_manifests
-from bothends.stores.common.hosts import HostSteps, HourlyCounts, Report
+from bothends.stores.common.hosts import ConsumerProgressReport, HostSteps, PendingHourlyCounts
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
-from bothends.stores.inbox_types import Lease
+from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.meta import BEGINS, beginning, seen_prefix, seen_row
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
-from bothends.stores.received_manifests import Source
-from bothends.stores.rows import EffectKey
+from bothends.stores.received_manifests import ManifestSourceState
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlHosts"]
+__all__ = ["PostgresqlMultiConsumerSteps"]
 
 _REPORT = """
     update {s}.consumers c set processed = c.processed + r.processed, seen_at = case when r.joined then {now} else c.seen_at end
@@ -69,10 +69,10 @@ _ADVANCED = """
 _SOURCES_MAX = 10_000
 
 
-class PostgresqlHosts(HostSteps):
+class PostgresqlMultiConsumerSteps(HostSteps):
     seen_every_s = 5.0
 
-    def report(self, reports: Sequence[Report]) -> Steps[set[int]]:
+    def report(self, reports: Sequence[ConsumerProgressReport]) -> Steps[set[int]]:
         done = yield self._texts.sql(
             _REPORT,
             reports=json.dumps([report._asdict() for report in reports]),
@@ -80,7 +80,7 @@ class PostgresqlHosts(HostSteps):
         )
         return {consumer for (consumer,) in done.rows}
 
-    def add_counts(self, counts: Sequence[HourlyCounts], hour: int) -> Steps[set[int]]:
+    def add_counts(self, counts: Sequence[PendingHourlyCounts], hour: int) -> Steps[set[int]]:
         """Adds to the hourly counts of several consumers, and returns those for which it did. Only updates rows that exist: a
         new event type or hour is left to the caller, which also deletes the old ones."""
         rows = {
@@ -118,7 +118,7 @@ class PostgresqlHosts(HostSteps):
                 live[consumer].append(name)
         return {workers[row]: sorted(live[str(workers[row])]) for (row,) in done.rows if row in workers}
 
-    def renew_keys(self, leases: Mapping[int, Sequence[Lease]], *, lease_s: float) -> Steps[None]:
+    def renew_keys(self, leases: Mapping[int, Sequence[BlockedKeyLease]], *, lease_s: float) -> Steps[None]:
         rows = [(consumer, lease) for consumer, consumer_leases in leases.items() for lease in consumer_leases]
         yield self._texts.change(
             _KEYS,
@@ -130,7 +130,7 @@ class PostgresqlHosts(HostSteps):
             lease_s=float(lease_s),
         )
 
-    def renew_calls(self, effects: Sequence[EffectKey], *, worker: str, lease_s: float) -> Steps[None]:
+    def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:
         yield self._texts.change(
             _CALLS,
             consumers=texts(str(effect.consumer) for effect in effects),
@@ -151,11 +151,12 @@ class PostgresqlHosts(HostSteps):
             away_s=received_manifests.AWAY_S,
         )
 
-    def receive_heartbeats(self, received: Mapping[int, Sequence[Manifest]]) -> Steps[set[int]]:
+    def receive_heartbeats(self, received: Mapping[int, Sequence[PublishedEventsManifest]]) -> Steps[set[int]]:
         names = {received_manifests.lock_of(consumer): consumer for consumer in received}
         locked = yield self._texts.sql(_LOCK, names=texts(names), schema=self._texts.quoted)
         result = yield self._texts.sql(
-            f"select consumer, {', '.join(Source._fields)}, {{unix}} from {{s}}.sources where consumer {{any:consumers}} "
+            f"select consumer, {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources where consumer "
+            f"{{any:consumers}} "
             f"order by id limit {_SOURCES_MAX}",
             consumers=[names[name] for (name,) in locked.rows],
         )
@@ -164,7 +165,7 @@ class PostgresqlHosts(HostSteps):
         known = defaultdict(list)
         now_s = result.rows[0][-1]
         for consumer, *row, _ in result.rows:
-            known[consumer].append(received_manifests.source_of(Source(*row), now_s))
+            known[consumer].append(received_manifests.source_of(ManifestSourceState(*row), now_s))
         later = {
             consumer: received_manifests.after_heartbeats(sources, received[consumer], now_s)
             for consumer, sources in known.items()

@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from bothends.stores import meta
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["TABLE_OID", "Identity", "identity", "is_moved", "is_promotion"]
+__all__ = ["TABLE_OID", "DatabaseTimelineIdentity", "identity", "is_moved", "is_promotion"]
 
 TABLE_OID = "'{s}.outbox'::regclass::oid::text"
 """The SQL for the value of ``meta.OUTBOX_TABLE``. It changes with ``pg_restore --clean``, under the same identity."""
 
 
-class Identity(NamedTuple):
+class DatabaseTimelineIdentity(NamedTuple):
     text: str
     """The server's system identifier, its timeline, and the database's number. Another server, or another timeline, has other
     sequences and transaction ids."""
@@ -23,7 +23,7 @@ class Identity(NamedTuple):
     """False if the timeline is that of the last checkpoint, which can be the old one for minutes after a promotion."""
 
 
-def identity() -> Steps[Identity]:
+def identity() -> Steps[DatabaseTimelineIdentity]:
     """Returns the identity of this PostgreSQL database: system identifier, timeline and database number. Takes the timeline
     from the last checkpoint only if a primary refuses to report its position in the log, as Aurora does without logical
     replication. Runs outside a transaction."""
@@ -40,7 +40,7 @@ def identity() -> Steps[Identity]:
             raise
         current = False
         result = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")
-    return Identity(f"{system}/{result.rows[0][0]}/{database}", current)
+    return DatabaseTimelineIdentity(f"{system}/{result.rows[0][0]}/{database}", current)
 
 
 def is_promotion(before: str, now: str) -> bool:
@@ -49,7 +49,7 @@ def is_promotion(before: str, now: str) -> bool:
     return bool(system) and before.startswith(f"{system}/") and before.endswith(f"/{database}")
 
 
-def is_moved(texts: SqlTexts) -> Steps[bool]:
+def is_moved(texts: SqlBuilder) -> Steps[bool]:
     """Returns whether the relays' cursors were stored in another database or timeline, as after a restore, and no relay has
     adjusted them since. Runs outside a transaction."""
     result = yield texts.sql(

@@ -18,10 +18,17 @@ from bothends.stores import meta
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, Name, message_values
 from bothends.stores.faults import sqlstate_of
-from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
-from bothends.stores.postgresql.dialect import PostgresqlAdmin, booleans, byteas, put_right, texts, wrong_settings
-from bothends.stores.postgresql.limits import PostgresqlLimits
-from bothends.stores.postgresql.lines import PostgresqlLines
+from bothends.stores.inbox_types import (
+    WAITING_MAX,
+    BlockedKeyLease,
+    InboxAdmission,
+    NewInboxEntry,
+    ProgressReportReply,
+    StartMarkerGone,
+)
+from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, apply_corrections, booleans, byteas, texts, wrong_settings
+from bothends.stores.postgresql.limits import PostgresqlRateLimits
+from bothends.stores.postgresql.lines import PostgresqlWaitQueues
 from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
@@ -69,10 +76,10 @@ def _write_array(sql_type: str, values: Sequence[Any]) -> str:
     return "{" + ",".join(["null" if value is None else str(value) for value in values]) + "}"
 
 
-class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
+class PostgresqlInbox(PostgresqlWaitQueues, PostgresqlRateLimits, InboxSteps):
     _connected = WORKER_LIVES
 
-    def __init__(self, texts: PostgresqlAdmin) -> None:
+    def __init__(self, texts: PostgresqlAdminSteps) -> None:
         super().__init__(texts)
         self._schema = texts.quoted
         self._admit = texts.write(f"""
@@ -93,7 +100,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
     def _lock_registration(self) -> Steps[None]:
         yield Sql("select pg_advisory_xact_lock(hashtextextended(:what, 0))", {"what": f"{self._schema}.consumers"})
 
-    def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[Consumed]:
+    def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[ProgressReportReply]:
         result = yield self._texts.sql(
             "update {s}.consumers set processed = processed + :processed, seen_at = case when :joined then clock_timestamp() "
             "else seen_at end where id = :consumer returning paused, extract(epoch from clock_timestamp())::float8",
@@ -101,7 +108,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
             processed=processed,
             joined=joined,
         )
-        return Consumed(*result.rows[0])
+        return ProgressReportReply(*result.rows[0])
 
     def mark_start(
         self,
@@ -146,7 +153,9 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         [(run, _, may_run)] = result.rows
         return run, may_run
 
-    def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
+    def admit(
+        self, consumer: int, entries: Sequence[NewInboxEntry], *, lock_timeout_ms: int | None, lease_s: float
+    ) -> Steps[InboxAdmission]:
         """Inserts inbox rows for the messages that have none, and returns those messages and the blocked keys. See
         ``InboxSteps.admit``."""
         # Insert in the order of the primary key. Two batches with the same messages in different orders would each insert one
@@ -169,7 +178,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         fresh = zip(sources, ids, strict=True) if new_ids is None else zip(new_sources, new_ids, strict=True)
         # It also returns null instead of the keys if too many are blocked; the caller then looks up those of its batch.
         waiting = frozenset(map(OrderingKey, topics, keyed, keys)) if keys is not None else None
-        return Admitted(set(fresh), transaction, waiting)
+        return InboxAdmission(set(fresh), transaction, waiting)
 
     def settings_back(self, first: Sql | None) -> Steps[bool]:
         """Resets the session's settings to those at its beginning, and the transaction's to those of ``admit``. Drops temporary
@@ -181,7 +190,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
         # RESET ALL has also undone our corrections of the role's defaults, so make them again. Behind a pooler none are found
         # here, because the connection repeats them itself.
         _, corrections = yield from wrong_settings()
-        yield from put_right(corrections)
+        yield from apply_corrections(corrections)
         # It has undone the transaction's timeouts too. Admitting no messages sets them again.
         yield Sql(self._admit, {**first.params, "sources": texts(()), "ids": texts(()), "hashes": byteas(())})
         return True
@@ -268,7 +277,7 @@ class PostgresqlInbox(PostgresqlLines, PostgresqlLimits, InboxSteps):
                 **_columns(messages),
             )
 
-    def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
+    def renew(self, consumer: int, leases: Sequence[BlockedKeyLease], *, lease_s: float) -> Steps[None]:
         yield self._texts.change(
             """
             update {s}.blocked_keys b set lease_until = clock_timestamp() + make_interval(secs => :lease_s)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from bothends.stores.common.limits import LimitSteps, Slots
+from bothends.stores.common.limits import RateLimitCounters, RateLimitSteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlLimits"]
+__all__ = ["PostgresqlRateLimits"]
 
 # If a worker freezes in this transaction, the server ends it after five seconds and frees the locks. The commit does not wait
 # for the disk: a server crash may lose the last slots, but they will have expired by the time it is back.
@@ -17,7 +17,7 @@ _SHORT_TRANSACTION_SETTINGS = Sql(
 )
 
 
-class PostgresqlLimits(LimitSteps):
-    def lock_counters(self, counters: Collection[str]) -> Steps[Slots]:
+class PostgresqlRateLimits(RateLimitSteps):
+    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitCounters]:
         yield _SHORT_TRANSACTION_SETTINGS
         return (yield from super().lock_counters(counters))

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 
-from bothends.stores.common.lines import ASLEEP_S, WOKEN_MAX, LineSteps, select_end, turn_of
+from bothends.stores.common.lines import ASLEEP_S, WOKEN_MAX, WaitQueueSteps, select_end, turn_of
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlLines"]
+__all__ = ["PostgresqlWaitQueues"]
 
 _JOIN = """
     insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn)
@@ -31,7 +31,7 @@ _WAKE = """
     returning topic, keyed, key"""
 
 
-class PostgresqlLines(LineSteps):
+class PostgresqlWaitQueues(WaitQueueSteps):
     def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str], bands: Sequence[str] = ()) -> Steps[None]:
         yield self._texts.change(
             _JOIN,

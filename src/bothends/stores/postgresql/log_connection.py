@@ -14,20 +14,20 @@ from bothends.config.urls import parts_of
 from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect, result_of
 
-__all__ = ["OF_A_TOPIC", "Binary", "LogConnection", "Value"]
+__all__ = ["OF_A_TOPIC", "BinaryQueryParameter", "BrokerDatabaseConnection", "Value"]
 
 _CONNECT_S = 3
 OF_A_TOPIC = ("BE001", "BE002")
 """The SQLSTATEs for a missing topic, and for a topic whose table is missing."""
 
 
-class Binary(NamedTuple):
+class BinaryQueryParameter(NamedTuple):
     """A query parameter that is already encoded in PostgreSQL's binary format."""
 
     data: bytes
 
 
-Value = str | int | float | Binary | None
+Value = str | int | float | BinaryQueryParameter | None
 
 
 def _is_about_standby(notice: psycopg.errors.Diagnostic) -> bool:
@@ -37,7 +37,7 @@ def _is_about_standby(notice: psycopg.errors.Diagnostic) -> bool:
     return notice.severity_nonlocalized == "WARNING" and (notice.source_file or "syncrep").startswith("syncrep")
 
 
-class LogConnection:
+class BrokerDatabaseConnection:
     """A connection to a PostgreSQL database that serves as a broker. It prepares no statements, so that it works behind a
     pooler. Its methods raise the driver's errors; it must then be closed, unless the SQLSTATE is in ``OF_A_TOPIC``."""
 
@@ -69,8 +69,8 @@ class LogConnection:
         self.notices.clear()
         self._pgconn.send_query_params(
             statement.encode(),
-            [value.data if isinstance(value, Binary) else as_text(value) for value in values],
-            param_formats=[Format.BINARY if isinstance(value, Binary) else Format.TEXT for value in values],
+            [value.data if isinstance(value, BinaryQueryParameter) else as_text(value) for value in values],
+            param_formats=[Format.BINARY if isinstance(value, BinaryQueryParameter) else Format.TEXT for value in values],
             result_format=Format.BINARY,
         )
         return self._answer(timeout_s)

@@ -10,14 +10,21 @@ from importlib.resources import files
 from typing import Any
 
 from bothends.config.urls import mask
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
-from bothends.stores.log_tables import LEAP_MIN, Appended, LogPage, LogRow, TopicEnds, TopicUnusable
+from bothends.stores.log_tables import (
+    LEAP_MIN,
+    BrokerAppendResult,
+    BrokerTableRow,
+    PartitionRecordPage,
+    TopicEndOffsets,
+    TopicUnusable,
+)
 from bothends.stores.postgresql.dialect import texts
-from bothends.stores.postgresql.log_connection import OF_A_TOPIC, Binary, LogConnection, Value
+from bothends.stores.postgresql.log_connection import OF_A_TOPIC, BinaryQueryParameter, BrokerDatabaseConnection, Value
 
-__all__ = ["FORMAT", "PostgresqlLogTables"]
+__all__ = ["FORMAT", "PostgresqlBrokerTables"]
 
 FORMAT = 1
 ANSWER_S = 5.0
@@ -91,15 +98,17 @@ last lock was taken by a transaction that had not ended for the previous snapsho
 _OWNERS = """select name, bothends_broker.owner(name, claimant, false)
     from unnest($1::text[], $2::text[]) u (name, claimant)"""
 _RISKS = (
-    Risk("error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"),
-    Risk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
-    Risk(
+    ConfigurationRisk(
+        "error", "broker-fsync", "fsync is off, so a crash of the server can lose confirmed events", "set fsync = on"
+    ),
+    ConfigurationRisk("error", "broker-standby", "this server is a standby, and takes no events", "use the URL of the primary"),
+    ConfigurationRisk(
         "warning",
         "broker-asynchronous-standby",
         "commits wait for no standby, so a failover can lose confirmed events",
         "set synchronous_standby_names, or never promote that standby",
     ),
-    Risk(
+    ConfigurationRisk(
         "warning",
         "broker-tables-outdated",
         "its topics create and drop a table each day, which breaks logical replication and pg_restore --clean",
@@ -108,11 +117,11 @@ _RISKS = (
 )
 
 
-def _bytea_array(values: Sequence[bytes | None]) -> Binary:
+def _bytea_array(values: Sequence[bytes | None]) -> BinaryQueryParameter:
     parts = [struct.pack("!5i", 1, None in values, _BYTEA, len(values), 1)]
     for value in values:
         parts += (_NULL,) if value is None else (len(value).to_bytes(4), value)
-    return Binary(b"".join(parts))
+    return BinaryQueryParameter(b"".join(parts))
 
 
 def _script(name: str) -> str:
@@ -128,14 +137,14 @@ def _partitions(payloads: Iterable[str]) -> set[tuple[str, int]]:
     return {(topic, int(number)) for number, _, topic in parts if number.isdecimal()}
 
 
-class PostgresqlLogTables:
+class PostgresqlBrokerTables:
     """Accesses the tables in which PostgreSQL serves as a broker: see ``BrokerTables``. ``time_left`` gets a timeout in seconds
     and returns it, shortened to the caller's deadline."""
 
     def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
         self._url = url
         self._time_left = time_left
-        self._connection: LogConnection | None = None
+        self._connection: BrokerDatabaseConnection | None = None
         self._format_known = self._can_upgrade = self.listens = False
 
     @property
@@ -147,7 +156,7 @@ class PostgresqlLogTables:
             pass
 
     @contextmanager
-    def _connected(self) -> Iterator[LogConnection]:
+    def _connected(self) -> Iterator[BrokerDatabaseConnection]:
         """Yields the connection, opening it if needed, and turns database errors into PublishError. Closes it after an error,
         since an answer may be outstanding or another server may be the primary by now. An error about a single topic keeps it
         open for the readers of other topics."""
@@ -156,7 +165,7 @@ class PostgresqlLogTables:
             if self._connection is not None and not self.listens and self._connection.was_cut():
                 self.close()
             if self._connection is None:
-                self._connection = LogConnection(self._url)
+                self._connection = BrokerDatabaseConnection(self._url)
             yield self._connection
         except BaseException as error:
             if sqlstate_of(error) not in OF_A_TOPIC:
@@ -180,7 +189,7 @@ class PostgresqlLogTables:
         advice = f"; {remedy}" if remedy else ""
         return PublishError(f"the broker {mask(self._url)}: {message}{advice}", blame=Blame.BROKER, reason=reason)
 
-    def _check_format(self, connection: LogConnection) -> None:
+    def _check_format(self, connection: BrokerDatabaseConnection) -> None:
         if self._format_known:
             return
         rows = connection.ask(f"select format, ({_OUTDATED}) from bothends_broker.about()", (), self._time_left(ANSWER_S))
@@ -220,7 +229,7 @@ class PostgresqlLogTables:
             if writes and read_only:
                 raise StoreUnavailable("it is a standby or read-only, and takes no events; use the URL of the primary")
 
-    def risks(self) -> list[Risk]:
+    def risks(self) -> list[ConfigurationRisk]:
         with self._connected() as connection:
             [flags] = connection.ask(_SERVER, (), ANSWER_S)
         return [risk for risk, applies in zip(_RISKS, flags, strict=True) if applies]
@@ -228,8 +237,8 @@ class PostgresqlLogTables:
     def topic(self, name: str) -> tuple[str, int, float | None] | None:
         return next(iter(self._call_if_made("select * from bothends_broker.topic($1)", name)), None)
 
-    def topics(self, names: Sequence[str], *, with_ends: Collection[str]) -> dict[str, TopicEnds]:
-        return {name: TopicEnds(*rest) for name, *rest in self._call_if_made(_TOPICS, texts(names), texts(with_ends))}
+    def topics(self, names: Sequence[str], *, with_ends: Collection[str]) -> dict[str, TopicEndOffsets]:
+        return {name: TopicEndOffsets(*rest) for name, *rest in self._call_if_made(_TOPICS, texts(names), texts(with_ends))}
 
     def create(self, topic: str, partitions: int, keep_s: float | None) -> bool:
         if not self._call_if_made("select from bothends_broker.about()"):
@@ -270,7 +279,7 @@ class PostgresqlLogTables:
         if self.topic(topic) is not None:
             self._call("select from bothends_broker.delete_topic($1)", topic, timeout_s=_DELETE_S)
 
-    def append(self, rows: Sequence[LogRow]) -> Appended:
+    def append(self, rows: Sequence[BrokerTableRow]) -> BrokerAppendResult:
         topics, hashes, keys, values, headers = zip(*rows, strict=True)
         places = {name: place for place, name in enumerate(dict.fromkeys(topics), 1)}
         [(outcome,)] = self._call(
@@ -285,7 +294,7 @@ class PostgresqlLogTables:
         with self._connected() as connection:
             if connection.warnings:  # a commit whose wait for the standby was cancelled ends without an error
                 raise StoreUnavailable(f"the records are not confirmed: {connection.warnings[0]}")
-        return Appended(*json.loads(outcome))
+        return BrokerAppendResult(*json.loads(outcome))
 
     def ends(self, topic: str) -> list[tuple[int, int]]:
         return self._call_if_made("select * from bothends_broker.ends($1)", topic)
@@ -293,23 +302,23 @@ class PostgresqlLogTables:
     def leaps(self, topic: str) -> list[tuple[int, int, int]]:
         return self._call_if_made(_LEAPS, topic)
 
-    def read(self, topic: str, number: int, offset: int, max_records: int) -> LogPage | None:
+    def read(self, topic: str, number: int, offset: int, max_records: int) -> PartitionRecordPage | None:
         rows = self._call_if_made(_READ, topic, number, offset, max_records, _READ_BYTES)
-        return LogPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
+        return PartitionRecordPage._make((*rows[0][5:], [row[:5] for row in rows[1:]])) if rows else None
 
-    def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[LogPage | None]:
+    def pages(self, wanted: Sequence[tuple[str, int, int, int]]) -> list[PartitionRecordPage | None]:
         if len(wanted) == 1:  # that statement costs the server a tenth less, and a fifth less for a full page
             return [self.read(*wanted[0])]
         topics, *numbers = zip(*wanted, strict=True)
         rows = self._call_if_made(_READ_MANY, texts(topics), *map(_integers, numbers), _READ_BYTES // len(wanted), _READ_BYTES)
-        pages: list[LogPage | None] = []
+        pages: list[PartitionRecordPage | None] = []
         records: list[Any] = []
         for row in rows:
             if row[0] is not None:
                 records.append(row[:5])
             else:
                 records = []
-                pages.append(None if row[5] is None else LogPage._make((*row[5:], records)))
+                pages.append(None if row[5] is None else PartitionRecordPage._make((*row[5:], records)))
         return pages or [None] * len(wanted)
 
     def listen(self) -> bool:

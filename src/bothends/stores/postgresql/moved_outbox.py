@@ -15,7 +15,7 @@ from bothends.core.relay_rules import EVERY_LANE, MESSAGE_SEQ, signed
 from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
 from bothends.stores.postgresql import sequences
-from bothends.stores.postgresql.dialect import PostgresqlAdmin
+from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
 
@@ -49,7 +49,7 @@ _LAST = "(select last_value - (not is_called)::int from {s}.outbox_seq)"
 _FUTURE = "o.xid >= pg_snapshot_xmax(pg_current_snapshot()) and o.xid <> pg_current_xact_id()"
 
 
-class _Numbers(NamedTuple):
+class _RestoredOutboxSequenceNumbers(NamedTuple):
     """The row numbers of a restored outbox that show whether its sequence has fallen behind, or has given out a number
     twice."""
 
@@ -62,7 +62,7 @@ class _Numbers(NamedTuple):
     reused: bool
 
 
-def repair(texts: PostgresqlAdmin) -> Steps[int]:
+def repair(texts: PostgresqlAdminSteps) -> Steps[int]:
     """Adjusts a restored or copied outbox so that the relays' cursors are valid for it, changing only what is inconsistent.
     Returns the highest number of a copied row. Runs in the caller's transaction, while no relay is registered."""
     yield from sequences.catch_up(texts)
@@ -74,12 +74,12 @@ def repair(texts: PostgresqlAdmin) -> Steps[int]:
     return numbers.copied
 
 
-def last_copied(texts: PostgresqlAdmin) -> Steps[int]:
+def last_copied(texts: PostgresqlAdminSteps) -> Steps[int]:
     """Returns the highest number of an outbox row that may have been copied from another database."""
     return (yield from _numbers(texts)).copied
 
 
-def _numbers(texts: PostgresqlAdmin) -> Steps[_Numbers]:
+def _numbers(texts: PostgresqlAdminSteps) -> Steps[_RestoredOutboxSequenceNumbers]:
     result = yield texts.sql(
         f"""with {_ROWS}
         select greatest(0, (select max(hwm) from arrived), (select max(seq) from {{s}}.held where seq < :messages),
@@ -89,10 +89,10 @@ def _numbers(texts: PostgresqlAdmin) -> Steps[_Numbers]:
             {_LAST}, (select coalesce(max(seq), 0) from stored), exists (select from native where reused)""",
         messages=MESSAGE_SEQ,
     )
-    return _Numbers(*result.rows[0])
+    return _RestoredOutboxSequenceNumbers(*result.rows[0])
 
 
-def _has_other_ids(texts: PostgresqlAdmin) -> Steps[bool]:
+def _has_other_ids(texts: PostgresqlAdminSteps) -> Steps[bool]:
     """Returns whether transaction ids of the original could be taken for those of open or future transactions."""
     result = yield texts.sql(
         f"select exists (select from ({CURSORS}) c where pg_snapshot_xmax(snapshot) > pg_snapshot_xmin(pg_current_snapshot())) "
@@ -101,7 +101,7 @@ def _has_other_ids(texts: PostgresqlAdmin) -> Steps[bool]:
     return bool(result.rows[0][0])
 
 
-def _renumber(texts: PostgresqlAdmin, copied: int) -> Steps[None]:
+def _renumber(texts: PostgresqlAdminSteps, copied: int) -> Steps[None]:
     """Renumbers the rows that were added after the copy to follow all copied rows, and moves the sequence past them.
 
     No rollback takes the sequence back. So it moves only under the table lock, when every transaction that has taken a low
@@ -137,7 +137,7 @@ def _renumber(texts: PostgresqlAdmin, copied: int) -> Steps[None]:
         )
 
 
-def _start_over(texts: PostgresqlAdmin) -> Steps[None]:
+def _start_over(texts: PostgresqlAdminSteps) -> Steps[None]:
     """Deletes the published outbox rows, and resets all cursors to before the first remaining row. Rows whose transaction id
     lies in this server's future get the id of this transaction, or they would look uncommitted for years."""
     if (yield texts.sql("select exists (select from {s}.outbox)")).rows[0][0]:
@@ -153,7 +153,7 @@ def _start_over(texts: PostgresqlAdmin) -> Steps[None]:
     )
 
 
-def missing_identities(texts: PostgresqlAdmin) -> Steps[dict[str, bool]]:
+def missing_identities(texts: PostgresqlAdminSteps) -> Steps[dict[str, bool]]:
     """Returns the statements that give the outbox's tables a replica identity where they need one, each with whether this role
     may run it. If a publication covers the outbox's updates or deletes, as one FOR ALL TABLES does, PostgreSQL refuses both
     without a replica identity.
@@ -173,7 +173,7 @@ def missing_identities(texts: PostgresqlAdmin) -> Steps[dict[str, bool]]:
     return {f"alter table {table} replica identity full": owns for table, owns in lacking.rows}
 
 
-def _allow_changes(texts: PostgresqlAdmin) -> Steps[None]:
+def _allow_changes(texts: PostgresqlAdminSteps) -> Steps[None]:
     """Gives the outbox's tables a replica identity if they need one for updates and deletes. Raises ConfigError if this role
     may not."""
     changes = yield from missing_identities(texts)

@@ -14,8 +14,8 @@ import psycopg
 from psycopg.pq import ConnStatus, TransactionStatus
 
 from bothends.stores.postgresql.connection import BEGIN, COMMIT
-from bothends.stores.postgresql.pooler import Bound, Pooler
-from bothends.stores.postgresql.round_trips import RoundTrips
+from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionState
+from bothends.stores.postgresql.round_trips import PipelinedStatementSender
 from bothends.stores.steps import Sql
 
 __all__ = ["noting", "recording"]
@@ -25,7 +25,7 @@ _MERGING = (psycopg.ClientCursor, psycopg.AsyncClientCursor)
 """The cursor classes that merge the parameters into the SQL text."""
 
 
-def recording(driver: Any, pooler: Pooler, sending: Any, *, alters: bool) -> Any:
+def recording(driver: Any, pooler: PooledSessionState, sending: Any, *, alters: bool) -> Any:
     """Wraps ``sending``, a psycopg generator that is about to run an ORM's statement outside a transaction and behind a pooler,
     so that any setting that it makes is recorded and then undone. ``alters`` says whether the statement may change a setting.
     Returns ``sending`` itself if no wrapping is needed."""
@@ -34,7 +34,7 @@ def recording(driver: Any, pooler: Pooler, sending: Any, *, alters: bool) -> Any
     return _in_a_transaction(driver, pooler, sending, cursor if alters else None)
 
 
-def noting(setup: list[Bound], sending: Any) -> Generator[Any, Any, Any]:
+def noting(setup: list[BoundSqlStatement], sending: Any) -> Generator[Any, Any, Any]:
     """Runs the psycopg generator ``sending``, which may change a setting on a connection without a pooler, and appends its
     statement to ``setup`` so that it can be repeated."""
     cursor = _foreign_cursor(sending)
@@ -54,7 +54,7 @@ def _foreign_cursor(sending: Any) -> Any:
     return None if isinstance(cursor, _OURS) else cursor
 
 
-def _in_a_transaction(driver: Any, pooler: Pooler, sending: Any, altering: Any) -> Generator[Any, Any, None]:
+def _in_a_transaction(driver: Any, pooler: PooledSessionState, sending: Any, altering: Any) -> Generator[Any, Any, None]:
     """Runs the statement of ``sending`` in a transaction with the settings recorded so far, and then resets the session.
     Records the statement as a new setting if ``altering``, its cursor, is given."""
     try:
@@ -69,12 +69,14 @@ def _in_a_transaction(driver: Any, pooler: Pooler, sending: Any, altering: Any) 
         raise
 
 
-def _sent_by(cursor: Any) -> Bound:
+def _sent_by(cursor: Any) -> BoundSqlStatement:
     sent = cursor._query
     if not sent.params or isinstance(cursor, _MERGING):
-        return Bound(sent.query).as_one()
-    return Bound(sent.query, [None if value is None else bytes(value) for value in sent.params], sent.types, sent.formats)
+        return BoundSqlStatement(sent.query).as_one()
+    return BoundSqlStatement(
+        sent.query, [None if value is None else bytes(value) for value in sent.params], sent.types, sent.formats
+    )
 
 
-def _run(driver: Any, *statements: Sql | Bound) -> Generator[Any, Any, None]:
-    yield from RoundTrips(driver).send(statements)
+def _run(driver: Any, *statements: Sql | BoundSqlStatement) -> Generator[Any, Any, None]:
+    yield from PipelinedStatementSender(driver).send(statements)

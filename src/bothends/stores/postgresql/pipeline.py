@@ -26,7 +26,7 @@ from bothends.stores.connection import PipelineGivenUp
 from bothends.stores.postgresql.pooler import pooler_of
 from bothends.telemetry import logs
 
-__all__ = ["BYTES_MAX", "WRITES_MAX", "Pipeline", "UnsentCursor"]
+__all__ = ["BYTES_MAX", "WRITES_MAX", "HandlerWritePipeline", "PipelinedWriteCursor"]
 
 WRITES_MAX, BYTES_MAX = 1_000, 1024 * 1024
 """The most writes that may be queued, and the most bytes of their parameters. The queue is sent when the next write would
@@ -42,7 +42,7 @@ _PREPARED, _FAILED, _OPEN = Prepare.YES, ExecStatus.FATAL_ERROR, TransactionStat
 _log = logs.get("pipeline")
 
 
-class Pipeline:
+class HandlerWritePipeline:
     """A queue of a handler's write statements on one guarded connection, which are sent to PostgreSQL together."""
 
     def __init__(self, connection: Any, adapters: AdaptersMap) -> None:
@@ -55,7 +55,7 @@ class Pipeline:
         self._needed: set[str] = set()
         """Statements whose result a handler has asked for."""
 
-    def add(self, text: str, params: Any) -> UnsentCursor | None:
+    def add(self, text: str, params: Any) -> PipelinedWriteCursor | None:
         """Queues a write statement, and returns a placeholder for its cursor. Returns None if it must be sent now instead.
         Raises psycopg's errors for wrong parameters. Only one thread at a time may call this."""
         pgconn = self._connection.pgconn
@@ -86,7 +86,7 @@ class Pipeline:
             return None
         self.writes.append((arguments, size - self._bytes + _WRITE_BYTES + _VALUE_BYTES * len(values)))
         self._bytes = size
-        return UnsentCursor(self, text)
+        return PipelinedWriteCursor(self, text)
 
     def clear(self) -> None:
         self.writes.clear()
@@ -134,13 +134,13 @@ class Pipeline:
             raise psycopg.errors.error_from_result(failed)
 
 
-class UnsentCursor:
+class PipelinedWriteCursor:
     """A placeholder for the cursor of a write that is queued and not yet sent. Any use of it makes the message run again
     without pipelining, so no handler sees a wrong result."""
 
     __slots__ = ("_pipeline", "_text")
 
-    def __init__(self, pipeline: Pipeline, text: str) -> None:
+    def __init__(self, pipeline: HandlerWritePipeline, text: str) -> None:
         self._pipeline = pipeline
         self._text = text
 

@@ -20,7 +20,15 @@ from bothends.errors import ConfigError
 from bothends.stores.dialect import dollar_quote
 from bothends.stores.steps import Sql
 
-__all__ = ["AS_NEW", "KEPT_FOR_CLIENTS", "RESET_ALL", "Bound", "Pooler", "is_made_up", "pooler_of"]
+__all__ = [
+    "AS_NEW",
+    "KEPT_FOR_CLIENTS",
+    "RESET_ALL",
+    "BoundSqlStatement",
+    "PooledSessionState",
+    "has_fake_backend_pid",
+    "pooler_of",
+]
 
 RESET_ALL = Sql("reset all", rows=False)
 AS_NEW = (
@@ -60,7 +68,7 @@ _CLEAR_SESSION = (
 )
 
 
-class Bound(NamedTuple):
+class BoundSqlStatement(NamedTuple):
     """A statement with its parameters, as libpq takes them."""
 
     text: bytes
@@ -69,28 +77,28 @@ class Bound(NamedTuple):
     formats: Sequence[Any] | None = None
     result_format: int = 0
 
-    def as_one(self) -> Bound:
+    def as_one(self) -> BoundSqlStatement:
         """Returns this SQL as a single statement, by wrapping it in a DO block if it may contain several. libpq's pipeline mode
         accepts only one at a time."""
         if b";" not in self.text or self.values:
             return self
         body = f"begin execute {_quoted(self.text.decode())}; end"
-        return Bound(f"do {_quoted(body)}".encode())
+        return BoundSqlStatement(f"do {_quoted(body)}".encode())
 
 
-def is_made_up(driver: Any, server_pid: int) -> bool:
+def has_fake_backend_pid(driver: Any, server_pid: int) -> bool:
     """Returns whether a psycopg connection goes through a pooler. A pooler announces a fake process id at login, which differs
     from ``server_pid``, that of the server process that has answered."""
     return bool(driver.pgconn.backend_pid != server_pid)
 
 
-def pooler_of(driver: object) -> Pooler | None:
+def pooler_of(driver: object) -> PooledSessionState | None:
     """Returns the pooler state of a driver connection that bothends has opened, or None if it leads directly to the server."""
-    pooler: Pooler | None = getattr(driver, _ATTRIBUTE, None)
+    pooler: PooledSessionState | None = getattr(driver, _ATTRIBUTE, None)
     return pooler
 
 
-class Pooler:
+class PooledSessionState:
     """The session state of one connection behind a pooler. It belongs to the connection's owner.
 
     ``corrections`` are settings of the role or the database that bothends must override, each as ``name = value``. ``kept``
@@ -98,7 +106,7 @@ class Pooler:
 
     def __init__(self, driver: Any, corrections: Sequence[str], kept: Mapping[str, str]) -> None:
         self.corrections = [Sql(f"set local {correction}", rows=False) for correction in corrections]
-        self.setup: list[Bound] = []
+        self.setup: list[BoundSqlStatement] = []
         """The statements with which an ORM set the connection up."""
         self.ends_at: float | None = None
         """The time of the monotonic clock at which the server must cancel any statement of this connection."""
@@ -118,7 +126,7 @@ class Pooler:
         self._key = 2 * secrets.randbits(_KEY_BITS)
         return f"lock {self._key}"
 
-    def add_setup(self, statement: Bound) -> None:
+    def add_setup(self, statement: BoundSqlStatement) -> None:
         """Records an ORM's setup statement, to be repeated at each BEGIN and undone at each COMMIT. Raises ConfigError if there
         are too many."""
         if statement in self.setup:
@@ -130,7 +138,7 @@ class Pooler:
             )
         self.setup.append(statement)
 
-    def after_begin(self) -> list[Sql | Bound]:
+    def after_begin(self) -> list[Sql | BoundSqlStatement]:
         named = [] if self._key is None else [Sql(f"select pg_advisory_xact_lock({self._key})")]
         return [*named, *self.corrections, *self.setup, *self.time_limit()]
 
@@ -142,7 +150,7 @@ class Pooler:
         left_ms = min(1000 * (self.ends_at - time.monotonic()), _TIME_LIMIT_MAX_MS)
         return [Sql(_TIME_LIMIT, {"ms": max(1, math.ceil(left_ms))})]
 
-    def after_reset(self) -> list[Sql | Bound]:
+    def after_reset(self) -> list[Sql | BoundSqlStatement]:
         """Returns the statements that restore this connection's settings after RESET ALL in a transaction."""
         return [self._keep, *self.corrections, *self.setup]
 

@@ -9,22 +9,22 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from bothends.core.relay_rules import Cursor, lanes_of
+from bothends.core.relay_rules import OutboxCursor, lanes_of
 from bothends.core.timers import EVER_S
 from bothends.stores import meta, restores
-from bothends.stores.common.held import HeldSteps
-from bothends.stores.common.leases import OTHERS_MAX, LeaseSteps, Survey
+from bothends.stores.common.held import HeldEventSteps
+from bothends.stores.common.leases import OTHERS_MAX, RelayLeaseRenewalResult, RelayLeaseSteps
 from bothends.stores.common.timers import PROBE, due_in_s
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
-from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdmin
+from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.identity import TABLE_OID, identity, is_promotion
-from bothends.stores.postgresql.relay_connection import RelayConnection, RelayExecutor
-from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlRows
-from bothends.stores.postgresql.wal.relay_log import LogSteps
+from bothends.stores.postgresql.relay_connection import RelayDatabaseConnection, RelaySqlExecutor
+from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlOutboxReader
+from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlRelay"]
+__all__ = ["PostgresqlRelaySteps"]
 
 CLOCK_MARGIN_S = 1.0
 """Seconds by which a lease may end later than the database's clock allows. Beyond that, the clock was set back."""
@@ -50,13 +50,13 @@ _SURVEY = f"""
     order by o.id"""
 
 
-class PostgresqlLeases(LeaseSteps):
+class PostgresqlRelayLeases(RelayLeaseSteps):
     """Registers relays and shares the lanes among them on PostgreSQL. ``me`` is the id of a relay's registration, and serves as
     its fencing token."""
 
     _renewed = " returning set_config('synchronous_commit', 'off', true)"  # a lease need not outlive a crash of the server
 
-    def __init__(self, texts: PostgresqlAdmin) -> None:
+    def __init__(self, texts: PostgresqlAdminSteps) -> None:
         super().__init__(texts)
         self._admin = texts
         self._s = texts.quoted
@@ -75,14 +75,16 @@ class PostgresqlLeases(LeaseSteps):
             )
         return (yield from super().register(former=None, **registration))
 
-    def renew_and_survey(self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any) -> Steps[Survey | None]:
+    def renew_and_survey(
+        self, me: int, timers_back_s: float = EVER_S, /, **renewal: Any
+    ) -> Steps[RelayLeaseRenewalResult | None]:
         lease_s = float(renewal["lease_s"])
         times = {"lease_s": lease_s, "back_s": float(timers_back_s), "ahead_s": lease_s}
         rows = (yield Sql(self._survey, {"me": me, **renewal, **times})).rows
         renewed, has_ended, live, free, has_aside, timer_age_s, *_ = rows[0]
         others = [(id, process) for *_, id, process in rows if id is not None]
         shares = None if has_ended else (int(live), int(free))
-        return Survey(others, shares, has_aside, due_in_s(timer_age_s)) if renewed else None
+        return RelayLeaseRenewalResult(others, shares, has_aside, due_in_s(timer_age_s)) if renewed else None
 
     def expire(self) -> Steps[tuple[int, int]]:
         yield self._admin.change(
@@ -105,8 +107,8 @@ class PostgresqlLeases(LeaseSteps):
     def leave(self, me: int) -> Steps[None]:
         yield Sql(f"delete from {self._s}.relays where id = :me", {"me": me}, rows=False)
 
-    def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
-        cursors: dict[int, Cursor] = {}
+    def cursors(self, lanes: int) -> Steps[dict[int, OutboxCursor]]:
+        cursors: dict[int, OutboxCursor] = {}
         missing = lanes
         before = 1 << 62
         while missing:
@@ -117,14 +119,14 @@ class PostgresqlLeases(LeaseSteps):
             )
             for _, mask, hwm, snapshot in page.rows:
                 for lane in lanes_of(mask & missing):
-                    cursors[lane] = Cursor(hwm, snapshot)
+                    cursors[lane] = OutboxCursor(hwm, snapshot)
                 missing &= ~mask
             if len(page.rows) < _PAGE:
                 break
             before = page.rows[-1][0]
         if missing:
             now = yield Sql("select pg_current_snapshot()::text")
-            cursors.update((lane, Cursor(0, now.rows[0][0])) for lane in lanes_of(missing))
+            cursors.update((lane, OutboxCursor(0, now.rows[0][0])) for lane in lanes_of(missing))
         return cursors
 
     def identity(self) -> Steps[str]:
@@ -160,13 +162,13 @@ class PostgresqlLeases(LeaseSteps):
             yield from restores.note(admin, quiet_since, last_seq)
         # Positions in another cluster's log mean nothing here. A promoted stand-by continues the same log, so they stay.
         if before and before.partition("/")[0] != identity.partition("/")[0]:
-            yield from LogSteps(admin.schema, messages=True).forget_positions()
+            yield from WalRelaySteps(admin.schema, messages=True).forget_positions()
         yield from self.restamp(name, identity)
         yield from self.restamp(meta.OUTBOX_TABLE, table)
         return bool(before)
 
 
-class PostgresqlHeld(HeldSteps):
+class PostgresqlHeldEvents(HeldEventSteps):
     """Manages held and delayed events on PostgreSQL. The table itself keeps track of which row of a key is due (``held_heads``,
     see ADR 18): a statement changes its own rows, and a trigger makes the next row of the key due."""
 
@@ -194,16 +196,16 @@ class PostgresqlHeld(HeldSteps):
         return {(row[0], row[1]) for row in result.rows}
 
 
-class PostgresqlRelay(RelaySteps):
+class PostgresqlRelaySteps(RelaySteps):
     dialect = POSTGRESQL
-    connection_factory = RelayConnection
-    executor = RelayExecutor
+    connection_factory = RelayDatabaseConnection
+    executor = RelaySqlExecutor
 
-    def __init__(self, texts: PostgresqlAdmin) -> None:
-        self.leases = PostgresqlLeases(texts)
-        self.rows = PostgresqlRows(texts)
-        self.held = PostgresqlHeld(texts)
+    def __init__(self, texts: PostgresqlAdminSteps) -> None:
+        self.leases = PostgresqlRelayLeases(texts)
+        self.rows = PostgresqlOutboxReader(texts)
+        self.held = PostgresqlHeldEvents(texts)
         self._schema = texts.schema
 
-    def log(self, *, messages: bool) -> LogSteps:
-        return LogSteps(self._schema, messages=messages)
+    def log(self, *, messages: bool) -> WalRelaySteps:
+        return WalRelaySteps(self._schema, messages=messages)

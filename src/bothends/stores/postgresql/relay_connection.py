@@ -17,12 +17,12 @@ from bothends.stores.connection import Connection
 from bothends.stores.postgresql.connection import as_text, result_of
 from bothends.stores.postgresql.encoding import codec_of, fitted
 from bothends.stores.postgresql.pooler import pooler_of
-from bothends.stores.steps import Result, Sql, numbered
+from bothends.stores.steps import Sql, SqlResult, numbered
 
-__all__ = ["RelayConnection", "RelayExecutor"]
+__all__ = ["RelayDatabaseConnection", "RelaySqlExecutor"]
 
 
-class RelayConnection(psycopg.Connection[Any]):
+class RelayDatabaseConnection(psycopg.Connection[Any]):
     """A relay's psycopg connection, which returns binary results, and varchar as bytes. No statement is prepared: a pooler may
     change servers between statements, and a plan made for an empty table would be kept for a full one."""
 
@@ -38,14 +38,14 @@ class RelayConnection(psycopg.Connection[Any]):
         return super().connect(conninfo, **{"prepare_threshold": None} | options)
 
 
-class _Question:
+class _PendingQueryResult:
     """A statement that was sent ahead, and its result once that is received. The server works on it, and fills the socket's
     buffers, while the relay publishes."""
 
     result: Any = None
 
 
-class RelayExecutor:
+class RelaySqlExecutor:
     """Executes a relay's statements on PostgreSQL, and can send one ahead and fetch its result later. Statements run in the
     order in which they are given, each in a transaction of its own."""
 
@@ -53,14 +53,14 @@ class RelayExecutor:
         self._connection = connection
         self._driver = connection.driver
         self._codec = codec_of(self._driver.info.parameter_status("server_encoding") or "UTF8")
-        self._asked: deque[_Question] = deque()
+        self._asked: deque[_PendingQueryResult] = deque()
         self.pooler = pooler_of(self._driver)
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         self._receive_all()
         return self._connection.execute(statement)
 
-    def ask(self, statement: Sql, /) -> Callable[[], Result]:
+    def ask(self, statement: Sql, /) -> Callable[[], SqlResult]:
         if self.pooler is not None:
             # A pooler may give the server to another client after the first answer, in the middle of our next statement. So
             # never have two statements outstanding.
@@ -75,13 +75,13 @@ class RelayExecutor:
             pgconn.enter_pipeline_mode()
         pgconn.send_query_params(text.encode(), params, param_formats=formats, result_format=Format.BINARY)
         pgconn.pipeline_sync()
-        self._asked.append(question := _Question())
+        self._asked.append(question := _PendingQueryResult())
         self._driver.wait(generators.send(pgconn))
         return partial(self._answer, question)
 
-    def _run_now(self, statement: Sql) -> Callable[[], Result]:
+    def _run_now(self, statement: Sql) -> Callable[[], SqlResult]:
         """Runs a statement that cannot be sent ahead, and returns a function that returns its result or raises its error."""
-        answer: Future[Result] = Future()
+        answer: Future[SqlResult] = Future()
         try:
             answer.set_result(self._connection.execute(statement))
         except psycopg.Error as error:
@@ -92,7 +92,7 @@ class RelayExecutor:
         while self._asked:
             self._receive()
 
-    def _answer(self, question: _Question) -> Result:
+    def _answer(self, question: _PendingQueryResult) -> SqlResult:
         while question.result is None:
             self._receive()
         return result_of(self._driver, question.result)

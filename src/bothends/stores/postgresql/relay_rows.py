@@ -14,23 +14,23 @@ from bothends.core.relay_rules import (
     DELAYED,
     EVERY_LANE,
     PAGE_BYTES,
-    Hold,
-    Page,
-    Segment,
-    Stream,
+    FetchedOutboxPage,
+    LaneGroupCursor,
+    LaneProgress,
+    OutboxRowToHold,
     advance,
     is_full,
     signed,
 )
-from bothends.core.snapshots import Snapshot
-from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, Spans
+from bothends.core.snapshots import PostgresqlSnapshot
+from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateRowRanges
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
 from bothends.stores.postgresql import rotation
-from bothends.stores.postgresql.dialect import PostgresqlAdmin
+from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["CHILD_ROWS", "FENCE", "ME", "PostgresqlRows"]
+__all__ = ["CHILD_ROWS", "FENCE", "ME", "PostgresqlOutboxReader"]
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"
 """A common table expression that begins a fenced statement: it locks the relay's own registration. ``me`` is empty if that has
@@ -45,7 +45,7 @@ _SEQ, _BODY = 1, 8
 _NO_XID = 2**63 - 1
 
 
-class _Shape(NamedTuple):
+class _FetchQueryVariant(NamedTuple):
     """The options that determine the SQL of an outbox fetch for one stream: whether it looks for late rows, filters by lane, is
     catching up to a target snapshot, and reads new rows."""
 
@@ -55,13 +55,13 @@ class _Shape(NamedTuple):
     new: bool
 
 
-class PostgresqlRows:
+class PostgresqlOutboxReader:
     """Reads the outbox for a relay and stores its cursors on PostgreSQL: see ``OutboxReaderSteps``."""
 
-    def __init__(self, texts: PostgresqlAdmin) -> None:
+    def __init__(self, texts: PostgresqlAdminSteps) -> None:
         self._texts = texts
 
-    def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
+    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         """Reads the next page of the outbox for all streams with one statement. They share its snapshot, so no row is missed
         between them."""
         params: dict[str, Any] = {"rows": limit, "bytes": PAGE_BYTES}
@@ -88,7 +88,9 @@ class PostgresqlRows:
                 _, xmax, running = stream.snapshot.split(":")
                 stream_params |= {"xmax": xmax, "running": "{" + running + "}"}
             params |= {f"{name}_{n}": value for name, value in stream_params.items()}
-            shapes.append(_Shape(stream.hwm > 0, stream.lanes != EVERY_LANE, stream.target is not None, n not in until))
+            shapes.append(
+                _FetchQueryVariant(stream.hwm > 0, stream.lanes != EVERY_LANE, stream.target is not None, n not in until)
+            )
         fetched = (yield Sql(_fetch_text(self._texts, tuple(shapes)), params)).rows
         # The first row is no event. It carries the sequence's last value and the snapshot of this statement.
         head = fetched[0]
@@ -99,7 +101,7 @@ class PostgresqlRows:
         if len(streams) == 1 and not until and (not rows or rows[0][0] == 1):
             cut = is_full(rows, limit, _BODY)
             after, _ = advance(streams[0], (), rows, late_full=False, new_full=cut, now=now, last=last, seq=_SEQ)
-            return Page(rows, [after], cut or streams[0].target is not None)
+            return FetchedOutboxPage(rows, [after], cut or streams[0].target is not None)
         # Each row's first column names its part: 2n for the late rows of stream n, and 2n + 1 for its new rows.
         parts: list[list[tuple[Any, ...]]] = [[] for _ in range(2 * len(streams))]
         for row in rows:
@@ -122,16 +124,18 @@ class PostgresqlRows:
             if with_new:
                 kept += new
             full = full or late_full or new_full or stream.target is not None
-        return Page(kept, moved, full)
+        return FetchedOutboxPage(kept, moved, full)
 
-    def _spans(self, stream: Stream, target: str) -> Steps[Spans]:
+    def _spans(self, stream: LaneGroupCursor, target: str) -> Steps[LateRowRanges]:
         """Looks up the ranges of row numbers that contain the stream's remaining late rows. The index on xid cannot return them
         in order, so each page that used it would read all of them."""
-        ended = Snapshot.parse(target).ended_since(Snapshot.parse(stream.snapshot))
+        ended = PostgresqlSnapshot.parse(target).ended_since(PostgresqlSnapshot.parse(stream.snapshot))
         params = {"lanes": signed(stream.lanes), "hwm": stream.hwm, "after": stream.after, "most": SPANS_MAX} | _bounds(ended)
-        return Spans((yield Sql(_spans_text(self._texts), params)).rows)
+        return LateRowRanges((yield Sql(_spans_text(self._texts), params)).rows)
 
-    def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
+    def settle(
+        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+    ) -> Steps[bool]:
         """Stores the cursors of ``segments``, and copies ``holds`` and ``delays`` to their tables, with one fenced statement.
         Published rows are not deleted here; their child table is truncated later."""
         text = _settle_text(self._texts, bool(holds), bool(delays))
@@ -158,7 +162,7 @@ def _bounds(ranges: Sequence[tuple[int, int]]) -> dict[str, str]:
 
 
 @lru_cache(maxsize=16)
-def _spans_text(texts: PostgresqlAdmin) -> str:
+def _spans_text(texts: PostgresqlAdminSteps) -> str:
     # The order, and a limit that the planner cannot read, make it use the index on xid whatever the statistics say.
     return texts.write(
         "select min(o.seq), max(o.seq), count(*) from unnest((select :firsts::text::xid8[]), (select :lasts::text::xid8[])) "
@@ -170,7 +174,7 @@ def _spans_text(texts: PostgresqlAdmin) -> str:
 
 
 @lru_cache(maxsize=256)
-def _fetch_text(texts: PostgresqlAdmin, shapes: tuple[_Shape, ...]) -> str:
+def _fetch_text(texts: PostgresqlAdminSteps, shapes: tuple[_FetchQueryVariant, ...]) -> str:
     # set_config ends the connection of a relay that freezes before it has read its page: its snapshot would keep vacuum from
     # removing rows. It is also parallel-unsafe, so the statement runs without parallel workers, and rows keep their order.
     s = texts.quoted
@@ -233,7 +237,7 @@ def _cut(select: str, rows: str) -> str:
 
 
 @lru_cache(maxsize=16)
-def _settle_text(texts: PostgresqlAdmin, holds: bool, delays: bool) -> str:
+def _settle_text(texts: PostgresqlAdminSteps, holds: bool, delays: bool) -> str:
     ctes = [ME]
     if holds:
         ctes.append(f"held as ({held_rows(texts, 'outbox', _LANE, FENCE)})")

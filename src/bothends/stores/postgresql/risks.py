@@ -3,7 +3,7 @@ special privileges."""
 
 from __future__ import annotations
 
-from bothends.core.risks import Risk
+from bothends.core.risks import ConfigurationRisk
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
@@ -40,7 +40,7 @@ _OBJECTS = """
     where not tgisinternal and tgenabled in ('O', 'A')
     union all select proname, 'a function' from pg_proc where pronamespace = (select oid from space)"""
 
-_POOLER = Risk(
+_POOLER = ConfigurationRisk(
     "warning",
     "pooler",
     "the URL leads to a connection pooler: workers get no notifications, relays may be unable to read the log, and a setting "
@@ -54,7 +54,7 @@ def objects(schema: str) -> Sql:
     return Sql(_OBJECTS, {"schema": schema})
 
 
-def risks(*, pooled: bool) -> Steps[list[Risk]]:
+def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
     """Returns the PostgreSQL settings that can break a delivery guarantee, and with ``pooled`` a warning about the pooler in
     front of the server."""
     settings: dict[str, str] = dict((yield Sql(_SETTINGS)).rows)
@@ -62,7 +62,9 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
     if is_neon:  # its commits wait for its storage service, and the server's own disk is only a cache
         settings |= {"fsync": "on", "full_page_writes": "on"}
     detected = [
-        Risk("error", name.replace("_", "-"), f"{name} is off, so a crash of the server {effect}", f"set {name} = on")
+        ConfigurationRisk(
+            "error", name.replace("_", "-"), f"{name} is off, so a crash of the server {effect}", f"set {name} = on"
+        )
         for name, effect in (
             ("fsync", "can corrupt the database"),
             ("synchronous_commit", "undoes transactions whose events were already published or acknowledged"),
@@ -71,7 +73,7 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
     ]
     if settings["synchronous_commit"] != "off":
         detected += [
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "synchronous-commit",
                 f"role {role} has synchronous_commit off, so a crash can undo its commits",
@@ -81,7 +83,7 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
         ]
     if settings["full_page_writes"] == "off":
         detected.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "full-page-writes",
                 "full_page_writes is off, so a power failure can corrupt the database",
@@ -90,11 +92,13 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
         )
     if is_standby:
         detected.append(
-            Risk("error", "standby", "this server is a standby, and accepts no writes", "use the URL of the primary")
+            ConfigurationRisk(
+                "error", "standby", "this server is a standby, and accepts no writes", "use the URL of the primary"
+            )
         )
     elif has_standby and (not settings["synchronous_standby_names"] or settings["synchronous_commit"] == "local"):
         detected.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "asynchronous-standby",
                 "commits wait for no standby, so a failover can undo the latest",
@@ -105,7 +109,7 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
         detected.append(_POOLER)
     if (isolation := settings["default_transaction_isolation"]) in ("repeatable read", "serializable"):
         detected.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "isolation",
                 f"the default isolation level is {isolation}, but handlers always run at read committed",
@@ -115,7 +119,7 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
         )
     if (encoding := settings["server_encoding"]) != "UTF8":
         detected.append(
-            Risk(
+            ConfigurationRisk(
                 "warning",
                 "encoding",
                 f"the database has the encoding {encoding}, so `add` refuses an event with other "
@@ -126,7 +130,7 @@ def risks(*, pooled: bool) -> Steps[list[Risk]]:
     return detected if is_standby else detected + (yield from _of_identity())
 
 
-def _of_identity() -> Steps[list[Risk]]:
+def _of_identity() -> Steps[list[ConfigurationRisk]]:
     """Reads the database's identity, as each relay does when it starts, and returns a risk if that fails or may be out of
     date."""
     try:
@@ -137,7 +141,7 @@ def _of_identity() -> Steps[list[Risk]]:
             raise
         message = str(error).partition("\n")[0]
         return [
-            Risk(
+            ConfigurationRisk(
                 "error",
                 "timeline",
                 f"no relay can start, since the server does not tell which one it is ({message})",
@@ -146,7 +150,7 @@ def _of_identity() -> Steps[list[Risk]]:
             )
         ]
     return [
-        Risk(
+        ConfigurationRisk(
             "warning",
             "timeline",
             "the server does not tell its position in the log, so a restore to a point in time may be noticed only "

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from bothends.stores import meta
-from bothends.stores.dialect import SqlTexts, dollar_quote
+from bothends.stores.dialect import SqlBuilder, dollar_quote
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.identity import is_moved
 from bothends.stores.steps import Sql, Steps
@@ -36,7 +36,7 @@ _STATE = (
 )
 
 
-class _Turn(NamedTuple):
+class _OutboxPartitionRotation(NamedTuple):
     """Which child table currently gets the outbox's rows, and when it and the previous one began to, as stored in ``meta``.
     Times are Unix seconds."""
 
@@ -46,7 +46,7 @@ class _Turn(NamedTuple):
     former_began: float
 
 
-def free(texts: SqlTexts) -> Steps[list[str]]:
+def free(texts: SqlBuilder) -> Steps[list[str]]:
     """Truncates those child tables of the outbox and of the cursors that are due and no longer needed. Returns the names of
     those that it has tried to truncate."""
     number, progress_number, now_s, recorded, *has_rows = (yield texts.sql(_STATE)).rows[0]
@@ -63,22 +63,22 @@ def free(texts: SqlTexts) -> Steps[list[str]]:
     return tried
 
 
-def free_beside_relays(texts: SqlTexts) -> Steps[list[str]]:
+def free_beside_relays(texts: SqlBuilder) -> Steps[list[str]]:
     """Truncates finished child tables like ``free``, for a purge. Does nothing if this role lacks the privilege, or if a relay
     must first adjust the cursors to a restored database."""
     allowed = yield texts.sql("select has_table_privilege('{s}.outbox_0', 'truncate')")
     return (yield from free(texts)) if allowed.rows[0][0] and not (yield from is_moved(texts)) else []
 
 
-def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> Steps[_Turn]:
+def _turn(texts: SqlBuilder, number: int, now_s: float, recorded: str | None) -> Steps[_OutboxPartitionRotation]:
     """Returns the outbox's current rotation state. Advances the sequence to the next child table if that is due, and records in
     ``meta`` when a new child is reached."""
     if recorded is None:  # the rows are at least as old as the oldest cursor
         oldest = yield texts.sql("select {age:at} from {s}.relay_progress order by id limit 1")
         began = now_s - (oldest.rows[0][0] if oldest.rows else 0.0)
-        previous = _Turn(number, began, began)
+        previous = _OutboxPartitionRotation(number, began, began)
     else:
-        previous = _Turn(*map(int, recorded.split()[:3]))
+        previous = _OutboxPartitionRotation(*map(int, recorded.split()[:3]))
     if number == previous.number and now_s - previous.began >= TURN_S:
         number += 1
         # Not setval, which could set it back behind a number that is being given out.
@@ -89,7 +89,7 @@ def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> S
         )
     turn = previous
     if number != previous.number or previous.began > now_s + TURN_S:  # the latter was written by a clock that was far ahead
-        turn = _Turn(number, now_s, min(previous.began, now_s))
+        turn = _OutboxPartitionRotation(number, now_s, min(previous.began, now_s))
     if turn != previous or recorded is None:
         yield texts.change(
             "insert into {s}.meta as m (name, value) values (:name, :value) on conflict (name) do update "
@@ -101,7 +101,7 @@ def _turn(texts: SqlTexts, number: int, now_s: float, recorded: str | None) -> S
     return turn
 
 
-def _truncate(texts: SqlTexts, child: str) -> Steps[None]:
+def _truncate(texts: SqlBuilder, child: str) -> Steps[None]:
     """Truncates a child table if it can be locked without waiting and is still no longer needed. If ACCESS EXCLUSIVE is
     granted, no open or prepared transaction has rows in the child. If it is refused, a later call tries again: a waiting
     TRUNCATE would hold up every query behind it.

@@ -19,17 +19,17 @@ from psycopg.waiting import Wait
 
 from bothends.stores.guard import Guard
 from bothends.stores.postgresql.encoding import codec_of, fitted, restored
-from bothends.stores.postgresql.pooler import Bound
-from bothends.stores.steps import Result, Sql, numbered
+from bothends.stores.postgresql.pooler import BoundSqlStatement
+from bothends.stores.steps import Sql, SqlResult, numbered
 
-__all__ = ["RoundTrips", "result_of"]
+__all__ = ["PipelinedStatementSender", "result_of"]
 
 _GOOD = (int(ExecStatus.TUPLES_OK), int(ExecStatus.COMMAND_OK))
 _READABLE, _SYNC = int(Wait.R), int(ExecStatus.PIPELINE_SYNC)
 _AUTO = (PyFormat.AUTO,)
 
 
-class _Context(NamedTuple):
+class _PsycopgAdaptContext(NamedTuple):
     """A psycopg adaptation context with the adapters that the connection had when it was opened, so that those a handler
     registers later do not affect bothends's own statements."""
 
@@ -37,33 +37,35 @@ class _Context(NamedTuple):
     connection: Any
 
 
-class _Query(NamedTuple):
+class _PreparedStatementKey(NamedTuple):
     """Identifies a statement in psycopg's cache of prepared statements."""
 
     query: bytes
     types: Sequence[int] | None
 
 
-def result_of(context: AdaptContext, pgresult: Any) -> Result:
-    """Converts a libpq result to a ``Result``. Raises the database's error if the statement failed."""
+def result_of(context: AdaptContext, pgresult: Any) -> SqlResult:
+    """Converts a libpq result to a ``SqlResult``. Raises the database's error if the statement failed."""
     if pgresult.status not in _GOOD:
         raise psycopg.errors.error_from_result(pgresult)
     tag = (pgresult.command_status or b"").decode()
     if pgresult.status == ExecStatus.COMMAND_OK:
-        return Result([], pgresult.command_tuples if pgresult.command_tuples is not None else -1, tag)
+        return SqlResult([], pgresult.command_tuples if pgresult.command_tuples is not None else -1, tag)
     transformer = Transformer.from_context(context)
     transformer.set_pgresult(pgresult)
-    return Result(transformer.load_rows(0, pgresult.ntuples, tuple), pgresult.ntuples, tag)
+    return SqlResult(transformer.load_rows(0, pgresult.ntuples, tuple), pgresult.ntuples, tag)
 
 
-class RoundTrips:
+class PipelinedStatementSender:
     """Sends one or several statements in a single round trip on a psycopg connection. The caller must hold the connection's
     lock."""
 
     def __init__(self, driver: Any) -> None:
         self._driver = driver
         self._guard = driver if isinstance(driver, Guard) else None
-        self._transformer = Transformer(_Context(AdaptersMap(driver.adapters), driver))  # caches dumpers and loaders
+        self._transformer = Transformer(
+            _PsycopgAdaptContext(AdaptersMap(driver.adapters), driver)
+        )  # caches dumpers and loaders
         self._result_format = getattr(driver, "results", Format.TEXT)
         self.codec = codec_of(driver.info.parameter_status("server_encoding") or "UTF8")
 
@@ -80,8 +82,8 @@ class RoundTrips:
         )
 
     def send(
-        self, statements: Sequence[Sql | Bound], place: int = -1, *, prepare: bool = False, query: str | None = None
-    ) -> Generator[Any, Any, Result]:
+        self, statements: Sequence[Sql | BoundSqlStatement], place: int = -1, *, prepare: bool = False, query: str | None = None
+    ) -> Generator[Any, Any, SqlResult]:
         """Sends the statements in one round trip, and returns the result of the one at index ``place``. If a statement fails,
         its error is raised; the later ones have not run. This is a generator for the driver's ``wait``.
 
@@ -92,7 +94,7 @@ class RoundTrips:
         names = self._driver._prepared._names
         requests: list[tuple[Any, Sequence[Any]]] = []
         for statement in statements:
-            if isinstance(statement, Bound):
+            if isinstance(statement, BoundSqlStatement):
                 requests.append((pgconn.send_query_params, statement))
                 continue
             if not statement.params:
@@ -102,7 +104,9 @@ class RoundTrips:
             transformer = self._transformer
             values = transformer.dump_sequence(params, _AUTO * len(params))
             encoded, types, formats = text.encode(), transformer.types, transformer.formats
-            if prepare and (name := names.get((encoded, types)) or (yield from self._prepare_if_due(_Query(encoded, types)))):
+            if prepare and (
+                name := names.get((encoded, types)) or (yield from self._prepare_if_due(_PreparedStatementKey(encoded, types)))
+            ):
                 requests.append((pgconn.send_query_prepared, (name, values, formats, self._result_format)))
             else:
                 requests.append((pgconn.send_query_params, (encoded, values, types, formats, self._result_format)))
@@ -110,7 +114,7 @@ class RoundTrips:
         result = result_of(self._transformer, answers[place])
         return result if self.codec is None else restored(result, self.codec)
 
-    def _prepare_if_due(self, query: _Query) -> Generator[Any, Any, bytes]:
+    def _prepare_if_due(self, query: _PreparedStatementKey) -> Generator[Any, Any, bytes]:
         """Counts a statement that is not prepared, and prepares it once it has recurred. Returns its name, or an empty one.
 
         The names are in psycopg's own cache, because psycopg deallocates all prepared statements after a rollback, also after

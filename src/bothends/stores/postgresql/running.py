@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.core.start_markers import Call
-from bothends.stores.common.running import Begun, Note, RunningSteps
+from bothends.core.start_markers import StartMarkerCallInfo
+from bothends.stores.common.running import HandlerRunInProgress, RunningCallNote, RunningSteps
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.inbox import WORKER_LIVES
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlRunning"]
+__all__ = ["PostgresqlRunningHandlers"]
 
 _MAY_BE_CONNECTED = """
     not r.by_sessions and r.backend_pid in (select pid from pg_stat_activity where backend_start is null)"""
@@ -34,8 +34,8 @@ _NOTE = """
     select name from {s}.sessions where name = any(:names::text[]) except select name from noted"""
 
 
-class PostgresqlRunning(RunningSteps):
-    def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
+class PostgresqlRunningHandlers(RunningSteps):
+    def _completed(self, markers: Sequence[HandlerRunInProgress]) -> Steps[list[HandlerRunInProgress]]:
         # A caller's transaction would else keep what it has read of pg_stat_activity, and miss the workers that came since.
         first = yield Sql("select pg_is_in_recovery(), pg_stat_clear_snapshot()::text")
         if first.rows[0][0]:  # a standby has neither the sessions nor their table
@@ -47,11 +47,13 @@ class PostgresqlRunning(RunningSteps):
             connected, is_fresh, call = known.get(marker.id, (False, None, None))
             lives = is_fresh if marker.worker_lives is None else marker.worker_lives
             completed.append(
-                marker._replace(worker_lives=lives if connected else False, call=Call.decoded(call or "") or marker.call)
+                marker._replace(
+                    worker_lives=lives if connected else False, call=StartMarkerCallInfo.decoded(call or "") or marker.call
+                )
             )
         return completed
 
-    def note(self, notes: Sequence[Note]) -> Steps[bool]:
+    def note(self, notes: Sequence[RunningCallNote]) -> Steps[bool]:
         """Stores in each session's heartbeat row which handler call it is running, and returns False if a row was locked. If a
         session has both an ended call and a new one, the new one is stored."""
         latest = {

@@ -13,16 +13,16 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 
-from bothends.core.liveness import Heartbeat
-from bothends.core.risks import Risk
+from bothends.core.liveness import SessionHeartbeat
+from bothends.core.risks import ConfigurationRisk
 from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionSteps
 from bothends.stores.faults import sqlstate_of
-from bothends.stores.postgresql.dialect import PostgresqlAdmin, texts
+from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, texts
 from bothends.stores.postgresql.pooler import pooler_of
 from bothends.stores.steps import Sql, Steps
 from bothends.system.processes import this_process
 
-__all__ = ["LIVE_WORKERS", "PostgresqlSessions"]
+__all__ = ["LIVE_WORKERS", "PostgresqlSessionHeartbeats"]
 
 _NOT_ALLOWED = "42501"
 _NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"
@@ -106,13 +106,13 @@ _OUT_OF_REACH = f"""
     from found join pg_roles r on r.oid = usesysid where hidden or not may_end order by 2 limit 10"""
 
 
-class PostgresqlSessions(SessionSteps):
-    def __init__(self, texts: PostgresqlAdmin, worker: str | None = None) -> None:
+class PostgresqlSessionHeartbeats(SessionSteps):
+    def __init__(self, texts: PostgresqlAdminSteps, worker: str | None = None) -> None:
         self._texts = texts
         self._worker = worker
 
-    def of(self, worker: str) -> PostgresqlSessions:
-        return PostgresqlSessions(self._texts, worker)
+    def of(self, worker: str) -> PostgresqlSessionHeartbeats:
+        return PostgresqlSessionHeartbeats(self._texts, worker)
 
     def open(self, driver: object, lease_s: float) -> Steps[Session | None]:
         name: str | None
@@ -141,11 +141,11 @@ class PostgresqlSessions(SessionSteps):
     def renew_all(self, worker: str) -> Steps[None]:
         yield self._texts.sql(_RENEW_ALL, worker=worker)
 
-    def heartbeats(self) -> Steps[list[Heartbeat]]:
+    def heartbeats(self) -> Steps[list[SessionHeartbeat]]:
         result = yield self._texts.sql(f"select name, beat, lease_s from {{s}}.sessions order by name limit {HEARTBEATS_MAX}")
-        return [Heartbeat(*row) for row in result.rows]
+        return [SessionHeartbeat(*row) for row in result.rows]
 
-    def expire(self, heartbeats: Sequence[Heartbeat]) -> Steps[int]:
+    def expire(self, heartbeats: Sequence[SessionHeartbeat]) -> Steps[int]:
         return (
             yield from self._terminating(
                 _EXPIRE,
@@ -154,7 +154,7 @@ class PostgresqlSessions(SessionSteps):
             )
         )
 
-    def risks(self) -> Steps[list[Risk]]:
+    def risks(self) -> Steps[list[ConfigurationRisk]]:
         """Returns warnings about missing privileges that keep this role from terminating workers' sessions. Sessions of other
         roles are only considered while they exist."""
         rights = yield Sql(_RIGHTS, {"schema": self._texts.schema})
@@ -210,8 +210,8 @@ class PostgresqlSessions(SessionSteps):
         return int(result.rows[0][0])
 
 
-def _cannot_end(role: str, why: str, fix: str) -> Risk:
-    return Risk(
+def _cannot_end(role: str, why: str, fix: str) -> ConfigurationRisk:
+    return ConfigurationRisk(
         "warning",
         "end-sessions",
         f"role {role} cannot end workers' sessions ({why}), so a stuck or frozen handler keeps its locks longer",

@@ -9,15 +9,15 @@ from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.contract import Store
 from bothends.stores.guard import Guard
 from bothends.stores.sqlite.connection import connect, connect_async, connect_groups
-from bothends.stores.sqlite.dialect import SQLITE, SqliteAdmin
+from bothends.stores.sqlite.dialect import SQLITE, SqliteAdminSteps
 from bothends.stores.sqlite.erasure import SqliteErasure
-from bothends.stores.sqlite.guard import GuardedSqlite
-from bothends.stores.sqlite.hosts import SqliteHosts
+from bothends.stores.sqlite.guard import GuardedSqliteConnection
+from bothends.stores.sqlite.hosts import SqliteMultiConsumerSteps
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.outbox import SqliteOutbox
-from bothends.stores.sqlite.relay import SqliteRelay
-from bothends.stores.sqlite.running import SqliteRunning
-from bothends.stores.sqlite.sessions import SqliteSessions
+from bothends.stores.sqlite.relay import SqliteRelaySteps
+from bothends.stores.sqlite.running import SqliteRunningHandlers
+from bothends.stores.sqlite.sessions import SqliteSessionTerminator
 from bothends.stores.sqlite.timers import SqliteTimers
 
 __all__ = ["SqliteStore"]
@@ -29,19 +29,19 @@ class SqliteStore(Store):
     dialect = SQLITE
 
     def __init__(self, url: str, schema: str = "bothends") -> None:
-        admin = SqliteAdmin()
+        admin = SqliteAdminSteps()
         super().__init__(url, schema, admin)
         self.outbox = SqliteOutbox()
         self.inbox = SqliteInbox(admin)
         self.timers = SqliteTimers(admin)
-        self.hosts = SqliteHosts(self)
-        self.sessions = SqliteSessions()
+        self.hosts = SqliteMultiConsumerSteps(self)
+        self.sessions = SqliteSessionTerminator()
         self.erasure = SqliteErasure()
-        self.running = SqliteRunning(admin)
+        self.running = SqliteRunningHandlers(admin)
 
     @cached_property
-    def relay(self) -> SqliteRelay:
-        return SqliteRelay(self.admin)
+    def relay(self) -> SqliteRelaySteps:
+        return SqliteRelaySteps(self.admin)
 
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
         return connect(self.url, factory)
@@ -50,7 +50,7 @@ class SqliteStore(Store):
         return await connect_async(self.url, factory)
 
     def guard_class(self, *, is_async: bool) -> type[Guard]:
-        return GuardedSqlite
+        return GuardedSqliteConnection
 
     def connect_groups(self, *, name: str = "bothends") -> Connection:
         """Opens a connection to a file beside the database, which is created if it is missing."""

@@ -13,8 +13,8 @@ from bothends.errors import MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused
 from bothends.stores.executors import AiosqliteExecutor, SqliteExecutor
 from bothends.stores.groups import sqlite_tables
-from bothends.stores.sqlite.turns import Turns, turns_of
-from bothends.stores.steps import Result, Sql
+from bothends.stores.sqlite.turns import SqliteWriteLockThrottle, turns_of
+from bothends.stores.steps import Sql, SqlResult
 from bothends.system import sqlite_wal as wal
 
 __all__ = [
@@ -46,16 +46,16 @@ class SqliteConnection:
     """A synchronous connection to SQLite. With ``turns``, it pauses between transactions now and then so that the file's other
     writers get the write lock."""
 
-    def __init__(self, driver: sqlite3.Connection, turns: Turns | None = None) -> None:
+    def __init__(self, driver: sqlite3.Connection, turns: SqliteWriteLockThrottle | None = None) -> None:
         self.driver = driver
         self.turns = turns
         self._executor = SqliteExecutor(driver)
         self._closed = False
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         if statement.text == "begin immediate":
             self.begin()
-            return Result([], -1)
+            return SqlResult([], -1)
         result = self._executor.execute(statement)
         if statement.text in ("commit", "rollback"):
             self._ended()
@@ -71,7 +71,7 @@ class SqliteConnection:
         if self.turns is not None:
             self.turns.ended(self.driver)
 
-    def begin_with(self, first: Sql, /) -> Result:
+    def begin_with(self, first: Sql, /) -> SqlResult:
         self.begin()
         return self.execute(first)
 
@@ -105,14 +105,14 @@ class SqliteConnection:
 
 
 class SqliteAsyncConnection:
-    def __init__(self, driver: Any, turns: Turns | None = None) -> None:
+    def __init__(self, driver: Any, turns: SqliteWriteLockThrottle | None = None) -> None:
         self.driver = driver
         self.turns = turns
         self._inner: sqlite3.Connection = driver._conn
         self._executor = AiosqliteExecutor(driver)
         self._closed = False
 
-    async def execute(self, statement: Sql, /) -> Result:
+    async def execute(self, statement: Sql, /) -> SqlResult:
         return await self._executor.execute(statement)
 
     async def begin(self) -> None:
@@ -125,7 +125,7 @@ class SqliteAsyncConnection:
         if self.turns is not None:
             self.turns.ended(self._inner)
 
-    async def begin_with(self, first: Sql, /) -> Result:
+    async def begin_with(self, first: Sql, /) -> SqlResult:
         await self.begin()
         return await self.execute(first)
 
@@ -182,7 +182,7 @@ def connect(url: str, factory: type[sqlite3.Connection] | None = None) -> Sqlite
     return SqliteConnection(driver, _turns(uri))
 
 
-def _turns(uri: str) -> Turns | None:
+def _turns(uri: str) -> SqliteWriteLockThrottle | None:
     """Returns the object that shares out a file's write lock, or None if nobody waits for that lock, as with an in-memory
     database."""
     return turns_of(uri, BUSY_TIMEOUT_MS / 1e3) if BUSY_TIMEOUT_MS and "mode=memory" not in uri else None

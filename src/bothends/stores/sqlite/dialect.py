@@ -9,7 +9,7 @@ from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.steps import Sql
 from bothends.system.processes import boot_clock, boot_id
 
-__all__ = ["NOW", "SQLITE", "SqliteAdmin"]
+__all__ = ["NOW", "SQLITE", "SqliteAdminSteps"]
 
 SQLITE = Dialect(
     name="sqlite",
@@ -25,7 +25,7 @@ SQLITE = Dialect(
 NOW = "((julianday('now') - 2440587.5) * 86400.0)"
 
 
-class SqliteAdmin(AdminSteps):
+class SqliteAdminSteps(AdminSteps):
     dialect = SQLITE
     fragments: ClassVar[Mapping[str, str]] = {
         "now": NOW,

@@ -11,12 +11,12 @@ from typing import Any
 from weakref import WeakSet
 
 from bothends.errors import StoreUnavailable
-from bothends.stores.connection import TransactionIs
+from bothends.stores.connection import DriverTransactionState
 from bothends.stores.executors import SqliteExecutor
-from bothends.stores.guard import Guard, Phase, refusal
+from bothends.stores.guard import ConnectionGuardPhase, Guard, refusal
 from bothends.stores.steps import run
 
-__all__ = ["GuardedSqlite"]
+__all__ = ["GuardedSqliteConnection"]
 
 _INTERRUPTED_S = 1.0
 """Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
@@ -44,7 +44,7 @@ def _read_only(name: str) -> property:
     transactions that are never ended."""
     plain: Any = getattr(sqlite3.Connection, name)
 
-    def change(connection: GuardedSqlite, value: Any) -> None:
+    def change(connection: GuardedSqliteConnection, value: Any) -> None:
         connection.refuse(f"set {name}")
         if value != getattr(connection, name):  # recipes in SQLAlchemy's documentation set the value that is set already
             raise refusal(f"set {name}")
@@ -52,7 +52,7 @@ def _read_only(name: str) -> property:
     return property(plain.__get__, change)
 
 
-class GuardedSqlite(Guard, sqlite3.Connection):
+class GuardedSqliteConnection(Guard, sqlite3.Connection):
     """A ``sqlite3.Connection`` that keeps handlers from ending the worker's transaction. aiosqlite's connections wrap one."""
 
     _attribute_names = ("row_factory", "text_factory")
@@ -139,8 +139,8 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         if interrupted:
             await execute(self._close_results)  # while one has unread rows, the interruption lasts
 
-    def state(self) -> TransactionIs:
-        return TransactionIs.OPEN if self.in_transaction else TransactionIs.ENDED
+    def state(self) -> DriverTransactionState:
+        return DriverTransactionState.OPEN if self.in_transaction else DriverTransactionState.ENDED
 
     def is_dropped_by_wrapper(self) -> bool:
         return self._wrapper is not None and self._wrapper._connection is None
@@ -165,7 +165,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
                 return  # a rollback would hang and closing would crash; the owner closes it when the statement has failed
             try:
                 self._close_results()  # while one has unread rows, the interruption lasts and would hit the rollback
-                self.move(Phase.FREE)
+                self.move(ConnectionGuardPhase.FREE)
                 self.rollback()
                 self.close()
             finally:
@@ -179,7 +179,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         for cursor in list(self.results):
             cursor.close()
 
-    def move(self, to: Phase) -> None:
+    def move(self, to: ConnectionGuardPhase) -> None:
         # An authorizer is asked when a statement is prepared, and setting one makes every statement be prepared again.
         before = self.guarded
         super().move(to)
@@ -214,7 +214,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
         self.refuse_if_cut()
         self.admit()
         is_open = self.in_transaction  # in every phase, since other threads get this answer during the statement
-        if self.phase is Phase.HANDLER:
+        if self.phase is ConnectionGuardPhase.HANDLER:
             if not is_open:
                 self.refuse_after_the_end()
             if self.must_write(text):
@@ -246,7 +246,7 @@ class GuardedSqlite(Guard, sqlite3.Connection):
 def _create_checked_cursor_class(base: Any) -> type[sqlite3.Cursor]:
     """Returns a subclass of the cursor class ``base`` whose statements the guarded connection checks first."""
 
-    class Watched(base):  # type: ignore[misc]
+    class GuardedSqliteCursor(base):  # type: ignore[misc]
         def _checked(self, send: Any, sql: str, *arguments: Any) -> Any:
             self.connection.check_statement(sql)
             try:
@@ -299,4 +299,4 @@ def _create_checked_cursor_class(base: Any) -> type[sqlite3.Cursor]:
                     if not self.connection._cut:  # else it was closed with its connection
                         raise
 
-    return Watched
+    return GuardedSqliteCursor

@@ -6,14 +6,14 @@ import json
 from collections.abc import Sequence
 
 from bothends.stores.common.hosts import HostSteps
-from bothends.stores.rows import EffectKey
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["SqliteHosts"]
+__all__ = ["SqliteMultiConsumerSteps"]
 
 
-class SqliteHosts(HostSteps):
-    def renew_calls(self, effects: Sequence[EffectKey], *, worker: str, lease_s: float) -> Steps[None]:
+class SqliteMultiConsumerSteps(HostSteps):
+    def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:
         yield self._texts.change(
             "update {s}.effects set lease_until = {lease:lease_s} where worker = :worker and state = 'in_progress' and "
             "(consumer, source, message_id, name) in (select * from {rows:calls consumer, source, message_id, name})",

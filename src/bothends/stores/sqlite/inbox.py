@@ -13,7 +13,14 @@ from typing import Any, TypeVar
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import KEY, LETTER, MESSAGE, PARKED, key_values, message_values
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.inbox_types import WAITING_MAX, Admitted, Consumed, Entry, Lease, StartMarkerGone
+from bothends.stores.inbox_types import (
+    WAITING_MAX,
+    BlockedKeyLease,
+    InboxAdmission,
+    NewInboxEntry,
+    ProgressReportReply,
+    StartMarkerGone,
+)
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
 from bothends.stores.sqlite.dialect import NOW
@@ -63,7 +70,7 @@ class SqliteInbox(InboxSteps):
         id, file = result.rows[0]
         return f"{id}/{os.stat(file).st_ino if file else 0}"
 
-    def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[Consumed]:
+    def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[ProgressReportReply]:
         result = yield Sql(
             f"select paused, {NOW}, seen_at from bothends_consumers where id = :consumer", {"consumer": consumer}
         )
@@ -78,7 +85,7 @@ class SqliteInbox(InboxSteps):
             yield from self._write_heartbeat(
                 Sql(f"update bothends_consumers set seen_at = {NOW} where id = :consumer", {"consumer": consumer}, rows=False)
             )
-        return Consumed(bool(paused), now)
+        return ProgressReportReply(bool(paused), now)
 
     def _write_heartbeat(self, change: Sql) -> Steps[None]:
         """Writes a heartbeat without waiting for the write lock: an idle worker must not fail because another process
@@ -124,7 +131,9 @@ class SqliteInbox(InboxSteps):
         yield Sql("pragma synchronous = full", rows=False)
         return int(result.rows[0][0])
 
-    def admit(self, consumer: int, entries: Sequence[Entry], *, lock_timeout_ms: int | None, lease_s: float) -> Steps[Admitted]:
+    def admit(
+        self, consumer: int, entries: Sequence[NewInboxEntry], *, lock_timeout_ms: int | None, lease_s: float
+    ) -> Steps[InboxAdmission]:
         """Inserts inbox rows for the messages that have none, and returns those messages and the blocked keys. The transaction
         has the file's write lock already, so the timeouts are not needed."""
         fresh: set[tuple[str, str]] = set()
@@ -146,7 +155,7 @@ class SqliteInbox(InboxSteps):
             {"consumer": consumer, "most": WAITING_MAX + 1},
         )
         waiting = frozenset(OrderingKey(topic, bool(keyed), key) for topic, keyed, key in result.rows)
-        return Admitted(fresh, "", waiting if len(result.rows) <= WAITING_MAX else None)
+        return InboxAdmission(fresh, "", waiting if len(result.rows) <= WAITING_MAX else None)
 
     def settings_back(self, first: Sql | None) -> Steps[bool]:
         """Returns False, because settings that a handler has changed cannot be reset on SQLite: pragmas end only with the
@@ -247,7 +256,9 @@ class SqliteInbox(InboxSteps):
                 params,
             )
 
-    def lease_due(self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0) -> Steps[list[Lease]]:
+    def lease_due(
+        self, consumer: int, worker: str, *, lease_s: float, most: int, claim_s: float = 0.0
+    ) -> Steps[list[BlockedKeyLease]]:
         """Leases blocked keys that are due for a retry. Checks with a read first, since an update takes the file's write lock
         even if it finds no row."""
         result = yield self._texts.sql(
@@ -260,7 +271,7 @@ class SqliteInbox(InboxSteps):
             (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)) if result.rows else []
         )
 
-    def renew(self, consumer: int, leases: Sequence[Lease], *, lease_s: float) -> Steps[None]:
+    def renew(self, consumer: int, leases: Sequence[BlockedKeyLease], *, lease_s: float) -> Steps[None]:
         for lease in leases:
             yield self._of(
                 f"update {{s}}.blocked_keys set lease_until = {{lease:lease_s}} where {KEY} and epoch = :epoch "

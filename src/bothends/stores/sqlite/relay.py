@@ -15,24 +15,24 @@ from bothends.core.relay_rules import (
     DELAYED,
     EVERY_LANE,
     PAGE_BYTES,
-    Cursor,
-    Hold,
-    Page,
-    Segment,
-    Stream,
+    FetchedOutboxPage,
+    LaneGroupCursor,
+    LaneProgress,
+    OutboxCursor,
+    OutboxRowToHold,
     is_full,
     lanes_of,
     signed,
 )
-from bothends.stores.common.held import HeldSteps, columns_of, delayed_rows, flag_of, held_rows, holding
-from bothends.stores.common.leases import LeaseSteps
+from bothends.stores.common.held import HeldEventSteps, columns_of, delayed_rows, flag_of, held_rows, holding
+from bothends.stores.common.leases import RelayLeaseSteps
 from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
-from bothends.stores.dialect import SqlTexts
+from bothends.stores.dialect import SqlBuilder
 from bothends.stores.sqlite.dialect import NOW, SQLITE
-from bothends.stores.steps import Result, Sql, Steps
+from bothends.stores.steps import Sql, SqlResult, Steps
 
-__all__ = ["SqliteHeld", "SqliteLeases", "SqliteRelay", "SqliteRows", "fenced"]
+__all__ = ["SqliteHeldEvents", "SqliteRelayLeases", "SqliteRelaySteps", "SqliteOutboxReader", "fenced"]
 
 _PATIENCE_S = 5.0
 _PAUSE_S = 0.001
@@ -43,14 +43,14 @@ _KEYS = 200
 _SEQ, _BODY = 1, 8
 
 
-class PatientExecutor:
+class SqliteLockRetryExecutor:
     """Executes statements, and retries for up to 5 s if a shared in-memory database answers LOCKED. A file has a busy timeout
     for that."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         deadline = time.monotonic() + _PATIENCE_S
         while True:
             try:
@@ -77,7 +77,7 @@ def fenced(me: int, changes: Sequence[Sql]) -> Steps[bool]:
     return bool(mine.rows)
 
 
-class SqliteLeases(LeaseSteps):
+class SqliteRelayLeases(RelayLeaseSteps):
     """Registers relays and shares the lanes among them on SQLite. Leases expire by the clock since boot; ``lease_until`` has
     the wall clock time only for people to read."""
 
@@ -122,10 +122,10 @@ class SqliteLeases(LeaseSteps):
             ],
         )
 
-    def cursors(self, lanes: int) -> Steps[dict[int, Cursor]]:
+    def cursors(self, lanes: int) -> Steps[dict[int, OutboxCursor]]:
         """Returns a cursor at the start of the outbox for every lane, since published rows are deleted on SQLite."""
         yield from ()
-        return dict.fromkeys(lanes_of(lanes), Cursor(0, ""))
+        return dict.fromkeys(lanes_of(lanes), OutboxCursor(0, ""))
 
     def identity(self) -> Steps[str]:
         """Returns a constant as the database's identity: a restored SQLite file has no sequences or transaction ids that could
@@ -140,20 +140,20 @@ class SqliteLeases(LeaseSteps):
         return True
 
 
-class SqliteRows:
+class SqliteOutboxReader:
     """Reads the outbox for a relay and deletes published rows on SQLite: see ``OutboxReaderSteps``."""
 
-    def __init__(self, texts: SqlTexts) -> None:
+    def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
         flag = flag_of("o", f"case when o.deliver_at is not null and o.deliver_at > {NOW} then {DELAYED} else 0 end")
         self._columns = f"o.seq, {flag}, {texts.write(columns_of('o'))}"
 
-    def fetch(self, streams: Sequence[Stream], *, limit: int) -> Steps[Page]:
+    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         """Returns the next page of outbox rows, by row number only. Writers commit one after the other, in the order of their
         numbers, so no lower number can appear later."""
         top = (yield Sql("select coalesce(max(seq), 0) from bothends_outbox")).rows[0][0]
         kept: list[tuple[Any, ...]] = []
-        moved: list[Stream] = []
+        moved: list[LaneGroupCursor] = []
         full = False
         for n, stream in enumerate(streams):
             lane_filter = "" if stream.lanes == EVERY_LANE else "and ((:lanes >> o.lane) & 1) <> 0"
@@ -173,10 +173,12 @@ class SqliteRows:
                 hwm = max(hwm, top)
             full = full or cut
             kept += rows
-            moved.append(Stream(stream.lanes, hwm, ""))
-        return Page(kept, moved, full)
+            moved.append(LaneGroupCursor(stream.lanes, hwm, ""))
+        return FetchedOutboxPage(kept, moved, full)
 
-    def settle(self, me: int, segments: Sequence[Segment], holds: Sequence[Hold], delays: Sequence[int]) -> Steps[bool]:
+    def settle(
+        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+    ) -> Steps[bool]:
         """Deletes the outbox rows of ``segments``, after copying ``holds`` and ``delays`` to their tables, and records the
         progress. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""
         changes = []
@@ -215,7 +217,7 @@ class SqliteRows:
         return []
 
 
-class SqliteHeld(HeldSteps):
+class SqliteHeldEvents(HeldEventSteps):
     def _fenced(self, me: int, changes: Sequence[Sql]) -> Steps[bool]:
         return fenced(me, changes)
 
@@ -238,9 +240,9 @@ class SqliteHeld(HeldSteps):
         return blocked_keys
 
 
-class SqliteRelay(RelaySteps):
+class SqliteRelaySteps(RelaySteps):
     dialect = SQLITE
-    executor = PatientExecutor
+    executor = SqliteLockRetryExecutor
 
-    def __init__(self, admin: SqlTexts) -> None:
-        self.leases, self.rows, self.held = SqliteLeases(admin), SqliteRows(admin), SqliteHeld(admin)
+    def __init__(self, admin: SqlBuilder) -> None:
+        self.leases, self.rows, self.held = SqliteRelayLeases(admin), SqliteOutboxReader(admin), SqliteHeldEvents(admin)

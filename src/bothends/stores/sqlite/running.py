@@ -12,21 +12,21 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
-from bothends.core.start_markers import Call
-from bothends.stores.common.running import Begun, Note, RunningSteps
+from bothends.core.start_markers import StartMarkerCallInfo
+from bothends.stores.common.running import HandlerRunInProgress, RunningCallNote, RunningSteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["SqliteRunning"]
+__all__ = ["SqliteRunningHandlers"]
 
 _SUFFIX = "-running"
 
 
-class SqliteRunning(RunningSteps):
-    def _completed(self, markers: Sequence[Begun]) -> Steps[list[Begun]]:
+class SqliteRunningHandlers(RunningSteps):
+    def _completed(self, markers: Sequence[HandlerRunInProgress]) -> Steps[list[HandlerRunInProgress]]:
         noted = _read((yield from _database()))
         return [marker._replace(call=noted.get((marker.worker, marker.id)) or marker.call) for marker in markers]
 
-    def note(self, notes: Sequence[Note]) -> Steps[bool]:
+    def note(self, notes: Sequence[RunningCallNote]) -> Steps[bool]:
         """Writes the running handler calls to the file beside the database, or deletes that file when its call has ended.
         Raises OSError."""
         database = yield from _database()
@@ -50,11 +50,11 @@ def _database() -> Steps[str]:
     return str((yield Sql("select file from pragma_database_list where name = 'main'")).rows[0][0])
 
 
-def _read(database: str) -> dict[tuple[str, int], Call | None]:
+def _read(database: str) -> dict[tuple[str, int], StartMarkerCallInfo | None]:
     """Returns the handler calls recorded in the file beside ``database``, by (worker, start marker). Empty if the file cannot
     be read; it is then not known which message of a batch is running."""
     try:
         noted = json.loads(Path(database + _SUFFIX).read_bytes()) if database else []
-        return {(worker, run): Call.decoded(call) for worker, run, call in noted}
+        return {(worker, run): StartMarkerCallInfo.decoded(call) for worker, run, call in noted}
     except (OSError, ValueError, TypeError):
         return {}

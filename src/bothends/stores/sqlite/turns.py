@@ -16,7 +16,7 @@ from weakref import WeakValueDictionary
 
 from bothends.stores.guard import Guard
 
-__all__ = ["GAP_S", "HELD_MAX_S", "Turns", "turns_of"]
+__all__ = ["GAP_S", "HELD_MAX_S", "SqliteWriteLockThrottle", "turns_of"]
 
 GAP_S = 0.12
 HELD_MAX_S = 2.0
@@ -24,7 +24,7 @@ HELD_MAX_S = 2.0
 gaps."""
 
 
-class Turns:
+class SqliteWriteLockThrottle:
     """Tracks for how long this process holds an SQLite file's write lock, and pauses now and then (a *gap*) so that other
     writers get it.
 
@@ -103,9 +103,9 @@ class Turns:
         return min(max(0.0, self._gap_ends_s - now_s), GAP_S) if waits else 0.0
 
 
-_files: WeakValueDictionary[tuple[int, str], Turns] = WeakValueDictionary()
+_files: WeakValueDictionary[tuple[int, str], SqliteWriteLockThrottle] = WeakValueDictionary()
 
 
-def turns_of(uri: str, patience_s: float) -> Turns:
+def turns_of(uri: str, patience_s: float) -> SqliteWriteLockThrottle:
     """Returns the ``SqliteWriteLockThrottle`` that all connections of this process to the file ``uri`` share."""
-    return _files.setdefault((os.getpid(), uri), Turns(patience_s))
+    return _files.setdefault((os.getpid(), uri), SqliteWriteLockThrottle(patience_s))

@@ -13,16 +13,24 @@ import pytest
 
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.core.lanes import LANES
-from bothends.core.relay_rules import Hold, Page, Segment, Stream, lanes_of, mask_of, merge
+from bothends.core.relay_rules import (
+    FetchedOutboxPage,
+    LaneGroupCursor,
+    LaneProgress,
+    OutboxRowToHold,
+    lanes_of,
+    mask_of,
+    merge,
+)
 from bothends.deprecated import moved, warn
 from bothends.stores import Store
-from bothends.stores.common.leases import Survey
+from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import Dialect
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.inbox_types import Entry, RegisteredConsumer
+from bothends.stores.inbox_types import NewInboxEntry, RegisteredConsumer
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage, pack_headers
-from bothends.stores.steps import Executor, Sql, Steps, run
+from bothends.stores.steps import Sql, SqlExecutor, Steps, run
 from bothends.testing.clock import clock_forward, earlier, table
 from bothends.testing.conformance.members import WITHIN_S, until
 
@@ -31,9 +39,9 @@ __all__ = [
     "LEASE_S",
     "OTHER",
     "RELAY_LEASE_S",
-    "Bench",
+    "StoreConformanceBase",
     "ManualRelay",
-    "Work",
+    "StoreTestConnection",
     "added",
     "concerns",
     "hash_of",
@@ -98,7 +106,7 @@ def added(derived_id: str | None = None, key: str | None = "17", body: object = 
 
 
 @contextmanager
-def waiting(work: Work, action: Callable[[], T]) -> Iterator[Future[T]]:
+def waiting(work: StoreTestConnection, action: Callable[[], T]) -> Iterator[Future[T]]:
     """Runs ``action`` in a thread, and asserts that it is blocked in the database when the block starts. Yields a future that
     has the result after the block. On an error, the statement running on ``work`` is cancelled."""
     with ThreadPoolExecutor(1) as pool:
@@ -136,13 +144,13 @@ def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **
     return StoredMessage(**(values | more))
 
 
-class Work:
+class StoreTestConnection:
     """A store connection for conformance tests, with methods that run step functions and SQL on it."""
 
     def __init__(self, store: Store, factory: type[Any] | None = None) -> None:
         self.store = store
         self.connection: Connection = store.connect(name="conformance", factory=factory)
-        self.executor: Executor = self.connection
+        self.executor: SqlExecutor = self.connection
 
     def do(self, steps: Steps[T]) -> T:
         return run(steps, self.executor)
@@ -171,7 +179,7 @@ class Work:
         return int(self.rows(f"select count(*) from {table(self.store, name)}")[0][0])
 
 
-class ManualRelay(Work):
+class ManualRelay(StoreTestConnection):
     """A registered relay that fetches a page of outbox rows, or records it as published, only when the test tells it to."""
 
     def __init__(self, store: Store, *, lanes: int = LANES, former: int | None = None) -> None:
@@ -184,7 +192,7 @@ class ManualRelay(Work):
             )
         )
         self.lanes = 0
-        self.streams: list[Stream] = []
+        self.streams: list[LaneGroupCursor] = []
         self.restart()
         if lanes:
             self.take(lanes)
@@ -198,17 +206,19 @@ class ManualRelay(Work):
 
     def restart(self) -> None:
         """Simulates a relay restart: drops the current page and reloads the cursors from the database."""
-        self.page = Page([], [], False)
+        self.page = FetchedOutboxPage([], [], False)
         cursors = self.do(self.steps.leases.cursors(self.lanes))
-        self.streams = merge(Stream(1 << lane, *cursors[lane]) for lane in lanes_of(self.lanes))
+        self.streams = merge(LaneGroupCursor(1 << lane, *cursors[lane]) for lane in lanes_of(self.lanes))
 
     def renew(self) -> bool:
         return bool(self.do(self.steps.leases.renew(self.me, lease_s=RELAY_LEASE_S, state="ok", detail="")))
 
-    def survey(self) -> Survey | None:
+    def survey(self) -> RelayLeaseRenewalResult | None:
         """Renews the lease as a running relay does."""
         renewal = {"state": "ok", "detail": "", "wants": "poll", "source": "poll", "reason": ""}
-        survey: Survey | None = self.do(self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal))
+        survey: RelayLeaseRenewalResult | None = self.do(
+            self.steps.leases.renew_and_survey(self.me, lease_s=RELAY_LEASE_S, **renewal)
+        )
         return survey
 
     def expects_work(self) -> bool:
@@ -226,9 +236,9 @@ class ManualRelay(Work):
         self.streams = merge(self.page.streams)
         return [bytes(row[3]).decode() for row in self.page.rows]
 
-    def settle(self, holds: Sequence[Hold] = (), delays: Sequence[int] = ()) -> bool:
+    def settle(self, holds: Sequence[OutboxRowToHold] = (), delays: Sequence[int] = ()) -> bool:
         """Stores that the last page is published. Returns False if this relay's registration has ended."""
-        segments = [Segment(s.lanes, s.hwm, s.snapshot, 0) for s in self.page.streams if s.target is None]
+        segments = [LaneProgress(s.lanes, s.hwm, s.snapshot, 0) for s in self.page.streams if s.target is None]
         if segments:
             segments[-1] = segments[-1]._replace(published=len(self.page.rows), pages=(self.page.rows,))
         return bool(self.do(self.steps.rows.settle(self.me, segments, holds, delays)))
@@ -250,7 +260,7 @@ def _execute(text: str) -> Steps[None]:
     yield Sql(text, rows=False)
 
 
-class Bench:
+class StoreConformanceBase:
     """Base class of the store conformance suites, with their shared fixtures and helpers.
 
     A subclass must provide the fixture ``store``, an open store with the bothends tables. Each test starts with empty tables.
@@ -284,7 +294,7 @@ class Bench:
     @pytest.fixture(autouse=True)
     def emptied(self, store: Store) -> None:
         """Deletes the rows left by the previous test."""
-        work = Work(store)
+        work = StoreTestConnection(store)
         with work.transaction():
             for name in _EMPTIED:
                 work.do(_execute(f"delete from {table(store, name)}"))
@@ -307,12 +317,12 @@ class Bench:
             relay.connection.close()
 
     @pytest.fixture
-    def workers(self, store: Store) -> Iterator[Callable[[], Work]]:
+    def workers(self, store: Store) -> Iterator[Callable[[], StoreTestConnection]]:
         """Returns a factory of store connections, which are closed after the test."""
-        made: list[Work] = []
+        made: list[StoreTestConnection] = []
 
-        def make() -> Work:
-            made.append(Work(store))
+        def make() -> StoreTestConnection:
+            made.append(StoreTestConnection(store))
             return made[-1]
 
         yield make
@@ -320,27 +330,27 @@ class Bench:
             work.connection.close()
 
     @pytest.fixture
-    def work(self, workers: Callable[[], Work]) -> Work:
+    def work(self, workers: Callable[[], StoreTestConnection]) -> StoreTestConnection:
         return workers()
 
     @pytest.fixture
-    def consumer(self, work: Work) -> int:
+    def consumer(self, work: StoreTestConnection) -> int:
         return int(self.register(work).id)
 
-    def registering(self, work: Work) -> Steps[RegisteredConsumer]:
+    def registering(self, work: StoreTestConnection) -> Steps[RegisteredConsumer]:
         """Returns the steps that register the test consumer, as a worker does at each start."""
         return work.store.inbox.register(
             name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
         )
 
-    def register(self, work: Work) -> RegisteredConsumer:
+    def register(self, work: StoreTestConnection) -> RegisteredConsumer:
         return work.transact(self.registering(work))
 
-    def add(self, work: Work, *rows: OutboxRow) -> None:
+    def add(self, work: StoreTestConnection, *rows: OutboxRow) -> None:
         """Adds events and commits."""
         work.transact(work.store.outbox.add(rows))
 
-    def patiently(self, work: Work, *rows: OutboxRow) -> None:
+    def patiently(self, work: StoreTestConnection, *rows: OutboxRow) -> None:
         """Adds events and commits, retrying while another transaction blocks the write."""
 
         def tried() -> bool:
@@ -356,42 +366,48 @@ class Bench:
 
     @contextmanager
     def admitting(
-        self, work: Work, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000
+        self, work: StoreTestConnection, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000
     ) -> Iterator[set[tuple[str, str]]]:
         """Opens a handler transaction: admits messages first and runs the commit check last. Yields the new messages."""
-        entries = [Entry("shop", name, hash_of(b"{}")) for name in names]
+        entries = [NewInboxEntry("shop", name, hash_of(b"{}")) for name in names]
         with work.transaction():
             admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=lock_timeout_ms, lease_s=LEASE_S))
             yield set(admitted.fresh)
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 
-    def process(self, work: Work, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000) -> set[tuple[str, str]]:
+    def process(
+        self, work: StoreTestConnection, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000
+    ) -> set[tuple[str, str]]:
         """Admits the named messages and commits, as a worker would with an empty handler. Returns the ids that were new."""
         with self.admitting(work, consumer, *names, lock_timeout_ms=lock_timeout_ms) as fresh:
             return fresh
 
-    def park(self, work: Work, consumer: int, *messages: StoredMessage, delay_s: float = 0.0, state: str = "retrying") -> None:
+    def park(
+        self, work: StoreTestConnection, consumer: int, *messages: StoredMessage, delay_s: float = 0.0, state: str = "retrying"
+    ) -> None:
         """Admits and parks messages, and blocks their ordering keys unless they are already blocked."""
         queues = dict.fromkeys(message.queue for message in messages)
         with self.admitting(work, consumer, *(message.id for message in messages)):
             work.do(work.store.inbox.park(consumer, messages, [BlockedKey(queue, state, delay_s) for queue in queues]))
 
-    def state(self, work: Work, consumer: int, id: str) -> str | None:
+    def state(self, work: StoreTestConnection, consumer: int, id: str) -> str | None:
         known = work.do(work.store.inbox.known(consumer, [("shop", id)]))
         return known[("shop", id)].state if known else None
 
-    def lease(self, work: Work, consumer: int, worker: str = "d1", most: int = 10, *, drainer: str | None = None) -> list[Any]:
+    def lease(
+        self, work: StoreTestConnection, consumer: int, worker: str = "d1", most: int = 10, *, drainer: str | None = None
+    ) -> list[Any]:
         if drainer is not None:
             warn("StoreConformance.lease(drainer=)")
             worker = drainer
         with work.transaction():
             return list(work.do(work.store.inbox.lease_due(consumer, worker, lease_s=LEASE_S, most=most)))
 
-    def relay_leases_pass(self, work: Work, seconds: float) -> None:
+    def relay_leases_pass(self, work: StoreTestConnection, seconds: float) -> None:
         """Makes the leases of relays end ``seconds`` earlier."""
         work.transact(earlier(work.store, "relays", [self.relay_lease], seconds))
 
-    def forward(self, work: Work, seconds: float) -> None:
+    def forward(self, work: StoreTestConnection, seconds: float) -> None:
         work.transact(clock_forward(work.store, seconds))
 
     @staticmethod

@@ -17,14 +17,14 @@ import pytest
 
 from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.errors import Blame, PositionLost, PublishError
-from bothends.testing.conformance.groups import GroupConformance
-from bothends.testing.conformance.members import WITHIN_S, Reader, publish, reports_of
+from bothends.testing.conformance.groups import ConsumerGroupConformance
+from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, publish, reports_of
 from bothends.testing.conformance.topics import MakeTopic, in_order, log_of, numbered, values
 
 __all__ = ["BrokerConformance"]
 
 
-class BrokerConformance(GroupConformance):
+class BrokerConformance(ConsumerGroupConformance):
     """The tests that every broker must pass. Those of groups are in ``groups.py``. The module's docstring shows how to
     use it."""
 
@@ -214,7 +214,7 @@ class BrokerConformance(GroupConformance):
     def test_partitions_name_their_topic(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a worker with several topics pauses or settles the wrong partition."""
         topic = make_topic(3)
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.ready(3)
         assert reader.held == {Partition(topic, number) for number in range(3)}
         reader.close()

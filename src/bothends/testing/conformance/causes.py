@@ -9,33 +9,33 @@ import pytest
 
 from bothends.admin import causes, dead_letters
 from bothends.repairs import redrive, redrive_jobs
-from bothends.repairs.dead_letters import Filter, discard, edit
+from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps
 from bothends.testing.clock import table
-from bothends.testing.conformance.bench import KEY, Bench, Work, concerns, message
+from bothends.testing.conformance.bench import KEY, StoreConformanceBase, StoreTestConnection, concerns, message
 from bothends.testing.conformance.operators import ACTOR, NAME
 
-__all__ = ["CauseConformance"]
+__all__ = ["DeadLetterCauseConformance"]
 
 
-def _die(work: Work, consumer: int, cause: str, *ids: str, **more: Any) -> Steps[None]:
+def _die(work: StoreTestConnection, consumer: int, cause: str, *ids: str, **more: Any) -> Steps[None]:
     return work.store.inbox.dead_letter(consumer, "team", [message(id, reason="x", fingerprint=cause, **more) for id in ids])
 
 
-def _counts(work: Work) -> dict[str, tuple[int, int]]:
+def _counts(work: StoreTestConnection) -> dict[str, tuple[int, int]]:
     """Returns, for each cause, the number of open dead letters and the number created in the last day."""
     return {cause["fingerprint"]: (cause["count"], sum(cause["trend"])) for cause in work.do(causes.causes(work.store.admin))}
 
 
-class CauseConformance(Bench):
+class DeadLetterCauseConformance(StoreConformanceBase):
     """Tests of ``dead_counts``, ``dead_holds`` and the tables of redrive jobs."""
 
-    def test_counts_follow_every_change_of_a_dead_letter(self, work: Work, consumer: int) -> None:
+    def test_counts_follow_every_change_of_a_dead_letter(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: the dashboard, metrics and alerts report dead letters that are gone, or miss some."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2", "m3", "m4"))
-        first, second, third, _ = (letter.id for letter in work.do(dead_letters.letters(admin, Filter())))
+        first, second, third, _ = (letter.id for letter in work.do(dead_letters.letters(admin, DeadLetterFilter())))
         work.transact(edit(admin, first, b"[]", ACTOR))
         assert _counts(work) == {"a": (4, 4)}
         work.transact(redrive.redrive(admin, first, ACTOR))
@@ -49,7 +49,9 @@ class CauseConformance(Bench):
         assert _counts(work) == {"a": (1, 4), "b": (1, 1)}
 
     @concerns(many_writers=True)
-    def test_workers_do_not_wait_for_each_others_counts(self, workers: Callable[[], Work], consumer: int) -> None:
+    def test_workers_do_not_wait_for_each_others_counts(
+        self, workers: Callable[[], StoreTestConnection], consumer: int
+    ) -> None:
         """Fails: when many messages fail, workers wait for each other's handlers, or deadlock."""
         first = workers()
         second = workers()
@@ -65,7 +67,7 @@ class CauseConformance(Bench):
         ]
 
     @concerns(many_writers=True)
-    def test_a_transaction_gives_way(self, workers: Callable[[], Work]) -> None:
+    def test_a_transaction_gives_way(self, workers: Callable[[], StoreTestConnection]) -> None:
         """Fails: a redrive job that waits for one handler keeps the keys of its whole batch locked."""
         first = workers()
         second = workers()
@@ -77,7 +79,7 @@ class CauseConformance(Bench):
                 second.do(second.store.admin.lock("taken"))
         assert fault_of(caught.value) is StoreFault.CONTENTION
 
-    def test_a_cause_is_put_on_hold(self, work: Work, consumer: int) -> None:
+    def test_a_cause_is_put_on_hold(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a dead-letter cause keeps raising alerts while it is on hold, or stays silent after the hold is released."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1"))
@@ -86,12 +88,12 @@ class CauseConformance(Bench):
         assert [work.transact(causes.release(admin, NAME, "a", ACTOR)) for _ in range(2)] == [True, False]
         assert work.do(causes.of_consumer(admin, consumer))["dead_on_hold"] == 0
 
-    def test_a_job_redrives_what_was_seen_once(self, work: Work, consumer: int) -> None:
+    def test_a_job_redrives_what_was_seen_once(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: pressing the redrive button twice starts two jobs, or a job includes dead letters newer than those the
         operator saw."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2"))
-        wanted = Filter(seen=work.do(dead_letters.seen_now(admin)))
+        wanted = DeadLetterFilter(seen=work.do(dead_letters.seen_now(admin)))
         work.transact(_die(work, consumer, "a", "m3"))
         (number,) = {work.transact(redrive_jobs.start(admin, wanted, ACTOR)) for _ in range(2)}
         assert work.do(redrive_jobs.due(admin)) == [number]

@@ -9,13 +9,13 @@ import pytest
 from bothends.brokers.contract import Broker, DatabaseId, Lag, Partition, StartAt
 from bothends.errors import ConfigError, PositionLost
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import Reader, publish, until
-from bothends.testing.conformance.topics import LogSuite, MakeTopic, log_of, numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, publish, until
+from bothends.testing.conformance.topics import LogBrokerConformanceBase, MakeTopic, log_of, numbered, values
 
-__all__ = ["GroupConformance"]
+__all__ = ["ConsumerGroupConformance"]
 
 
-class GroupConformance(LogSuite):
+class ConsumerGroupConformance(LogBrokerConformanceBase):
     """Tests a broker's consumer groups: sharing partitions, committed positions, pausing, and where a new group starts."""
 
     # Groups
@@ -25,7 +25,7 @@ class GroupConformance(LogSuite):
         topic = make_topic(3)
         publish(broker, numbered(topic, 0, 60))
         for name in (group + "-a", group + "-b"):
-            reader = Reader(broker, name, topic)
+            reader = RecordingGroupMember(broker, name, topic)
             assert sorted(int(value or b"") for value in values(reader.read(60))) == list(range(60))
             reader.quiet(0.2)
             reader.close()
@@ -33,8 +33,8 @@ class GroupConformance(LogSuite):
     def test_two_members_share(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a second worker gets nothing, or the same messages as the first."""
         topic = make_topic(4)
-        first = Reader(broker, group, topic)
-        second = Reader(broker, group, topic)
+        first = RecordingGroupMember(broker, group, topic)
+        second = RecordingGroupMember(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) == len(second.held) == 2, "two partitions each")
         assert not first.held & second.held
         publish(broker, numbered(topic, 0, 200, keys=40))
@@ -57,11 +57,11 @@ class GroupConformance(LogSuite):
         """
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 40, keys=20))
-        first = Reader(broker, group, topic)
+        first = RecordingGroupMember(broker, group, topic)
         first.read(40)
         done = [record for record in first.records if record.origin.offset < 5]
         first.on_revoked = lambda partitions: first.ack(done)  # work that finishes while the partition is given up
-        second = Reader(broker, group, topic)
+        second = RecordingGroupMember(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) == len(second.held) == 1, "one partition each")
         assert first.taken[-1] == (list(second.held), False)
         moved = next(iter(second.held))
@@ -79,17 +79,17 @@ class GroupConformance(LogSuite):
         come again, even if later ones were settled."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[1:])
         reader.close()
         assert [lag.position for lag in broker.lag(group, [topic])] == [0]
-        again = Reader(broker, group, topic)
+        again = RecordingGroupMember(broker, group, topic)
         assert values(again.read(10)) == [b"%d" % n for n in range(10)]
         again.ack(again.records[:4] + again.records[6:8])
         again.close()
         assert broker.lag(group, [topic]) == [Lag(topic, 0, 4, 0, 10)]
-        last = Reader(broker, group, topic)
+        last = RecordingGroupMember(broker, group, topic)
         assert values(last.read(6)) == [b"%d" % n for n in range(4, 10)]
         last.ack()
         last.close()
@@ -100,7 +100,7 @@ class GroupConformance(LogSuite):
         polls. How soon is not measured, since that depends on the machine."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[:7])
         until(lambda: reader.poll() == [] and broker.lag(group, [topic])[0].position == 7, "the position is stored")
@@ -110,7 +110,7 @@ class GroupConformance(LogSuite):
         """Fails: a late acknowledgement skips messages of another worker."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(10)
         reader.subscription.ack(
             [
@@ -126,7 +126,7 @@ class GroupConformance(LogSuite):
     def test_pause_and_resume(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a slow handler fills the worker's memory, or messages are lost in a pause."""
         topic = make_topic(2)
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.ready(2)
         held = sorted(reader.held)
         reader.subscription.pause(held[:1])
@@ -143,8 +143,8 @@ class GroupConformance(LogSuite):
         """Fails: the messages of a slow handler are given to another worker, and run twice at the same time. While a member
         polls, no other member may get its records."""
         topic = make_topic(1)
-        first = Reader(broker, group, topic)
-        second = Reader(broker, group, topic)
+        first = RecordingGroupMember(broker, group, topic)
+        second = RecordingGroupMember(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) + len(second.held) == 1, "one of them has it")
         publish(broker, numbered(topic, 0, 2000))
         until(lambda: first.poll(10) or second.poll(10), "the first records")
@@ -165,7 +165,7 @@ class GroupConformance(LogSuite):
         """Fails: a message that the worker postponed is never redelivered."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 20))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(20)
         reader.ack(reader.records[:5])
         reader.subscription.rewind(reader.records[8].origin)
@@ -180,7 +180,7 @@ class GroupConformance(LogSuite):
         """Fails: the worker's memory is filled by one poll."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 100, keys=20))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
 
         def all_arrived() -> bool:
             assert len(reader.poll(7)) <= 7
@@ -194,7 +194,7 @@ class GroupConformance(LogSuite):
         """Fails: a consumer of several topics gets the events of one."""
         topics = [make_topic(2), make_topic(1)]
         publish(broker, [record for topic in topics for record in numbered(topic, 0, 10)])
-        reader = Reader(broker, group, *topics)
+        reader = RecordingGroupMember(broker, group, *topics)
         reader.read(20)
         assert {r.origin.topic for r in reader.records} == set(topics)
         reader.ack()
@@ -205,13 +205,13 @@ class GroupConformance(LogSuite):
         """Fails: events are skipped or repeated after each restart of a worker."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 20))
-        reader = Reader(broker, group, topic, member="host-1")
+        reader = RecordingGroupMember(broker, group, topic, member="host-1")
         reader.read(20)
         reader.ack()
         reader.close()
         assert reader.taken[-1][1] is False
         publish(broker, numbered(topic, 20, 30))
-        again = Reader(broker, group, topic, member="host-1")
+        again = RecordingGroupMember(broker, group, topic, member="host-1")
         assert sorted(int(value or b"") for value in values(again.read(10))) == list(range(20, 30))
         again.close()
 
@@ -221,12 +221,12 @@ class GroupConformance(LogSuite):
         """Fails: a consumer with ``start="latest"`` gets old events, or misses new ones after a restart."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic, start=StartAt("latest"))
+        reader = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
         reader.ready(2)
         assert [lag.position for lag in broker.lag(group, [topic])] == [lag.high for lag in broker.lag(group, [topic])]
         reader.close()
         publish(broker, numbered(topic, 10, 15))
-        again = Reader(broker, group, topic, start=StartAt("latest"))
+        again = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
         assert sorted(int(value or b"") for value in values(again.read(5))) == list(range(10, 15))
         again.quiet(0.2)
         again.close()
@@ -240,7 +240,7 @@ class GroupConformance(LogSuite):
         publish(broker, numbered(topic, 5, 8))
         day = timedelta(days=1)
         for since, expected in ((stamp, [5, 6, 7]), (stamp - day, list(range(8))), (stamp + day, [])):
-            reader = Reader(broker, f"{group}-{len(expected)}", topic, start=StartAt(since))
+            reader = RecordingGroupMember(broker, f"{group}-{len(expected)}", topic, start=StartAt(since))
             reader.ready(1)
             assert [int(value or b"") for value in values(reader.read(len(expected)))] == expected
             reader.quiet(0.1)
@@ -252,12 +252,12 @@ class GroupConformance(LogSuite):
         publish(broker, numbered(topic, 0, 10))
         broker.set_position(group, RecordPosition(topic, 0, 6))
         assert broker.lag(group, [topic]) == [Lag(topic, 0, 6, 0, 10)]
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         assert values(reader.read(4)) == [b"6", b"7", b"8", b"9"]
         reader.ack()
         reader.close()
         broker.set_position(group, RecordPosition(topic, 0, 3))
-        again = Reader(broker, group, topic)
+        again = RecordingGroupMember(broker, group, topic)
         assert len(again.read(7)) == 7
         again.close()
 
@@ -276,14 +276,14 @@ class GroupConformance(LogSuite):
         """Fails: a consumer that was removed and created again resumes from its old position."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(10)
         reader.ack()
         reader.close()
         broker.forget(group)
         broker.forget(group)
         assert broker.lag(group, [topic]) == [Lag(topic, 0, -1, 0, 10)]
-        again = Reader(broker, group, topic, start=StartAt("latest"))
+        again = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
         again.ready(1)
         assert broker.lag(group, [topic]) == [Lag(topic, 0, 10, 0, 10)]
         again.close()
@@ -294,14 +294,14 @@ class GroupConformance(LogSuite):
         mine = DatabaseId("1", "db://mine")
         other = DatabaseId("2", "db://other")
         broker.claim(group, mine)
-        reader = Reader(broker, group, topic, database=mine)
+        reader = RecordingGroupMember(broker, group, topic, database=mine)
         reader.ready(1)
         reader.close()
         broker.claim(group, mine)
         with pytest.raises(ConfigError, match=r"db://mine.*db://other"):
             broker.claim(group, other)
         broker.claim(group, other, adopt=True)
-        stranger = Reader(broker, group, topic, database=mine)
+        stranger = RecordingGroupMember(broker, group, topic, database=mine)
         with pytest.raises(ConfigError, match=r"db://other.*db://mine"):
             until(lambda: stranger.poll() is None, "the member is refused")
         stranger.close()
@@ -320,12 +320,12 @@ class GroupConformance(LogSuite):
             return
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[:2])
         reader.close()
         self.trim(broker, topic, 6)
-        again = Reader(broker, group, topic)
+        again = RecordingGroupMember(broker, group, topic)
         errors: list[PositionLost] = []
 
         def lost() -> bool:
@@ -349,7 +349,7 @@ class GroupConformance(LogSuite):
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 3))
         broker.set_position(group, RecordPosition(topic, 0, 1000))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         with pytest.raises(PositionLost, match="beyond the log's end 3"):
             until(lambda: reader.poll() != [], "the loss is reported")
         assert reader.records == []
@@ -362,7 +362,7 @@ class GroupConformance(LogSuite):
         records than the old one had, so only the topic id distinguishes them."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic, start=StartAt("latest"))
+        reader = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
         reader.ready(1)
         publish(broker, numbered(topic, 10, 20))
         old = reader.read(10)[0]
@@ -388,14 +388,14 @@ class GroupConformance(LogSuite):
         """Fails: the first events of a topic that was deleted and recreated are skipped."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic)
+        reader = RecordingGroupMember(broker, group, topic)
         reader.read(10)
         reader.ack()
         reader.close()
         broker.delete_topic(topic)
         broker.create_topic(topic, 1)
         publish(broker, numbered(topic, 100, 130))
-        again = Reader(broker, group, topic, start=StartAt("latest", known=frozenset([topic])))
+        again = RecordingGroupMember(broker, group, topic, start=StartAt("latest", known=frozenset([topic])))
         assert values(again.read(30)) == [b"%d" % n for n in range(100, 130)]
         again.close()
 
@@ -403,11 +403,11 @@ class GroupConformance(LogSuite):
         """Fails: a consumer that asked for at most once handles messages twice."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = Reader(broker, group, topic, at_most_once=True)
+        reader = RecordingGroupMember(broker, group, topic, at_most_once=True)
         until(lambda: reader.poll(4), "the first records")
         seen = len(reader.records)
         assert broker.lag(group, [topic])[0].position == seen, "stored before they are handed out"
         reader.close()
-        again = Reader(broker, group, topic, at_most_once=True)
+        again = RecordingGroupMember(broker, group, topic, at_most_once=True)
         assert [int(value or b"") for value in values(again.read(10 - seen))] == list(range(seen, 10))
         again.close()

@@ -9,29 +9,38 @@ from collections.abc import Callable
 import pytest
 
 from bothends.admin import consumers
-from bothends.core.liveness import SessionWatch
-from bothends.repairs.audit import Actor
+from bothends.core.liveness import FrozenSessionDetector
+from bothends.repairs.audit import AuditActor
 from bothends.stores import Store
 from bothends.stores.connection import CommitRefused
 from bothends.stores.consumers import SEEN_MAX, by_name, recorded, seen
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.inbox_types import WAITING_MAX, Entry, StartMarkerGone
+from bothends.stores.inbox_types import WAITING_MAX, NewInboxEntry, StartMarkerGone
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import run_async
 from bothends.system.processes import this_process
 from bothends.testing.clock import table
-from bothends.testing.conformance.bench import KEY, LEASE_S, Bench, Work, concerns, hash_of, message, waiting
+from bothends.testing.conformance.bench import (
+    KEY,
+    LEASE_S,
+    StoreConformanceBase,
+    StoreTestConnection,
+    concerns,
+    hash_of,
+    message,
+    waiting,
+)
 from bothends.testing.conformance.members import until
 
 __all__ = ["InboxConformance"]
 
-Workers = Callable[[], Work]
+Workers = Callable[[], StoreTestConnection]
 
 
-class InboxConformance(Bench):
+class InboxConformance(StoreConformanceBase):
     """Tests of consumers, admission, start markers and the check before COMMIT."""
 
-    def test_a_consumer_keeps_its_number_and_its_first_start(self, work: Work, consumer: int) -> None:
+    def test_a_consumer_keeps_its_number_and_its_first_start(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: after a restart, a consumer forgets which messages it has handled, or starts from a different position."""
         with work.transaction():
             again = work.do(
@@ -45,7 +54,7 @@ class InboxConformance(Bench):
             )
         assert (again.id, again.start_at, again.first) == (consumer, "earliest", False)
 
-    def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: Work, consumer: int) -> None:
+    def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: events are handled twice after a consumer was renamed, or while the old and new releases run side by side.
         Both names must resolve to the same consumer row."""
         for name in ("shop.shelf", "shop.stock", "shop.shelf"):
@@ -63,7 +72,7 @@ class InboxConformance(Bench):
             assert (again.id, again.start_at, again.first, again.group) == (consumer, "earliest", False, "shop.stock")
         assert [row.name for row in work.do(recorded(work.store.admin.table))] == ["shop.shelf"]
 
-    def test_a_message_is_fresh_once(self, work: Work, consumer: int) -> None:
+    def test_a_message_is_fresh_once(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a message that the broker delivers again has its effect twice."""
         assert self.process(work, consumer, "m2", "m1") == {("shop", "m1"), ("shop", "m2")}
         assert self.process(work, consumer, "m1", "m3") == {("shop", "m3")}
@@ -72,7 +81,7 @@ class InboxConformance(Bench):
         assert known[("shop", "m1")].state == "p"
         assert known[("shop", "m1")].hash == hash_of(b"{}")
 
-    def test_two_consumers_and_two_sources_do_not_meet(self, work: Work, consumer: int) -> None:
+    def test_two_consumers_and_two_sources_do_not_meet(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a message is skipped because another consumer, or another service's message of the same id, was handled."""
         with work.transaction():
             other = work.do(
@@ -87,34 +96,34 @@ class InboxConformance(Bench):
         self.process(work, consumer, "m1")
         assert self.process(work, other.id, "m1") == {("shop", "m1")}
         with work.transaction():
-            entries = [Entry("elsewhere", "m1", hash_of(b"{}"))]
+            entries = [NewInboxEntry("elsewhere", "m1", hash_of(b"{}"))]
             admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=50, lease_s=LEASE_S))
             assert admitted.fresh == {("elsewhere", "m1")}
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 
-    def test_a_rolled_back_message_is_fresh_again(self, work: Work, consumer: int) -> None:
+    def test_a_rolled_back_message_is_fresh_again(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a message whose handler failed is never tried again."""
         work.connection.begin()
-        entries = [Entry("shop", "m1", hash_of(b"{}"))]
+        entries = [NewInboxEntry("shop", "m1", hash_of(b"{}"))]
         assert work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=50, lease_s=LEASE_S)).fresh
         work.connection.rollback()
         assert self.process(work, consumer, "m1") == {("shop", "m1")}
 
-    def test_the_check_knows_the_transaction_and_the_marker(self, work: Work, consumer: int) -> None:
+    def test_the_check_knows_the_transaction_and_the_marker(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: start markers stay after their messages are done, or a worker commits without one."""
         inbox = work.store.inbox
         marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
         with work.transaction():
-            admitted = work.do(inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
+            admitted = work.do(inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
             work.do(inbox.check_commit(marker, admitted.transaction, last=True))
         assert work.count("runs") == 0
         work.connection.begin()
-        admitted = work.do(inbox.admit(consumer, [Entry("shop", "m2", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
+        admitted = work.do(inbox.admit(consumer, [NewInboxEntry("shop", "m2", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
         with pytest.raises(StartMarkerGone):  # another worker has removed it
             work.do(inbox.check_commit(marker, admitted.transaction, last=True))
         work.connection.rollback()
 
-    def test_markers_of_others_are_found_open_until_they_are_closed(self, work: Work, consumer: int) -> None:
+    def test_markers_of_others_are_found_open_until_they_are_closed(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a message that crashes its process is not identified, and crashes one worker after another."""
         inbox = work.store.inbox
         marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1))
@@ -128,7 +137,7 @@ class InboxConformance(Bench):
         work.do(inbox.unmark_start([marker]))
         assert work.count("runs") == 0
 
-    def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: Work, consumer: int) -> None:
+    def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a slow message that crashes its process is never identified, or is blamed for a crash that another message
         caused."""
         inbox = work.store.inbox
@@ -148,13 +157,13 @@ class InboxConformance(Bench):
     @concerns(many_writers=True)
     @pytest.mark.parametrize("committed", [True, False])
     def test_a_message_that_another_worker_runs_is_waited_for(
-        self, work: Work, workers: Workers, consumer: int, committed: bool
+        self, work: StoreTestConnection, workers: Workers, consumer: int, committed: bool
     ) -> None:
         """Fails: after a rebalance, two workers handle the same message and both take effect; or neither does, if the first
         rolls back."""
         other = workers()
         work.connection.begin()
-        entries = [Entry("shop", "m1", hash_of(b"{}"))]
+        entries = [NewInboxEntry("shop", "m1", hash_of(b"{}"))]
         admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=LEASE_S))
         assert admitted.fresh
         with waiting(other, lambda: self.process(other, consumer, "m1", lock_timeout_ms=None)) as fresh:
@@ -166,11 +175,13 @@ class InboxConformance(Bench):
         assert fresh.result() == (set() if committed else {("shop", "m1")})
 
     @concerns(many_writers=True)
-    def test_whoever_waited_sees_what_was_parked_meanwhile(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_whoever_waited_sees_what_was_parked_meanwhile(
+        self, work: StoreTestConnection, workers: Workers, consumer: int
+    ) -> None:
         """Fails: a later message of a key is handled although an earlier one was parked a moment ago."""
         other = workers()
         work.connection.begin()
-        entries = [Entry("shop", "m1", hash_of(b"{}"))]
+        entries = [NewInboxEntry("shop", "m1", hash_of(b"{}"))]
         admitted = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=LEASE_S))
 
         def admit() -> set[OrderingKey]:
@@ -186,7 +197,7 @@ class InboxConformance(Bench):
         assert waits.result() == {KEY}
 
     @concerns(many_writers=True)
-    def test_a_wait_for_another_worker_ends_in_time(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_a_wait_for_another_worker_ends_in_time(self, work: StoreTestConnection, workers: Workers, consumer: int) -> None:
         """Fails: a slow handler in another worker blocks this whole worker. The lock timeout must be classified as
         retryable."""
         other = workers()
@@ -195,11 +206,13 @@ class InboxConformance(Bench):
         assert fault_of(refusal.value) is StoreFault.CONTENTION
 
     @concerns(many_writers=True)
-    def test_a_worker_that_freezes_in_its_transaction_is_overtaken(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_a_worker_that_freezes_in_its_transaction_is_overtaken(
+        self, work: StoreTestConnection, workers: Workers, consumer: int
+    ) -> None:
         """Fails: a worker that was frozen (a paused container, a lost network) holds its messages for ever, or wakes up and
         commits what another worker has done meanwhile."""
         work.connection.begin()
-        entries = [Entry("shop", "m1", hash_of(b"{}"))]
+        entries = [NewInboxEntry("shop", "m1", hash_of(b"{}"))]
         frozen = work.do(work.store.inbox.admit(consumer, entries, lock_timeout_ms=None, lease_s=0.2))
         assert self.process(workers(), consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
         with pytest.raises(Exception) as refusal:  # noqa: PT012 - the driver's
@@ -208,20 +221,22 @@ class InboxConformance(Bench):
         assert fault_of(refusal.value) in (StoreFault.TIMED_OUT, StoreFault.UNAVAILABLE)
 
     @concerns(has_server=True)
-    def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(
+        self, work: StoreTestConnection, workers: Workers, consumer: int
+    ) -> None:
         """Fails: a worker that was frozen stops all others for as long as the server allows silent transactions."""
         sessions = work.store.sessions
         frozen = workers()
         other = workers()
         session = frozen.do(sessions.open(frozen.connection.driver, LEASE_S))
-        watch = SessionWatch(LEASE_S)
+        watch = FrozenSessionDetector(LEASE_S)
         clock = itertools.count(step=LEASE_S / 4).__next__
         # Without session tracking, only the timeout set by `admit` ends a frozen transaction.
         if session is None:
             assert (work.do(sessions.heartbeats()), work.do(sessions.end_frozen(watch, clock))) == ([], 0)
             return
         frozen.connection.begin()
-        frozen.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
+        frozen.do(work.store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
         with waiting(other, lambda: self.process(other, consumer, "m1", lock_timeout_ms=None)) as fresh:
             for _ in range(8):
                 before = [heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]
@@ -235,7 +250,7 @@ class InboxConformance(Bench):
 
     @concerns(has_server=True)
     def test_a_worker_with_a_heartbeat_lives_without_its_markers_connection(
-        self, work: Work, workers: Workers, consumer: int
+        self, work: StoreTestConnection, workers: Workers, consumer: int
     ) -> None:
         """Fails: a running message is taken for a crash suspect once the connection that marked it is closed."""
         sessions = work.store.sessions.of("w1")
@@ -250,31 +265,35 @@ class InboxConformance(Bench):
         assert [run.alive for run in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [False]
 
     @concerns(has_server=True)
-    def test_all_connections_name_the_same_server(self, work: Work, workers: Workers) -> None:
+    def test_all_connections_name_the_same_server(self, work: StoreTestConnection, workers: Workers) -> None:
         """Fails: workers take each new connection for a failover, and read their messages again."""
         assert work.do(work.store.sessions.server()) == workers().do(work.store.sessions.server())
 
     @concerns(has_server=True)
-    def test_a_session_is_ended_from_another_connection(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_a_session_is_ended_from_another_connection(
+        self, work: StoreTestConnection, workers: Workers, consumer: int
+    ) -> None:
         """Fails: a handler that has run out of time keeps its locks, and its message cannot be tried again."""
         sessions = work.store.sessions
         stuck = workers()
         session = stuck.do(sessions.open(stuck.connection.driver, LEASE_S))
         if session is not None:
             stuck.connection.begin()
-            stuck.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S))
+            stuck.do(
+                work.store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=None, lease_s=LEASE_S)
+            )
             for _ in range(2):
                 work.do(sessions.end(session))
         assert session not in [heartbeat.session for heartbeat in work.do(sessions.heartbeats())]
         assert self.process(work, consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
 
-    def session_number(self, work: Work) -> int:
+    def session_number(self, work: StoreTestConnection) -> int:
         """Raises ``TypeError``. A subclass could return the server's id for a connection here, but the suite no longer needs it
         because sessions are identified by name."""
         raise TypeError(f"{type(self).__name__} does not say by which number the server knows a connection")
 
     @concerns(many_writers=True)
-    def test_two_workers_that_start_a_consumer_get_one_row(self, work: Work, workers: Workers) -> None:
+    def test_two_workers_that_start_a_consumer_get_one_row(self, work: StoreTestConnection, workers: Workers) -> None:
         """Fails: two workers of one consumer have an inbox each, and each message has its effect twice."""
         other = workers()
         work.connection.begin()
@@ -285,13 +304,13 @@ class InboxConformance(Bench):
 
     # One handler transaction
 
-    def test_a_message_that_did_not_run_is_taken_out(self, work: Work, consumer: int) -> None:
+    def test_a_message_that_did_not_run_is_taken_out(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a message that was postponed out of a batch counts as handled."""
         with self.admitting(work, consumer, "m1", "m2"):
             work.do(work.store.inbox.take_out(consumer, [("shop", "m2")]))
         assert (self.state(work, consumer, "m1"), self.state(work, consumer, "m2")) == ("p", None)
 
-    def test_a_parked_message_that_did_not_run_is_put_back(self, work: Work, consumer: int) -> None:
+    def test_a_parked_message_that_did_not_run_is_put_back(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a parked message counts as handled although its handler did not run."""
         self.park(work, consumer, message("m1"))
         with self.admitting(work, consumer):
@@ -299,7 +318,7 @@ class InboxConformance(Bench):
             work.do(work.store.inbox.put_back(consumer, [("shop", "m1")]))
         assert self.state(work, consumer, "m1") == "k"
 
-    def test_more_keys_wait_than_are_told_at_once(self, work: Work, consumer: int) -> None:
+    def test_more_keys_wait_than_are_told_at_once(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: when many keys are blocked, later messages of some keys overtake earlier ones."""
         parked = [message(f"m{n}", queue=OrderingKey("orders", True, b"%d" % n)) for n in range(WAITING_MAX + 1)]
         self.park(work, consumer, *parked[1:], delay_s=60)
@@ -311,10 +330,10 @@ class InboxConformance(Bench):
             self.park(work, consumer, parked[0], delay_s=60)
 
     @concerns(check_with_commit=True)
-    def test_a_commit_without_the_check_is_refused(self, work: Work, consumer: int) -> None:
+    def test_a_commit_without_the_check_is_refused(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a handler that commits by itself records messages as handled whose effects come later, or never."""
         work.connection.begin()
-        work.do(work.store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
+        work.do(work.store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
         with pytest.raises(Exception) as refusal:
             work.connection.commit()
         work.connection.rollback()
@@ -323,7 +342,9 @@ class InboxConformance(Bench):
 
     # Start markers
 
-    def test_a_worker_whose_marker_is_gone_commits_nothing(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_a_worker_whose_marker_is_gone_commits_nothing(
+        self, work: StoreTestConnection, workers: Workers, consumer: int
+    ) -> None:
         """Fails: a worker that was presumed dead wakes up and commits messages that another worker is running."""
         inbox = work.store.inbox
         other = workers()
@@ -332,12 +353,16 @@ class InboxConformance(Bench):
             other.do(end([marker]))
             for last in (True, False):
                 work.connection.begin()
-                admitted = work.do(inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
+                admitted = work.do(
+                    inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S)
+                )
                 with pytest.raises(StartMarkerGone):
                     work.do(inbox.check_commit(marker, admitted.transaction, last=last))
                 work.connection.rollback()
 
-    def test_a_marker_whose_messages_are_done_suspects_none(self, work: Work, workers: Workers, consumer: int) -> None:
+    def test_a_marker_whose_messages_are_done_suspects_none(
+        self, work: StoreTestConnection, workers: Workers, consumer: int
+    ) -> None:
         """Fails: after a crash, messages that had been handled before run one by one, each in a process of its own."""
         inbox = work.store.inbox
         other = workers()
@@ -349,7 +374,7 @@ class InboxConformance(Bench):
 
     # The consumer's row
 
-    def test_coroutines_work_with_the_same_steps(self, store: Store, work: Work, consumer: int) -> None:
+    def test_coroutines_work_with_the_same_steps(self, store: Store, work: StoreTestConnection, consumer: int) -> None:
         """Fails: consumers whose handlers are coroutines cannot work on this database."""
 
         async def process() -> set[tuple[str, str]]:
@@ -357,7 +382,8 @@ class InboxConformance(Bench):
             try:
                 await connection.begin()
                 admitted = await run_async(
-                    store.inbox.admit(consumer, [Entry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S), connection
+                    store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S),
+                    connection,
                 )
                 await run_async(store.inbox.check_commit(None, admitted.transaction, last=True), connection)
                 await connection.commit()
@@ -369,7 +395,7 @@ class InboxConformance(Bench):
 
         assert [asyncio.run(process()) for _ in range(2)] == [{("shop", "m1")}, set()]
 
-    def test_counts_of_a_consumer_add_up(self, work: Work, consumer: int) -> None:
+    def test_counts_of_a_consumer_add_up(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: rates, and the alarm for a rising share of duplicates, are wrong."""
         inbox = work.store.inbox
         now = work.do(inbox.consumed(consumer, 3)).now_s
@@ -381,7 +407,7 @@ class InboxConformance(Bench):
         rows = work.rows(f"select hour, handled, copies, redelivered from {table(work.store, 'consumer_hours')}")
         assert rows == [(hour, 10, 2, 4)]
 
-    def test_applications_that_share_a_consumer_see_each_other(self, work: Work, consumer: int) -> None:
+    def test_applications_that_share_a_consumer_see_each_other(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a copy of a service takes events away from the original, and nothing warns the operator."""
         inbox = work.store.inbox
         assert [work.do(inbox.works_for(consumer, "shop")) for _ in range(2)] == [["shop"], ["shop"]]
@@ -390,7 +416,7 @@ class InboxConformance(Bench):
         work.do(inbox.leaves(consumer, "copy"))
         assert work.do(inbox.works_for(consumer, "shop")) == ["shop"]
 
-    def test_types_that_have_come_are_kept_up_to_a_limit(self, work: Work, consumer: int) -> None:
+    def test_types_that_have_come_are_kept_up_to_a_limit(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a misspelt type is not noticed, or a producer that invents types fills the database."""
         for _ in range(2):
             work.do(work.store.inbox.saw(consumer, "received", ["paid"]))
@@ -399,7 +425,7 @@ class InboxConformance(Bench):
         names = [name for [name] in work.rows(f"select name from {table(work.store, 'meta')}")]
         assert sum(name.startswith(f"ignored:{consumer}:") for name in names) == SEEN_MAX
 
-    def test_a_topic_that_was_made_anew_is_noticed(self, work: Work, consumer: int) -> None:
+    def test_a_topic_that_was_made_anew_is_noticed(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: events are lost with a deleted topic, and nothing warns the operator."""
         inbox = work.store.inbox
         assert work.transact(inbox.reads(consumer, "kafka:1", {"a": "1", "b": "2"})) == []
@@ -408,10 +434,10 @@ class InboxConformance(Bench):
         assert work.transact(inbox.reads(consumer, "kafka:2", {"a": "9"})) == [], "another broker"
         assert work.count("audit") == 1
 
-    def test_a_database_knows_itself(self, work: Work, workers: Workers) -> None:
+    def test_a_database_knows_itself(self, work: StoreTestConnection, workers: Workers) -> None:
         """Fails: workers of one service mistake each other for workers of a copied database, and refuse to start."""
         identity = work.do(work.store.inbox.database())
         assert identity
         assert workers().do(work.store.inbox.database()) == identity
-        work.transact(consumers.detach(work.store.admin, "shop.stock", Actor("operator")))
+        work.transact(consumers.detach(work.store.admin, "shop.stock", AuditActor("operator")))
         assert work.do(work.store.inbox.database()) != identity, "declared to be a copy"

@@ -8,15 +8,30 @@ from bothends.stores.common.limits import read_slots
 from bothends.stores.common.lines import ASLEEP_S
 from bothends.stores.rows import OrderingKey
 from bothends.system.processes import this_process
-from bothends.testing.conformance.bench import KEY, LEASE_S, OTHER, Bench, Work, concerns, message, waiting
+from bothends.testing.conformance.bench import (
+    KEY,
+    LEASE_S,
+    OTHER,
+    StoreConformanceBase,
+    StoreTestConnection,
+    concerns,
+    message,
+    waiting,
+)
 
-__all__ = ["LimitConformance"]
+__all__ = ["RateLimitConformance"]
 
 _THIRD = OrderingKey("orders", True, b"16")
 """A key that the tests enqueue last but that sorts first, to show that a wait queue is in order of arrival."""
 
 
-def _enqueue_keys(bench: Bench, work: Work, consumer: int, lines: dict[OrderingKey, str], bands: tuple[str, ...] = ()) -> None:
+def _enqueue_keys(
+    bench: StoreConformanceBase,
+    work: StoreTestConnection,
+    consumer: int,
+    lines: dict[OrderingKey, str],
+    bands: tuple[str, ...] = (),
+) -> None:
     """Parks one message for each key of ``lines``, in order, and adds each key to the wait queue that it maps to."""
     messages = [message(key.key.decode(), queue=key, reason="waiting") for key in lines]
     with bench.admitting(work, consumer, *(parked.id for parked in messages)):
@@ -24,10 +39,10 @@ def _enqueue_keys(bench: Bench, work: Work, consumer: int, lines: dict[OrderingK
         work.do(work.store.inbox.join_lines(consumer, lines, bands))
 
 
-class LimitConformance(Bench):
+class RateLimitConformance(StoreConformanceBase):
     """Tests of the steps with which messages wait for a ``Limit``, or for the end of an outage."""
 
-    def test_only_the_first_keys_of_a_line_are_woken(self, work: Work, consumer: int) -> None:
+    def test_only_the_first_keys_of_a_line_are_woken(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: waiting keys overtake each other, all run at once, or wait behind another tenant's."""
         inbox = work.store.inbox
         _enqueue_keys(self, work, consumer, {KEY: "big", OTHER: "small", _THIRD: "big"})
@@ -43,7 +58,7 @@ class LimitConformance(Bench):
         assert work.do(inbox.find_turn(consumer, "big", 2)) == turns["big"].asleep
         assert work.do(inbox.wake_lines(consumer, {"big": 1}, from_end=True)) == [_THIRD]
 
-    def test_the_newest_key_of_a_line_may_have_any_priority(self, work: Work, consumer: int) -> None:
+    def test_the_newest_key_of_a_line_may_have_any_priority(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a backlog of low priority for a host that is down hides that newer messages could run."""
         bands = ("high", "middle", "low")
         keys = [KEY._replace(topic=topic, key=topic.encode()) for topic in ("low", "high", "middle")]
@@ -51,7 +66,7 @@ class LimitConformance(Bench):
         for count in (1, 2, 3):
             assert work.do(work.store.inbox.wake_lines(consumer, {"line": count}, from_end=True)) == [keys[-count]]
 
-    def test_a_key_returns_to_its_turn_or_to_the_end(self, work: Work, consumer: int) -> None:
+    def test_a_key_returns_to_its_turn_or_to_the_end(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a key that finds no free slot loses its place in the wait queue, or an outage is always probed with the same
         key."""
         inbox = work.store.inbox
@@ -68,7 +83,7 @@ class LimitConformance(Bench):
         assert work.do(inbox.find_turn(consumer, "line", 2)) is None
         assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
 
-    def test_waiting_messages_are_counted_apart(self, work: Work, consumer: int) -> None:
+    def test_waiting_messages_are_counted_apart(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: one tenant's wait queue pauses the consumer at ``parked_max``, or grows without a limit."""
         inbox = work.store.inbox
         _enqueue_keys(self, work, consumer, {KEY: "line", OTHER: "line"})
@@ -79,7 +94,9 @@ class LimitConformance(Bench):
         assert work.do(inbox.measure_waiting(consumer, 10)) == (2, 2 * size)
         assert work.do(inbox.measure_waiting(consumer, 1)) == (1, size)
 
-    def test_time_in_a_line_does_not_count_as_waiting_for_a_newer_worker(self, work: Work, consumer: int) -> None:
+    def test_time_in_a_line_does_not_count_as_waiting_for_a_newer_worker(
+        self, work: StoreTestConnection, consumer: int
+    ) -> None:
         """Fails: an event that has waited for a limit becomes a dead letter as soon as a worker with an older schema reads
         it."""
         inbox = work.store.inbox
@@ -88,7 +105,7 @@ class LimitConformance(Bench):
         work.transact(inbox.begin_schema_patience(consumer, KEY))
         assert [head.parked_s < 3_600 for head in work.do(inbox.heads(consumer, KEY, 1))] == [True]
 
-    def test_an_old_line_sleeps_on(self, work: Work, consumer: int) -> None:
+    def test_an_old_line_sleeps_on(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: after a day, all keys of a long wait queue become due at once, and retries wait behind them."""
         _enqueue_keys(self, work, consumer, {KEY: "line"})
         self.forward(work, 0.75 * ASLEEP_S)
@@ -98,7 +115,7 @@ class LimitConformance(Bench):
         self.forward(work, 0.5 * ASLEEP_S)
         assert [lease.key for lease in self.lease(work, consumer)] == [KEY]
 
-    def test_a_counter_stays_until_it_expires(self, work: Work) -> None:
+    def test_a_counter_stays_until_it_expires(self, work: StoreTestConnection) -> None:
         """Fails: a rate is exceeded because its last slot is forgotten, or each value of ``by=`` leaves a row for ever."""
         inbox = work.store.inbox
         with work.transaction():
@@ -109,7 +126,7 @@ class LimitConformance(Bench):
         assert work.do(read_slots(work.store.admin, ["used", "old"])).latest == {"used": now_s + 0.25, "old": 0}
         assert work.transact(inbox.lock_counters(["used"])).latest == {"used": now_s + 0.25}
 
-    def test_turns_are_replaced_only_as_they_were_seen(self, work: Work) -> None:
+    def test_turns_are_replaced_only_as_they_were_seen(self, work: StoreTestConnection) -> None:
         """Fails: a consumer that shares a limit starves, since its refusal is not stored or another's run is forgotten."""
         inbox = work.store.inbox
         waits = "[[1, 0, 7, true]]"
@@ -119,7 +136,9 @@ class LimitConformance(Bench):
         assert (turns["same"].text, turns["changed"].text) == (waits, "[]")
 
     @concerns(many_writers=True)
-    def test_one_worker_at_a_time_has_a_counter(self, work: Work, workers: Callable[[], Work]) -> None:
+    def test_one_worker_at_a_time_has_a_counter(
+        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
+    ) -> None:
         """Fails: two workers take the same slot, and together exceed the limit."""
         inbox = work.store.inbox
         other = workers()
@@ -130,7 +149,7 @@ class LimitConformance(Bench):
             work.connection.commit()
         assert second.result().latest == {"api": 7.0}
 
-    def test_a_slot_of_running_ends_with_its_start_marker(self, work: Work, consumer: int) -> None:
+    def test_a_slot_of_running_ends_with_its_start_marker(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: more handlers run at once than ``running=`` allows, or slots are never given back."""
         inbox = work.store.inbox
         me = this_process(work.store.dialect.has_server)

@@ -8,22 +8,22 @@ from collections.abc import Callable
 import pytest
 
 from bothends.errors import InProgress
-from bothends.stores.common.markers import Marker, MarkerKey
-from bothends.testing.conformance.bench import Bench, Work, concerns
+from bothends.stores.common.markers import ExistingInboxRow, StandaloneInboxKey
+from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns
 
-__all__ = ["MarkerConformance"]
+__all__ = ["ManualInboxConformance"]
 
-KEY = MarkerKey("shop.stock", "shop", "m1")
+KEY = StandaloneInboxKey("shop.stock", "shop", "m1")
 
 
-def _add(work: Work, *, wait: bool = True) -> Marker | None:
+def _add(work: StoreTestConnection, *, wait: bool = True) -> ExistingInboxRow | None:
     return work.do(work.store.markers.add(KEY, b"hash", None, keep_s=math.inf, wait=wait))
 
 
-class MarkerConformance(Bench):
+class ManualInboxConformance(StoreConformanceBase):
     """Tests of the steps behind ``service.inbox``."""
 
-    def test_the_application_commits_an_inbox_row_with_its_result(self, work: Work) -> None:
+    def test_the_application_commits_an_inbox_row_with_its_result(self, work: StoreTestConnection) -> None:
         """Fails: ``inbox.add`` lets a duplicate through, or the duplicate gets a different result than the original."""
         markers = work.store.markers
         assert work.do(markers.read(KEY)) is None
@@ -31,9 +31,9 @@ class MarkerConformance(Bench):
             assert _add(work) is None
             assert [work.do(markers.set_result(KEY, result)) for result in (b"1", b"2")] == [True, False]
         with work.transaction():
-            assert _add(work) == Marker("p", b"hash", b"1")
+            assert _add(work) == ExistingInboxRow("p", b"hash", b"1")
 
-    def test_a_worker_takes_over_the_rows_of_a_loop(self, work: Work) -> None:
+    def test_a_worker_takes_over_the_rows_of_a_loop(self, work: StoreTestConnection) -> None:
         """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
             work.do(work.store.markers.lock_consumer(KEY.consumer))
@@ -43,7 +43,9 @@ class MarkerConformance(Bench):
         assert self.process(work, registered.id, "m1", "m2") == {("shop", "m2")}
 
     @concerns(many_writers=True)
-    def test_a_copy_need_not_wait_for_the_first(self, work: Work, workers: Callable[[], Work]) -> None:
+    def test_a_copy_need_not_wait_for_the_first(
+        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
+    ) -> None:
         """Fails: repeated requests pile up behind a slow first one, or refuse one another after it has committed."""
         other = workers()
         with work.transaction(), other.transaction():
@@ -51,10 +53,12 @@ class MarkerConformance(Bench):
             with pytest.raises(InProgress):
                 _add(other, wait=False)
         with work.transaction(), other.transaction():
-            assert _add(work, wait=False) == _add(other, wait=False) == Marker("p", b"hash", None)
+            assert _add(work, wait=False) == _add(other, wait=False) == ExistingInboxRow("p", b"hash", None)
 
     @concerns(many_writers=True)
-    def test_a_named_lock_ends_with_its_transaction(self, work: Work, workers: Callable[[], Work]) -> None:
+    def test_a_named_lock_ends_with_its_transaction(
+        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
+    ) -> None:
         """Fails: one consumer gets two inboxes, or a request is refused for ever."""
         admin = work.store.admin
         other = workers()

@@ -10,7 +10,7 @@ from bothends.brokers.contract import Broker, Outgoing, Partition, Publisher, St
 from bothends.errors import PublishError
 from bothends.message import Record
 
-__all__ = ["WITHIN_S", "Reader", "publish", "reports_of", "until"]
+__all__ = ["WITHIN_S", "RecordingGroupMember", "publish", "reports_of", "until"]
 
 WITHIN_S = 90.0
 """The suites' only timeout, in seconds. Anything slower is treated as a hang; this is not a performance requirement."""
@@ -26,7 +26,7 @@ def until(condition: Callable[[], object], what: str | Callable[[], str], within
         time.sleep(_LOOK_AGAIN_S)
 
 
-class Reader:
+class RecordingGroupMember:
     """A consumer group member for broker tests. ``records`` collects every record that it received, in order."""
 
     def __init__(self, broker: Broker, group: str, *topics: str, start: StartAt | None = None, **options: Any) -> None:

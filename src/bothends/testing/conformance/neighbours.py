@@ -15,8 +15,8 @@ import pytest
 
 from bothends.brokers.contract import Broker
 from bothends.errors import PositionLost
-from bothends.testing.conformance.members import WITHIN_S, Reader, publish, until
-from bothends.testing.conformance.topics import LogSuite, MakeTopic, numbered, values
+from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, publish, until
+from bothends.testing.conformance.topics import LogBrokerConformanceBase, MakeTopic, numbered, values
 
 __all__ = ["NeighbourConformance"]
 
@@ -33,7 +33,7 @@ def _numbers(start: int, stop: int) -> list[bytes]:
     return [b"%d" % n for n in range(start, stop)]
 
 
-def _arrive_or_are_reported(reader: Reader, expected: Sequence[bytes]) -> None:
+def _arrive_or_are_reported(reader: RecordingGroupMember, expected: Sequence[bytes]) -> None:
     try:
         until(lambda: reader.poll() is not None and expected[-1] in values(reader.records), "the last record")
     except PositionLost:
@@ -41,7 +41,7 @@ def _arrive_or_are_reported(reader: Reader, expected: Sequence[bytes]) -> None:
     assert values(reader.records) == list(expected), "records were skipped in silence"
 
 
-class NeighbourConformance(LogSuite):
+class NeighbourConformance(LogBrokerConformanceBase):
     """Tests a broker adapter against interference from other programs on the same server. A subclass implements each
     interfering action as a method that gets the broker and the name of a topic with one partition."""
 
@@ -65,10 +65,10 @@ class NeighbourConformance(LogSuite):
         topic = make_topic(1)
         self.write(broker, topic, _numbers(0, 6))
         publish(broker, numbered(topic, 6, 8))
-        with closing(Reader(broker, group, topic)) as reader:
+        with closing(RecordingGroupMember(broker, group, topic)) as reader:
             until(lambda: reader.poll(1) is not None and len(reader.records) >= 3, "three records")
             reader.ack()
-        with closing(Reader(broker, group, topic)) as successor:
+        with closing(RecordingGroupMember(broker, group, topic)) as successor:
             assert values(reader.records + successor.read(5)) == _numbers(0, 8)
 
     def test_a_trim_of_unread_records_is_reported(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
@@ -81,11 +81,11 @@ class NeighbourConformance(LogSuite):
 
     def _trimmed(self, broker: Broker, topic: str, group: str, begin: Callable[[str], None]) -> None:
         begin(topic)
-        with closing(Reader(broker, group, topic)) as reader:
+        with closing(RecordingGroupMember(broker, group, topic)) as reader:
             reader.ack(reader.read(3))
         publish(broker, numbered(topic, 3, 24))
         self.cut(broker, topic, 11)
-        with closing(Reader(broker, group, topic)) as reader:
+        with closing(RecordingGroupMember(broker, group, topic)) as reader:
             _arrive_or_are_reported(reader, _numbers(3, 24))
 
     def test_a_log_that_is_declared_anew_is_read_from_its_start_or_reported(
@@ -94,11 +94,11 @@ class NeighbourConformance(LogSuite):
         """Fails: the position in a deleted log is applied to the recreated log, whose first records are skipped."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 3))
-        with closing(Reader(broker, group, topic)) as reader:
+        with closing(RecordingGroupMember(broker, group, topic)) as reader:
             reader.ack(reader.read(3))
         self.declare_anew(broker, topic)
         publish(broker, numbered(topic, 3, 9))
-        with closing(Reader(broker, group, topic)) as reader:
+        with closing(RecordingGroupMember(broker, group, topic)) as reader:
             _arrive_or_are_reported(reader, _numbers(3, 9))
 
     @pytest.mark.parametrize("wrong_s", [_MONTH_S, -_MONTH_S])
@@ -115,7 +115,7 @@ class NeighbourConformance(LogSuite):
             publish(broker, numbered(other, 6, 9))
         publish(broker, numbered(other, 9, 10))
         assert [lag.low for lag in broker.lag(group, [topic, other])] == [0, 0]
-        with closing(Reader(broker, group, topic, other)) as reader:
+        with closing(RecordingGroupMember(broker, group, topic, other)) as reader:
             assert set(values(reader.read(10))) == set(_numbers(0, 10))
 
     def test_a_full_server_is_still_read(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
@@ -127,7 +127,7 @@ class NeighbourConformance(LogSuite):
             broker.ping(WITHIN_S)
             assert broker.cluster_id() == identity
             assert not broker.create_topic(topic, 1)  # with ``create_topics``, workers wait for this
-            with closing(Reader(broker, group, topic)) as reader:
+            with closing(RecordingGroupMember(broker, group, topic)) as reader:
                 assert values(reader.read(5)) == _numbers(0, 5)
                 reader.ack()
             assert [lag.high - lag.position for lag in broker.lag(group, [topic])] == [0]

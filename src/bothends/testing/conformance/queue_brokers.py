@@ -24,7 +24,7 @@ import pytest
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition, Queues, StartAt, queues_for
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.testing.conformance.members import WITHIN_S, Reader, publish, reports_of, until
+from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, publish, reports_of, until
 from bothends.testing.conformance.topics import in_order, values
 
 __all__ = ["QueueConformance", "Taker", "events"]
@@ -62,7 +62,7 @@ def _queues(broker: Broker) -> Queues:
     return queues
 
 
-class Taker(Reader):
+class Taker(RecordingGroupMember):
     """A consumer for tests of queue brokers. It subscribes to a group's queues and collects the records that it receives."""
 
     def __init__(
@@ -157,7 +157,7 @@ class QueueConformance:
         with pytest.raises(ConfigError, match="no positions"):
             broker.set_position("group", RecordPosition("topic", 0, 0))
         with pytest.raises(ConfigError, match="no positions"):
-            Reader(broker, "group", "topic", start=StartAt(datetime.now(UTC)))
+            RecordingGroupMember(broker, "group", "topic", start=StartAt(datetime.now(UTC)))
 
     def test_each_group_gets_what_came_since_its_queue_was_made(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: two consumers share their events. The names differ only in a character that many brokers forbid."""

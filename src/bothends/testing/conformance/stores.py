@@ -18,22 +18,22 @@ import pytest
 from bothends.stores import Store
 from bothends.stores.connection import CommitRefused
 from bothends.stores.schema import apply, status
-from bothends.testing.conformance.bench import Work, concerns
-from bothends.testing.conformance.causes import CauseConformance
-from bothends.testing.conformance.effects import EffectConformance
+from bothends.testing.conformance.bench import StoreTestConnection, concerns
+from bothends.testing.conformance.causes import DeadLetterCauseConformance
+from bothends.testing.conformance.effects import ExternalEffectConformance
 from bothends.testing.conformance.erasures import ErasureConformance
-from bothends.testing.conformance.held import HeldConformance
-from bothends.testing.conformance.hosts import HostConformance
+from bothends.testing.conformance.held import HeldEventConformance
+from bothends.testing.conformance.hosts import WorkerHostConformance
 from bothends.testing.conformance.inboxes import InboxConformance
-from bothends.testing.conformance.limits import LimitConformance
-from bothends.testing.conformance.markers import MarkerConformance
-from bothends.testing.conformance.operators import OperatorConformance, PurgeConformance
+from bothends.testing.conformance.limits import RateLimitConformance
+from bothends.testing.conformance.markers import ManualInboxConformance
+from bothends.testing.conformance.operators import OperatorCommandConformance, PurgeConformance
 from bothends.testing.conformance.outboxes import OutboxConformance
-from bothends.testing.conformance.queues import QueueConformance
-from bothends.testing.conformance.relays import LeaseConformance, RowConformance
+from bothends.testing.conformance.queues import ParkedMessageConformance
+from bothends.testing.conformance.relays import OutboxReadConformance, RelayLeaseConformance
 from bothends.testing.conformance.sagas import SagaConformance
-from bothends.testing.conformance.sequences import SequenceConformance
-from bothends.testing.conformance.sql_texts import SqlTextConformance
+from bothends.testing.conformance.sequences import EntitySequenceConformance
+from bothends.testing.conformance.sql_texts import SqlDialectConformance
 from bothends.testing.conformance.timers import TimerConformance
 
 __all__ = ["StoreConformance"]
@@ -41,21 +41,21 @@ __all__ = ["StoreConformance"]
 
 class StoreConformance(
     OutboxConformance,
-    RowConformance,
-    LeaseConformance,
-    HeldConformance,
+    OutboxReadConformance,
+    RelayLeaseConformance,
+    HeldEventConformance,
     InboxConformance,
-    QueueConformance,
-    EffectConformance,
-    MarkerConformance,
-    OperatorConformance,
+    ParkedMessageConformance,
+    ExternalEffectConformance,
+    ManualInboxConformance,
+    OperatorCommandConformance,
     PurgeConformance,
-    SequenceConformance,
-    CauseConformance,
-    HostConformance,
-    SqlTextConformance,
+    EntitySequenceConformance,
+    DeadLetterCauseConformance,
+    WorkerHostConformance,
+    SqlDialectConformance,
     TimerConformance,
-    LimitConformance,
+    RateLimitConformance,
     ErasureConformance,
     SagaConformance,
 ):
@@ -66,7 +66,7 @@ class StoreConformance(
         """Fails: ``dialect`` of the test class is not the store's, so the wrong tests have run."""
         assert self.dialect == store.dialect
 
-    def test_tables_are_removed_and_made_again(self, store: Store, work: Work) -> None:
+    def test_tables_are_removed_and_made_again(self, store: Store, work: StoreTestConnection) -> None:
         """Fails: a release cannot be taken back, or the command line does not find the tables."""
         version = status(store)
         for target, there in ((0, False), (version.latest, True)):
@@ -74,7 +74,7 @@ class StoreConformance(
             assert bool(work.connection.execute(store.admin.exists()).rows[0][0]) is there
         assert status(store) == version
 
-    def test_a_commit_without_a_transaction_is_refused(self, work: Work) -> None:
+    def test_a_commit_without_a_transaction_is_refused(self, work: StoreTestConnection) -> None:
         """Fails: after a handler has ended the worker's transaction, its message counts as handled."""
         with pytest.raises(CommitRefused):
             work.connection.commit()

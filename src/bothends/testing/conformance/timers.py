@@ -6,24 +6,30 @@ from collections.abc import Callable
 
 import pytest
 
-from bothends.core.timers import BATCH_MAX, EVER_S, Moment, TimerSet, TimerTimes
+from bothends.core.timers import BATCH_MAX, EVER_S, RelativeOrAbsoluteTime, RequestedTimerTimes, TimerSet
 from bothends.stores.common.timers import TimerName
-from bothends.testing.conformance.bench import Bench, ManualRelay, Work, added, concerns
+from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added, concerns
 
 __all__ = ["TimerConformance"]
 
 _HOUR_S = 3_600.0
 
 
-def _set(work: Work, name: str, after_s: float, *, id: str | None = None, latest_s: float | None = None) -> TimerSet:
+def _set(
+    work: StoreTestConnection, name: str, after_s: float, *, id: str | None = None, latest_s: float | None = None
+) -> TimerSet:
     """Sets a timer in the caller's transaction. The event's id is the timer's name, unless ``id`` is given."""
-    return work.do(work.store.timers.set(name, added(id or name), TimerTimes(Moment(after_s), Moment(latest_s))))
+    return work.do(
+        work.store.timers.set(
+            name, added(id or name), RequestedTimerTimes(RelativeOrAbsoluteTime(after_s), RelativeOrAbsoluteTime(latest_s))
+        )
+    )
 
 
-class TimerConformance(Bench):
+class TimerConformance(StoreConformanceBase):
     """Tests of ``Store.timers``."""
 
-    def test_due_timers_fire_once_and_in_order(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_due_timers_fire_once_and_in_order(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
         """Fails: a timer fires early, twice, never, or before one of its key that was due earlier."""
         timers = work.store.timers
         relay = relays()
@@ -37,7 +43,7 @@ class TimerConformance(Bench):
         assert relay.publish() == ["first", "second"]
         assert [timer.id for timer in work.do(timers.first_waiting(10))] == ["later"]
 
-    def test_a_moved_timer_has_its_last_event_and_its_first_deadline(self, work: Work) -> None:
+    def test_a_moved_timer_has_its_last_event_and_its_first_deadline(self, work: StoreTestConnection) -> None:
         """Fails: a timer that is set again fires twice, with its old event, or after ``at_latest``."""
         with work.transaction():
             first = _set(work, "t", _HOUR_S, id="old", latest_s=2 * _HOUR_S)
@@ -46,7 +52,7 @@ class TimerConformance(Bench):
         assert (second.due_at - first.due_at).total_seconds() == pytest.approx(_HOUR_S, abs=1)
         assert [(timer.name, timer.id) for timer in work.do(work.store.timers.first_waiting(10))] == [(("shop", "t"), "new")]
 
-    def test_a_timer_is_either_cancelled_or_fired(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_timer_is_either_cancelled_or_fired(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
         """Fails: a cancelled timer fires, ``cancel`` claims to have stopped one that has fired, or an operator's "run now"
         does nothing."""
         timers = work.store.timers
@@ -61,7 +67,7 @@ class TimerConformance(Bench):
         assert not work.do(timers.cancel("shop", "fired"))
         assert relay.publish() == ["fired"]
 
-    def test_a_firing_that_is_rolled_back_leaves_the_timer(self, work: Work) -> None:
+    def test_a_firing_that_is_rolled_back_leaves_the_timer(self, work: StoreTestConnection) -> None:
         """Fails: a relay that dies while it fires a timer loses the event, or adds it twice."""
         with work.transaction():
             for name in ("a", "b"):
@@ -72,14 +78,14 @@ class TimerConformance(Bench):
         work.connection.rollback()
         assert (work.count("timers"), work.count("outbox")) == (2, 0)
 
-    def test_timers_fire_in_batches(self, work: Work) -> None:
+    def test_timers_fire_in_batches(self, work: StoreTestConnection) -> None:
         """Fails: after a stop, all overdue timers fire in one transaction without a limit."""
         with work.transaction():
             for number in range(BATCH_MAX + 1):
                 _set(work, str(number), 0)
         assert [work.do(work.store.timers.fire()) for _ in range(2)] == [BATCH_MAX, 1]
 
-    def test_a_relay_learns_of_the_next_timer(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_relay_learns_of_the_next_timer(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
         """Fails: timers fire late, or one that the outbox refuses is tried without a pause."""
         timers = work.store.timers
         relay = relays()
@@ -95,7 +101,9 @@ class TimerConformance(Bench):
             assert 1 < (due_in_s or 0) < 901
 
     @concerns(many_writers=True)
-    def test_firing_passes_a_timer_that_is_being_moved(self, work: Work, workers: Callable[[], Work]) -> None:
+    def test_firing_passes_a_timer_that_is_being_moved(
+        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
+    ) -> None:
         """Fails: one open transaction stops all timers, or a timer fires although it was moved."""
         timers = work.store.timers
         other = workers()

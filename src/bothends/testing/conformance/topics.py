@@ -10,7 +10,7 @@ import pytest
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Headers, Record
 
-__all__ = ["LogSuite", "MakeTopic", "in_order", "log_of", "numbered", "values"]
+__all__ = ["LogBrokerConformanceBase", "MakeTopic", "in_order", "log_of", "numbered", "values"]
 
 MakeTopic = Callable[[int], str]
 
@@ -39,7 +39,7 @@ def log_of(broker: Broker, topic: str) -> list[Record]:
     return records
 
 
-class LogSuite:
+class LogBrokerConformanceBase:
     """Base class with the topic and group fixtures of the suites for log-based brokers. A subclass must provide ``broker``."""
 
     def trim(self, broker: Broker, topic: str, before: int) -> None:

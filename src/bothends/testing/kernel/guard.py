@@ -22,12 +22,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
-from bothends.testing.guard import Action, Attempt, OutsideGuard, Where, is_users, sqlite_file
+from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SideEffectKind, SourceLocation, is_user_file, sqlite_file
 from bothends.testing.kernel import seccomp
 from bothends.testing.kernel.descriptors import unseen_descriptors
 from bothends.testing.patches import replacing
 
-__all__ = ["KERNEL", "KernelGuard", "Refusal", "read_refusals"]
+__all__ = ["KERNEL", "SeccompGuard", "RefusedSyscall", "read_refusals"]
 
 T = TypeVar("T")
 
@@ -53,28 +53,28 @@ _FRAME = re.compile(r'^  File "(.*)", line (\d+) in (.*)$', re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
-class Refusal:
+class RefusedSyscall:
     """A system call that the sandbox has refused. ``stack`` starts with the innermost frame, and is empty for a native
     thread."""
 
-    action: Action
+    action: SideEffectKind
     text: str
     thread: int
-    stack: tuple[Where, ...]
+    stack: tuple[SourceLocation, ...]
 
     @property
-    def where(self) -> Where | None:
-        return next((frame for frame in self.stack if is_users(frame.file)), None)
+    def where(self) -> SourceLocation | None:
+        return next((frame for frame in self.stack if is_user_file(frame.file)), None)
 
     @property
     def has_users_work(self) -> bool:
-        return any(is_users(frame.file) or "/concurrent/futures/" in frame.file for frame in self.stack)
+        return any(is_user_file(frame.file) or "/concurrent/futures/" in frame.file for frame in self.stack)
 
-    def as_attempt(self, consumer: str = "", handler: Where | None = None) -> Attempt:
-        return Attempt(self.action, self.text, _ADVICE, consumer, self.where or handler)
+    def as_attempt(self, consumer: str = "", handler: SourceLocation | None = None) -> RefusedSideEffect:
+        return RefusedSideEffect(self.action, self.text, _ADVICE, consumer, self.where or handler)
 
 
-class KernelGuard:
+class SeccompGuard:
     """A seccomp sandbox that blocks the side effects that the Python guard cannot see, such as those of C libraries.
 
     It does nothing until ``start``. Its descriptors stay open, because closing them ends the supervisor process.
@@ -86,16 +86,18 @@ class KernelGuard:
         self._supervisor = 0
         self._control: int | None = None
         self._refusals = -1
-        self._report: Callable[[list[Attempt]], None] = lambda _: None
+        self._report: Callable[[list[RefusedSideEffect]], None] = lambda _: None
         self._background: set[int] = set()
         """Threads that existed before the sandbox and are assumed to be unrelated to handlers. An unknown native thread is not
         included, since it may work for a handler."""
-        self._late: list[Attempt] = []
-        self._repeated: list[Refusal] = []
-        self._kept: list[Refusal] | None = None
+        self._late: list[RefusedSideEffect] = []
+        self._repeated: list[RefusedSyscall] = []
+        self._kept: list[RefusedSyscall] | None = None
         self._exemptions = threading.local()
 
-    def start(self, pipe: tuple[int, int] | None = None, report: Callable[[list[Attempt]], None] | None = None) -> None:
+    def start(
+        self, pipe: tuple[int, int] | None = None, report: Callable[[list[RefusedSideEffect]], None] | None = None
+    ) -> None:
         """Sandboxes this process for the rest of its life, or sets ``reason`` if that is impossible. Call it after the user's
         code is imported.
 
@@ -108,7 +110,7 @@ class KernelGuard:
         try:
             seccomp.check_platform()
             self._install(pipe or os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC))
-        except seccomp.Unavailable as error:
+        except seccomp.SeccompUnavailable as error:
             self.reason = str(error)
         except OSError as error:
             self.reason = f"the kernel's guard cannot start: {error}"
@@ -120,7 +122,7 @@ class KernelGuard:
             os.waitpid(self._supervisor, 0)
 
     @contextmanager
-    def beneath(self, guard: OutsideGuard) -> Iterator[None]:
+    def beneath(self, guard: SideEffectGuard) -> Iterator[None]:
         """Within the block, refuses the side effects that ``guard`` does not see, and records them in ``guard.attempts``."""
         if self._control is None:
             yield
@@ -142,7 +144,9 @@ class KernelGuard:
     def _install(self, pipe: tuple[int, int]) -> None:
         descriptors = unseen_descriptors()
         if len(descriptors) > _DESCRIPTORS_MAX:
-            raise seccomp.Unavailable(f"the kernel's guard watches at most {_DESCRIPTORS_MAX} open connections and files")
+            raise seccomp.SeccompUnavailable(
+                f"the kernel's guard watches at most {_DESCRIPTORS_MAX} open connections and files"
+            )
         token = ctypes.create_string_buffer(os.urandom(16))
         setup = {
             "process": os.getpid(),
@@ -162,7 +166,7 @@ class KernelGuard:
             control.setblocking(True)  # whatever the user's default timeout
             control.send(marshal.dumps(setup))
             if (answer := control.recv(_PIPE_BYTES).decode()) != "ready":
-                raise seccomp.Unavailable(
+                raise seccomp.SeccompUnavailable(
                     f"the kernel's guard cannot read this process: {answer or 'its supervisor has ended'}"
                 )
             listener = seccomp.install(list(descriptors), control.fileno())
@@ -187,7 +191,7 @@ class KernelGuard:
 
     # What is allowed
 
-    def _allow(self, guard: OutsideGuard, event: str, paths: tuple[object, ...]) -> None:
+    def _allow(self, guard: SideEffectGuard, event: str, paths: tuple[object, ...]) -> None:
         """Tells the supervisor to allow the paths of an audit event that the Python guard has allowed."""
         encoded_paths = [
             os.fsencode(path)[:_PATH_MAX] for path in paths[:_NAMES_MAX] if isinstance(path, str | bytes | os.PathLike)
@@ -262,7 +266,7 @@ class KernelGuard:
         finally:
             self._repeated, self._kept = self._kept, None
 
-    def _collect(self, guard: OutsideGuard) -> list[Attempt]:
+    def _collect(self, guard: SideEffectGuard) -> list[RefusedSideEffect]:
         attempts = []
         refusals, self._repeated = [*self._repeated, *read_refusals(self._refusals)], []
         if self._kept is not None:
@@ -276,17 +280,17 @@ class KernelGuard:
         self._report(attempts)
         return attempts
 
-    def take_late(self) -> list[Attempt]:
+    def take_late(self) -> list[RefusedSideEffect]:
         """Returns the refusals since the last run ended, for example from finalizers of objects that the runs left behind."""
         refusals = read_refusals(self._refusals) if self._control is not None else []
         late, self._late = self._late, []
         return late + [refusal.as_attempt() for refusal in refusals if not self._is_unrelated(refusal)]
 
-    def _is_unrelated(self, refusal: Refusal) -> bool:
+    def _is_unrelated(self, refusal: RefusedSyscall) -> bool:
         return refusal.thread in self._background and not refusal.has_users_work
 
 
-KERNEL = KernelGuard()
+KERNEL = SeccompGuard()
 """The only instance, since a process can install only one seccomp filter with a supervisor."""
 
 
@@ -309,7 +313,7 @@ def _background_threads() -> Iterator[int]:
                 yield int(task.name)
 
 
-def read_refusals(pipe: int) -> list[Refusal]:
+def read_refusals(pipe: int) -> list[RefusedSyscall]:
     """Reads and parses the refusals that the supervisor has written to ``pipe``, without blocking."""
     try:
         text = os.read(pipe, _PIPE_BYTES).decode("ascii", "replace")
@@ -318,7 +322,7 @@ def read_refusals(pipe: int) -> list[Refusal]:
     return [_parse(*groups) for groups in _REFUSAL.findall(text)]
 
 
-def _parse(verb: str, thread: str, hexadecimal: str, stack: str) -> Refusal:
+def _parse(verb: str, thread: str, hexadecimal: str, stack: str) -> RefusedSyscall:
     place = bytes.fromhex(hexadecimal).decode(errors="replace")
     if verb == "run":
         text = f"another process ({place})" if place else "another process"
@@ -328,8 +332,8 @@ def _parse(verb: str, thread: str, hexadecimal: str, stack: str) -> Refusal:
         text = f"a name lookup at {place}"
     else:
         text = f"a call to {place}" if place else "a call to another system"
-    frames = (Where(_unescape(file), int(line), _unescape(function)) for file, line, function in _FRAME.findall(stack))
-    return Refusal(Action.CALL if verb == "call" else Action.WRITE, text, int(thread), tuple(frames))
+    frames = (SourceLocation(_unescape(file), int(line), _unescape(function)) for file, line, function in _FRAME.findall(stack))
+    return RefusedSyscall(SideEffectKind.CALL if verb == "call" else SideEffectKind.WRITE, text, int(thread), tuple(frames))
 
 
 def _unescape(text: str) -> str:

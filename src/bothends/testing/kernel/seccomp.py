@@ -14,14 +14,14 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-__all__ = ["Unavailable", "calls", "check_platform", "install", "let_read", "tgkill_number"]
+__all__ = ["SeccompUnavailable", "calls", "check_platform", "install", "let_read", "tgkill_number"]
 
 
-class Unavailable(Exception):
+class SeccompUnavailable(Exception):
     """The seccomp sandbox cannot be used in this process. The message says why."""
 
 
-class _Call(NamedTuple):
+class _SyscallSpec(NamedTuple):
     """A system call that the filter intercepts: its number on each architecture, its kind, and where its path arguments are."""
 
     x86_64: int
@@ -35,57 +35,57 @@ class _Call(NamedTuple):
 _PATH = ((None, 0),)
 _PATH_AT = ((0, 1),)
 _CALLS = {
-    "connect": _Call(42, 203, "connect"),
-    "sendto": _Call(44, 206, "send"),
-    "sendmsg": _Call(46, 211, "message"),
-    "sendmmsg": _Call(307, 269, "message"),
-    "write": _Call(1, 64, "write"),
-    "writev": _Call(20, 66, "write"),
-    "pwrite64": _Call(18, 68, "write"),
-    "pwritev": _Call(296, 70, "write"),
-    "pwritev2": _Call(328, 287, "write"),
-    "sendfile": _Call(40, 71, "write"),
-    "ftruncate": _Call(77, 46, "write"),
-    "fallocate": _Call(285, 47, "write"),
-    "shutdown": _Call(48, 210, "write"),
-    "execve": _Call(59, 221, "run", _PATH),
-    "execveat": _Call(322, 281, "run", _PATH_AT),
-    "open": _Call(2, None, "open", _PATH),
-    "openat": _Call(257, 56, "open", _PATH_AT),
-    "mkdir": _Call(83, None, "mkdir", _PATH),
-    "mkdirat": _Call(258, 34, "mkdir", _PATH_AT),
-    "creat": _Call(85, None, "change", _PATH),
-    "truncate": _Call(76, 45, "change", _PATH),
-    "unlink": _Call(87, None, "change", _PATH),
-    "unlinkat": _Call(263, 35, "change", _PATH_AT),
-    "rmdir": _Call(84, None, "change", _PATH),
-    "rename": _Call(82, None, "change", ((None, 0), (None, 1))),
-    "renameat": _Call(264, 38, "change", ((0, 1), (2, 3))),
-    "renameat2": _Call(316, 276, "change", ((0, 1), (2, 3))),
-    "link": _Call(86, None, "change", ((None, 1),)),
-    "linkat": _Call(265, 37, "change", ((2, 3),)),
-    "symlink": _Call(88, None, "change", ((None, 1),)),
-    "symlinkat": _Call(266, 36, "change", ((1, 2),)),
-    "mknod": _Call(133, None, "change", _PATH),
-    "mknodat": _Call(259, 33, "change", _PATH_AT),
-    "chmod": _Call(90, None, "change", _PATH),
-    "fchmodat": _Call(268, 53, "change", _PATH_AT),
-    "fchmodat2": _Call(452, 452, "change", _PATH_AT),
-    "chown": _Call(92, None, "change", _PATH),
-    "lchown": _Call(94, None, "change", _PATH),
-    "fchownat": _Call(260, 54, "change", _PATH_AT),
-    "utimensat": _Call(280, 88, "change", _PATH_AT),
-    "setxattr": _Call(188, 5, "change", _PATH),
-    "removexattr": _Call(197, 14, "change", _PATH),
+    "connect": _SyscallSpec(42, 203, "connect"),
+    "sendto": _SyscallSpec(44, 206, "send"),
+    "sendmsg": _SyscallSpec(46, 211, "message"),
+    "sendmmsg": _SyscallSpec(307, 269, "message"),
+    "write": _SyscallSpec(1, 64, "write"),
+    "writev": _SyscallSpec(20, 66, "write"),
+    "pwrite64": _SyscallSpec(18, 68, "write"),
+    "pwritev": _SyscallSpec(296, 70, "write"),
+    "pwritev2": _SyscallSpec(328, 287, "write"),
+    "sendfile": _SyscallSpec(40, 71, "write"),
+    "ftruncate": _SyscallSpec(77, 46, "write"),
+    "fallocate": _SyscallSpec(285, 47, "write"),
+    "shutdown": _SyscallSpec(48, 210, "write"),
+    "execve": _SyscallSpec(59, 221, "run", _PATH),
+    "execveat": _SyscallSpec(322, 281, "run", _PATH_AT),
+    "open": _SyscallSpec(2, None, "open", _PATH),
+    "openat": _SyscallSpec(257, 56, "open", _PATH_AT),
+    "mkdir": _SyscallSpec(83, None, "mkdir", _PATH),
+    "mkdirat": _SyscallSpec(258, 34, "mkdir", _PATH_AT),
+    "creat": _SyscallSpec(85, None, "change", _PATH),
+    "truncate": _SyscallSpec(76, 45, "change", _PATH),
+    "unlink": _SyscallSpec(87, None, "change", _PATH),
+    "unlinkat": _SyscallSpec(263, 35, "change", _PATH_AT),
+    "rmdir": _SyscallSpec(84, None, "change", _PATH),
+    "rename": _SyscallSpec(82, None, "change", ((None, 0), (None, 1))),
+    "renameat": _SyscallSpec(264, 38, "change", ((0, 1), (2, 3))),
+    "renameat2": _SyscallSpec(316, 276, "change", ((0, 1), (2, 3))),
+    "link": _SyscallSpec(86, None, "change", ((None, 1),)),
+    "linkat": _SyscallSpec(265, 37, "change", ((2, 3),)),
+    "symlink": _SyscallSpec(88, None, "change", ((None, 1),)),
+    "symlinkat": _SyscallSpec(266, 36, "change", ((1, 2),)),
+    "mknod": _SyscallSpec(133, None, "change", _PATH),
+    "mknodat": _SyscallSpec(259, 33, "change", _PATH_AT),
+    "chmod": _SyscallSpec(90, None, "change", _PATH),
+    "fchmodat": _SyscallSpec(268, 53, "change", _PATH_AT),
+    "fchmodat2": _SyscallSpec(452, 452, "change", _PATH_AT),
+    "chown": _SyscallSpec(92, None, "change", _PATH),
+    "lchown": _SyscallSpec(94, None, "change", _PATH),
+    "fchownat": _SyscallSpec(260, 54, "change", _PATH_AT),
+    "utimensat": _SyscallSpec(280, 88, "change", _PATH_AT),
+    "setxattr": _SyscallSpec(188, 5, "change", _PATH),
+    "removexattr": _SyscallSpec(197, 14, "change", _PATH),
     # A filter cannot inspect what these calls do. They fail with ENOSYS, as on older kernels, so libraries fall back to the
     # calls above.
-    "io_uring_setup": _Call(425, 425, "hidden"),
-    "io_uring_enter": _Call(426, 426, "hidden"),
-    "openat2": _Call(437, 437, "hidden"),
+    "io_uring_setup": _SyscallSpec(425, 425, "hidden"),
+    "io_uring_enter": _SyscallSpec(426, 426, "hidden"),
+    "openat2": _SyscallSpec(437, 437, "hidden"),
 }
 
 
-class _Machine(NamedTuple):
+class _CpuArchitecture(NamedTuple):
     """The architecture-specific constants that the filter needs: the audit architecture id and two system call numbers."""
 
     audit_arch: int
@@ -93,7 +93,7 @@ class _Machine(NamedTuple):
     tgkill: int
 
 
-_MACHINES = {"x86_64": _Machine(0xC000003E, 317, 234), "aarch64": _Machine(0xC00000B7, 277, 131)}
+_MACHINES = {"x86_64": _CpuArchitecture(0xC000003E, 317, 234), "aarch64": _CpuArchitecture(0xC00000B7, 277, 131)}
 
 # <linux/prctl.h> and <linux/seccomp.h>
 _PR_SET_NO_NEW_PRIVS = 38
@@ -124,11 +124,11 @@ operand."""
 
 
 def check_platform() -> None:
-    """Raises ``Unavailable`` unless this is a 64-bit Python on Linux with a supported architecture."""
+    """Raises ``SeccompUnavailable`` unless this is a 64-bit Python on Linux with a supported architecture."""
     if sys.platform != "linux":
-        raise Unavailable("the kernel's guard needs Linux")
+        raise SeccompUnavailable("the kernel's guard needs Linux")
     if os.uname().machine not in _MACHINES or sys.maxsize < 2**32:
-        raise Unavailable("the kernel's guard needs a 64-bit Python on x86_64 or aarch64")
+        raise SeccompUnavailable("the kernel's guard needs a 64-bit Python on x86_64 or aarch64")
 
 
 def calls() -> dict[int, tuple[str, tuple[tuple[int | None, int], ...]]]:
@@ -149,7 +149,7 @@ def let_read(supervisor: int) -> None:
 
 def install(descriptors: Sequence[int], control: int) -> int:
     """Installs the seccomp filter, and returns the listener descriptor on which suspended system calls arrive. Raises
-    ``Unavailable`` if the kernel refuses.
+    ``SeccompUnavailable`` if the kernel refuses.
 
     Writes are only intercepted on ``descriptors``. Messages on the socket ``control`` are not intercepted, so that the listener
     can be sent to the supervisor.
@@ -169,7 +169,7 @@ def install(descriptors: Sequence[int], control: int) -> int:
             return listener
     error = ctypes.get_errno()
     reasons = {errno.EINVAL: "needs Linux 5.7 with seccomp", errno.EBUSY: "cannot run within a sandbox of the same kind"}
-    raise Unavailable(f"the kernel's guard {reasons.get(error, f'is refused: seccomp says {os.strerror(error)!r}')}")
+    raise SeccompUnavailable(f"the kernel's guard {reasons.get(error, f'is refused: seccomp says {os.strerror(error)!r}')}")
 
 
 def _program(descriptors: Sequence[int], control: int) -> list[_Instruction]:

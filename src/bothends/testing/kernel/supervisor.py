@@ -53,7 +53,7 @@ _NAME_CACHE = b"/var/run/nscd/socket"
 reported."""
 
 
-class _Refusal(NamedTuple):
+class _SyscallDenial(NamedTuple):
     """The supervisor's decision to refuse a system call, with the details to report."""
 
     verb: str
@@ -64,7 +64,7 @@ class _Refusal(NamedTuple):
     """The call's descriptor, if it is a connection that was opened before the check."""
 
 
-class _Thread:
+class _SuspendedThread:
     """A thread that is suspended in a system call. Its methods read the call's arguments from the thread's memory, and raise
     OSError if that fails."""
 
@@ -104,7 +104,7 @@ class _Thread:
         return self.read(address, min(size & 0xFFFFFFFF, _ADDRESS_MAX)) if address else b""
 
 
-class _Rules:
+class _SyscallPolicy:
     """Decides which system calls to allow. Once the first check has started, network sends stay blocked even between checks,
     since a library may retry a send or flush at exit."""
 
@@ -142,22 +142,22 @@ class _Rules:
             case "seen":
                 self._seen[tid] = values
 
-    def refusal(self, thread: _Thread, kind: str, paths: _Paths) -> _Refusal | None:
+    def refusal(self, thread: _SuspendedThread, kind: str, paths: _Paths) -> _SyscallDenial | None:
         if thread.tid in self._exempt or thread.tid == self._importing or (paths and self._between_checks):
             return None
         verb = "run" if kind == "run" else "change" if paths else "call"
         try:
             if kind == "run":
-                return _Refusal(verb, thread.text(paths[0][1]))
+                return _SyscallDenial(verb, thread.text(paths[0][1]))
             if paths:
                 return next(filter(None, (self._of_path(thread, kind, *path) for path in paths)), None)
             if destination := thread.destination(kind):
                 return _of_destination(thread, destination)
         except OSError:
-            return _Refusal(verb)
+            return _SyscallDenial(verb)
         return self._of_descriptor(thread)
 
-    def _of_descriptor(self, thread: _Thread) -> _Refusal | None:
+    def _of_descriptor(self, thread: _SuspendedThread) -> _SyscallDenial | None:
         if (known := self._descriptors.get(descriptor := thread.integer(0))) is None:
             return None
         inode, verb, place = known
@@ -165,10 +165,12 @@ class _Rules:
             return None
         with contextlib.suppress(OSError):  # it is closed
             if os.stat(f"/proc/{thread.tid}/fd/{descriptor}").st_ino in (inode, self.dead_inode):
-                return _Refusal(verb, place, descriptor if verb == "call" else None)
+                return _SyscallDenial(verb, place, descriptor if verb == "call" else None)
         return None
 
-    def _of_path(self, thread: _Thread, kind: str, folder_position: int | None, position: int) -> _Refusal | None:
+    def _of_path(
+        self, thread: _SuspendedThread, kind: str, folder_position: int | None, position: int
+    ) -> _SyscallDenial | None:
         raw_path = thread.text(position)
         if not raw_path or raw_path in self._seen.get(thread.tid, ()):
             return None
@@ -182,7 +184,7 @@ class _Rules:
         if is_new and os.path.dirname(path) in self._temporary_folders and not os.path.lexists(path):  # mkstemp, mkdtemp
             self._own.add(path)
             return None
-        return _Refusal("change", path)
+        return _SyscallDenial("change", path)
 
     def _is_own(self, path: bytes) -> bool:
         while path and path not in self._own:
@@ -190,30 +192,30 @@ class _Rules:
         return bool(path)
 
 
-def _of_destination(thread: _Thread, destination: bytes) -> _Refusal | None:
+def _of_destination(thread: _SuspendedThread, destination: bytes) -> _SyscallDenial | None:
     family = int.from_bytes(destination[:2], sys.byteorder)
     port = int.from_bytes(destination[2:4], "big")
     if family in (socket.AF_UNSPEC, socket.AF_NETLINK):
         return None
     if family == socket.AF_INET and len(destination) >= 8:
-        return _Refusal("call", f"{socket.inet_ntop(family, destination[4:8])}:{port}".encode())
+        return _SyscallDenial("call", f"{socket.inet_ntop(family, destination[4:8])}:{port}".encode())
     if family == socket.AF_INET6 and len(destination) >= 24:
-        return _Refusal("call", f"[{socket.inet_ntop(family, destination[8:24])}]:{port}".encode())
+        return _SyscallDenial("call", f"[{socket.inet_ntop(family, destination[8:24])}]:{port}".encode())
     if family != socket.AF_UNIX:
-        return _Refusal("call")
+        return _SyscallDenial("call")
     if not (path := destination[2:].partition(b"\0")[0]):
-        return _Refusal("call", b"@" + destination[2:].strip(b"\0"))
-    return None if path.startswith(_HARMLESS_SOCKETS) else _Refusal("call", thread.absolute(path))
+        return _SyscallDenial("call", b"@" + destination[2:].strip(b"\0"))
+    return None if path.startswith(_HARMLESS_SOCKETS) else _SyscallDenial("call", thread.absolute(path))
 
 
-class _Supervisor:
+class _SeccompSupervisor:
     """The supervisor's main loop: receives suspended system calls from the kernel, and allows or refuses each by the rules."""
 
     def __init__(self, control: socket.socket, listener: int, setup: dict[str, Any]) -> None:
         self._control = control
         self._listener = listener
         self._calls: dict[int, tuple[str, _Paths]] = setup["calls"]
-        self._rules = _Rules(setup["descriptors"], setup["temporary_folders"], setup["thread"])
+        self._rules = _SyscallPolicy(setup["descriptors"], setup["temporary_folders"], setup["thread"])
         self._process: int = setup["process"]
         self._tgkill: int = setup["tgkill"]
         self._dead, peer = socket.socketpair()
@@ -254,7 +256,7 @@ class _Supervisor:
 
     def _answer(self, notification: bytearray) -> None:
         identity, tid, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-        refusal = self._rules.refusal(_Thread(tid, arguments), *self._calls[number])
+        refusal = self._rules.refusal(_SuspendedThread(tid, arguments), *self._calls[number])
         if refusal is None:
             self._ask_kernel(_SEND, bytearray(_RESPONSE.pack(identity, 0, 0, _CONTINUE)))
             return
@@ -276,7 +278,7 @@ class _Supervisor:
         with contextlib.suppress(OSError):  # the call is no longer held, or Linux is older than 5.9
             fcntl.ioctl(self._listener, _ADD_DESCRIPTOR, bytearray(request))
 
-    def _report(self, tid: int, refusal: _Refusal) -> None:
+    def _report(self, tid: int, refusal: _SyscallDenial) -> None:
         with contextlib.suppress(BlockingIOError):  # the pipe is full of refusals
             os.write(1, f"\nrefused {refusal.verb} {tid} {refusal.place[:_SHOWN_MAX].hex()}\n".encode())
         self._libc.syscall(*map(ctypes.c_long, (self._tgkill, self._process, tid, signal.SIGURG)))
@@ -301,11 +303,13 @@ def main() -> None:
         setup = marshal.loads(message)
         address, token = setup["token"]
         try:
-            control.send(b"ready" if _Thread(setup["process"], []).read(address, len(token)) == token else b"/proc is foreign")
+            control.send(
+                b"ready" if _SuspendedThread(setup["process"], []).read(address, len(token)) == token else b"/proc is foreign"
+            )
         except OSError as error:
             control.send(str(error).encode())
         for listener in socket.recv_fds(control, 1, 1)[1]:
-            _Supervisor(control, listener, setup).serve()
+            _SeccompSupervisor(control, listener, setup).serve()
 
 
 if __name__ == "__main__":

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing
-from bothends.brokers.queue.contract import Place
+from bothends.brokers.queue.contract import ConsumerQueueId
 
 _FILE = Path("queues.json")
 
@@ -59,7 +59,7 @@ def _fill(server, described):
         server.create_topic(topic)
     for queue in described["queues"]:  # each topic has one
         owner = queue["owner"] and DatabaseId(*queue["owner"])
-        server.declare(Place(queue["group"], queue["topic"]), id=queue["id"], owner=owner)
+        server.declare(ConsumerQueueId(queue["group"], queue["topic"]), id=queue["id"], owner=owner)
         for one in queue["messages"]:
             headers = [(name, _bytes(value)) for name, _, value in (header.partition("=") for header in one["headers"])]
             server.send(queue["topic"], [Outgoing(queue["topic"], _bytes(one["key"]), _bytes(one["value"]), headers)])

@@ -10,7 +10,7 @@ import time
 from collections import defaultdict
 from unittest.mock import patch
 
-from bothends.runtime.assembly import Assembly
+from bothends.runtime.assembly import RelayAndWorkerBuilder
 from tests.releases.stored import rows
 from tests.releases.stored.depot import app, story
 from tests.releases.stored.depot.sites import tables
@@ -151,7 +151,10 @@ def take_over():
 
 
 if __name__ == "__main__":
-    threads, adopt = Assembly.threads, sys.argv[1:] == ["restored"]
-    with story.set_up(), patch.object(Assembly, "threads", lambda self, task: threads(self, task | {"adopt": adopt})):
+    threads, adopt = RelayAndWorkerBuilder.threads, sys.argv[1:] == ["restored"]
+    with (
+        story.set_up(),
+        patch.object(RelayAndWorkerBuilder, "threads", lambda self, task: threads(self, task | {"adopt": adopt})),
+    ):
         take_over()
     print("taken over")

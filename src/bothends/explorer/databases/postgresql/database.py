@@ -10,15 +10,15 @@ from typing import Any, TypeVar, cast
 import psycopg
 
 from bothends.config.resolving import resolve
-from bothends.explorer.databases.anchored import Anchored
-from bothends.explorer.databases.connections import Scene
+from bothends.explorer.databases.anchored import BaseScratchDatabase
+from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.postgresql import kept, server_clock
 from bothends.explorer.databases.postgresql.saved_states import names_of_tables, tables
-from bothends.explorer.databases.postgresql.scratch import Scratch
-from bothends.explorer.databases.postgresql.seam import Seam
-from bothends.explorer.databases.postgresql.stores import ExploredPostgresqlStore
-from bothends.explorer.databases.saved_states import SavedState, events_out, keys_of_once, letters, outside_calls
-from bothends.explorer.world.brokers import ExploredBroker
+from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
+from bothends.explorer.databases.postgresql.seam import PsycopgInterceptor
+from bothends.explorer.databases.postgresql.stores import FaultInjectingPostgresqlStore
+from bothends.explorer.databases.saved_states import SavedRunState, add_published_events, keys_of_once, letters, outside_calls
+from bothends.explorer.world.brokers import FaultInjectingBroker
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
@@ -26,9 +26,9 @@ from bothends.stores.postgresql.connection import dsn
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
-from bothends.testing.stand_ins import OutsideCall
+from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["PostgresqlDatabase"]
+__all__ = ["PostgresqlScratchDatabase"]
 
 T = TypeVar("T")
 
@@ -44,15 +44,15 @@ _WAITING = (
 """A common table expression for the rows of the outbox that no relay has published."""
 
 
-class PostgresqlDatabase(Anchored):
+class PostgresqlScratchDatabase(BaseScratchDatabase):
     """The scratch database of an exploration on PostgreSQL, created on the service's own server."""
 
     lease_s = LEASE_S
 
-    def __init__(self, services: Sequence[Service], url: str, scene: Scene, token: str) -> None:
+    def __init__(self, services: Sequence[Service], url: str, scene: SimulationContext, token: str) -> None:
         self._services = services
         self._with_sessions = any(service.session_factory is not None for service in services)
-        self._scratch = Scratch(url, token)
+        self._scratch = ScratchDatabaseManager(url, token)
         urls = {
             dsn(url),
             *(
@@ -61,9 +61,11 @@ class PostgresqlDatabase(Anchored):
                 if (configured := resolve(s).database_url) and configured.startswith("postgresql")
             ),
         }
-        self._seam = Seam(scene, self._scratch.name, sorted(urls))
+        self._seam = PsycopgInterceptor(scene, self._scratch.name, sorted(urls))
         self._raw = {s.schema: open_store(self._scratch.url, s.schema) for s in services}
-        self._explored = {schema: ExploredPostgresqlStore(store, scene, self._seam) for schema, store in self._raw.items()}
+        self._explored = {
+            schema: FaultInjectingPostgresqlStore(store, scene, self._seam) for schema, store in self._raw.items()
+        }
         self.stores: Sequence[Store] = [cast(Store, store) for store in self._explored.values()]
         self._copies = 0
         self._by_rows = True
@@ -73,7 +75,7 @@ class PostgresqlDatabase(Anchored):
         self._engine: Any = None
 
     @contextmanager
-    def opened(self) -> Iterator[PostgresqlDatabase]:
+    def opened(self) -> Iterator[PostgresqlScratchDatabase]:
         try:
             self._scratch.settle()
             with self._scratch.blaming_a_pooler(), self._seam.installed():
@@ -218,11 +220,13 @@ class PostgresqlDatabase(Anchored):
     def drop_users(self) -> None:
         self._seam.drop_users()
 
-    def saved_state(self, consumers: Sequence[Consumer], broker: ExploredBroker, calls: Iterable[OutsideCall]) -> SavedState:
-        saved_state = SavedState()
+    def saved_state(
+        self, consumers: Sequence[Consumer], broker: FaultInjectingBroker, calls: Iterable[RecordedExternalCall]
+    ) -> SavedRunState:
+        saved_state = SavedRunState()
         self.ask(tables(saved_state, self._ours))
         self.ask(letters(saved_state, self.stores))
-        events_out(saved_state, broker, list(broker.log.topics()))
+        add_published_events(saved_state, broker, list(broker.log.topics()))
         outside_calls(saved_state, calls, self.ask(keys_of_once(self.stores)))
         return saved_state
 

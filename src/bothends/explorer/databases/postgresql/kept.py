@@ -34,7 +34,7 @@ $$;
 """
 
 
-class _Table(NamedTuple):
+class _CopiedTableInfo(NamedTuple):
     name: str
     columns: str
     bytes: int
@@ -74,10 +74,10 @@ def keep(number: int) -> Steps[None]:
             "c.oid"
         )
     ).rows
-    kept: list[_Table] = []
+    kept: list[_CopiedTableInfo] = []
     for place, (name, columns, size) in enumerate(tables):
         ((digest,),) = (yield Sql(_digest(name))).rows
-        kept.append(_Table(name, columns, size, digest))
+        kept.append(_CopiedTableInfo(name, columns, size, digest))
         if digest is not None:
             yield Sql(f"create table {SCHEMA}.k{number}_{place} as select {columns} from only {name}", rows=False)
     counted: list[tuple[str, int, bool, int]] = []
@@ -93,7 +93,7 @@ def _digest(table: str) -> str:
     return f"select md5(string_agg(row(bothends_row.*)::text, '' order by bothends_row.ctid)) from only {table} bothends_row"
 
 
-def _put_back(table: _Table, copy: str, afresh: str) -> str:
+def _put_back(table: _CopiedTableInfo, copy: str, afresh: str) -> str:
     """Returns the PL/pgSQL that restores the rows of ``table`` from the table ``copy``, if they differ.
 
     Inserted rows fill the gaps of deleted ones, which may change the order in which a query without ORDER BY finds them. If
@@ -111,7 +111,9 @@ def _put_back(table: _Table, copy: str, afresh: str) -> str:
     )
 
 
-def _function(number: int, shape: str, tables: Sequence[_Table], counted: Sequence[tuple[str, int, bool, int]]) -> str:
+def _function(
+    number: int, shape: str, tables: Sequence[_CopiedTableInfo], counted: Sequence[tuple[str, int, bool, int]]
+) -> str:
     growths = ", ".join(f"pg_relation_size('{table.name}') - {table.bytes * _COPIES_MAX}" for table in tables)
     truncate = f"truncate {', '.join(table.name for table in tables)};" if tables else "null;"
     afresh = f"{SCHEMA}.restore_{number}(p_noise, true)"

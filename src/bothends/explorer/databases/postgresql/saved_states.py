@@ -6,7 +6,7 @@ from collections.abc import Set
 from itertools import groupby
 from operator import itemgetter
 
-from bothends.explorer.databases.saved_states import ROWS_MAX, SavedState, quoted, texts
+from bothends.explorer.databases.saved_states import ROWS_MAX, SavedRunState, quoted, texts
 from bothends.explorer.databases.snapshots import check_size
 from bothends.stores.steps import Sql, Steps
 
@@ -33,7 +33,7 @@ def names_of_tables() -> Steps[set[Name]]:
     return {(row[1], row[2]) for row in result.rows}
 
 
-def tables(saved_state: SavedState, ours: Set[Name]) -> Steps[None]:
+def tables(saved_state: SavedRunState, ours: Set[Name]) -> Steps[None]:
     """Reads the rows of the user's tables (all that are not in ``ours``) into ``saved_state``. Raises TooManyRows for a table
     of more than ``ROWS_MAX`` rows.
 
@@ -59,7 +59,7 @@ def tables(saved_state: SavedState, ours: Set[Name]) -> Steps[None]:
     yield from _referring(saved_state, shown)
 
 
-def _referring(saved_state: SavedState, shown: dict[int, tuple[str, dict[int, int]]]) -> Steps[None]:
+def _referring(saved_state: SavedRunState, shown: dict[int, tuple[str, dict[int, int]]]) -> Steps[None]:
     """Marks foreign key columns in ``saved_state`` as generated if they refer to numbers from sequences, directly or through
     other tables."""
     result = yield Sql(_REFERENCES)

@@ -18,10 +18,10 @@ from psycopg.pq import ExecStatus
 from bothends.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn
-from bothends.stores.postgresql.pooler import is_made_up
+from bothends.stores.postgresql.pooler import has_fake_backend_pid
 from bothends.testing.kernel.guard import KERNEL
 
-__all__ = ["PREFIX", "Scratch", "abandon_all", "in_database"]
+__all__ = ["PREFIX", "ScratchDatabaseManager", "abandon_all", "in_database"]
 
 PREFIX = "bothends_explored_"
 _START = "_start"
@@ -55,7 +55,7 @@ def _unavailable(error: psycopg.Error) -> StoreUnavailable:
     )
 
 
-_OPEN: list[Scratch] = []
+_OPEN: list[ScratchDatabaseManager] = []
 
 
 def abandon_all() -> None:
@@ -64,7 +64,7 @@ def abandon_all() -> None:
         scratch.abandon()
 
 
-class Scratch:
+class ScratchDatabaseManager:
     """Creates, copies and drops the scratch databases of one exploration on the server of ``url``. ``token`` makes their names
     unique, and is in lower-case hexadecimal."""
 
@@ -75,7 +75,7 @@ class Scratch:
         self._pooled = False
         _OPEN.append(self)
         try:
-            self._pooled = is_made_up(self._server, int(self._order("select pg_backend_pid()")[0]))
+            self._pooled = has_fake_backend_pid(self._server, int(self._order("select pg_backend_pid()")[0]))
             self._sweep()
             self._create(self.name, "template0")
         except BaseException:

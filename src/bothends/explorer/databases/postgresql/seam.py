@@ -22,18 +22,18 @@ from psycopg._cursor_base import BaseCursor
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bothends.errors import ConfigError
-from bothends.explorer.databases.connections import SETTING_UP, Scene
-from bothends.explorer.databases.postgresql.server_clock import SET, lent
-from bothends.explorer.world.boundaries import Crash, Fault, Kind
+from bothends.explorer.databases.connections import SETTING_UP, SimulationContext
+from bothends.explorer.databases.postgresql.server_clock import SET, with_simulated_clock
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
 from bothends.explorer.world.statements import kind_of, may_write
-from bothends.explorer.world.turns import Statement
-from bothends.stores.postgresql.round_trips import RoundTrips
+from bothends.explorer.world.turns import InFlightSqlStatement
+from bothends.stores.postgresql.round_trips import PipelinedStatementSender
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
-from bothends.testing.guard import Action
+from bothends.testing.guard import SideEffectKind
 from bothends.testing.kernel.guard import KERNEL
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["ConnectionState", "Seam", "link_of", "lost"]
+__all__ = ["InterceptedConnectionState", "PsycopgInterceptor", "connection_state_of", "lost"]
 
 _SERVER_CURSORS = psycopg.ServerCursor.__mro__[1]
 """The base class of synchronous and asynchronous server cursors. Its module differs between versions of psycopg."""
@@ -64,7 +64,7 @@ _AS_NEW = (
 _IDLE = pq.TransactionStatus.IDLE
 
 
-class ConnectionState:
+class InterceptedConnectionState:
     """What the checker knows about one intercepted psycopg connection."""
 
     __slots__ = ("key", "ours", "users")
@@ -77,8 +77,8 @@ class ConnectionState:
         """Whether the connection's statements are already recorded elsewhere, or need no recording."""
 
 
-def link_of(driver: Any) -> ConnectionState:
-    state: ConnectionState = getattr(driver, _MARK)
+def connection_state_of(driver: Any) -> InterceptedConnectionState:
+    state: InterceptedConnectionState = getattr(driver, _MARK)
     return state
 
 
@@ -86,11 +86,11 @@ def lost() -> psycopg.OperationalError:
     return psycopg.OperationalError("the connection is lost (made by the crash explorer)")
 
 
-class Seam:
+class PsycopgInterceptor:
     """Patches psycopg so that statements are recorded and faults can be injected. Connections to the databases of ``urls`` are
     redirected to the scratch database ``name``; all others are refused."""
 
-    def __init__(self, scene: Scene, name: str, urls: list[str]) -> None:
+    def __init__(self, scene: SimulationContext, name: str, urls: list[str]) -> None:
         self._scene = scene
         self._name = name
         self._known: set[str] = set().union(*(places(url) | places(url, dbname=name) for url in urls))
@@ -112,7 +112,7 @@ class Seam:
         if not places(conninfo) <= self._known:
             server = params.get("host") or "this host"
             self._scene.guard.refuse(
-                Action.CALL,
+                SideEffectKind.CALL,
                 f"a connection to the PostgreSQL database {params.get('dbname')!r} on {server}",
                 "an exploration touches the service's own alone, as a copy: name its URL with database=, or put recorded(...) "
                 "around a stand-in for the other one",
@@ -141,7 +141,7 @@ class Seam:
         return connection
 
     def _opened(self, connection: Any, key: str) -> Any:
-        setattr(connection, _MARK, ConnectionState(key, users=True))
+        setattr(connection, _MARK, InterceptedConnectionState(key, users=True))
         self.users.append(connection)
         return connection
 
@@ -172,7 +172,7 @@ class Seam:
 
     def adopt(self, driver: Any) -> None:
         """Marks a connection as opened by the explorer or by bothends, not by the user's code."""
-        state = link_of(driver)
+        state = connection_state_of(driver)
         state.users = False
         state.ours = True
         self.users.remove(driver)
@@ -180,7 +180,7 @@ class Seam:
     def let_go(self, driver: Any) -> None:
         """Closes a connection cleanly. If no transaction is open, its server session is reset and kept for a later run."""
         pgconn = driver.pgconn
-        key = link_of(driver).key
+        key = connection_state_of(driver).key
         if pgconn.status != pq.ConnStatus.OK:
             return
         if pgconn.transaction_status != _IDLE or pgconn.pipeline_status:
@@ -244,14 +244,14 @@ class Seam:
 
     # Statements
 
-    def _arrive(self, driver: Any, state: ConnectionState, text: str) -> Fault | None:
+    def _arrive(self, driver: Any, state: InterceptedConnectionState, text: str) -> Fault | None:
         self._sync_server_clock()
         recording = self._scene.recording
         if state.ours or not recording.running or SETTING_UP.get():
             return None
         kind = kind_of(text)
         is_autocommitted = driver.autocommit and driver.pgconn.transaction_status == _IDLE
-        durable = kind is Kind.COMMIT or (is_autocommitted and may_write(text))
+        durable = kind is BoundaryKind.COMMIT or (is_autocommitted and may_write(text))
         return recording.arrive(kind, text, users=True, durable=durable, connection=id(state) if state.users else 0)
 
     def _through(
@@ -261,16 +261,16 @@ class Seam:
         do: Callable[[], Generator[Any, Any, Any]],
         fail: Callable[[], Generator[Any, Any, Any]] | None,
     ) -> Generator[Any, Any, Any]:
-        state: ConnectionState | None = getattr(driver, _MARK, None)
+        state: InterceptedConnectionState | None = getattr(driver, _MARK, None)
         if state is None:
             self._scene.guard.refuse(
-                Action.CALL,
+                SideEffectKind.CALL,
                 "a connection to PostgreSQL that was opened before the exploration",
                 "it goes to your database itself; open connections where they are used, in the service's lifespan, or use "
                 "ctx.connection",
             )
         fault = self._arrive(driver, state, text)
-        is_commit = kind_of(text) is Kind.COMMIT
+        is_commit = kind_of(text) is BoundaryKind.COMMIT
         if fault is Fault.FAILS:
             if is_commit or fail is None:
                 self.drop([driver])
@@ -299,7 +299,7 @@ class Seam:
             _set(pgconn, b"set lock_timeout = '%ds'" % _GONE_S)
             try:
                 with beside.asking(
-                    Statement(
+                    InFlightSqlStatement(
                         lambda: self.ask(b"select cardinality(pg_blocking_pids($1::int))", pid) != "0",
                         lambda: self.ask(b"select pg_cancel_backend($1::int)", pid),
                     )
@@ -324,7 +324,9 @@ class Seam:
         with replacing() as put:
             replace_connect({psycopg.Connection: self._connecting, psycopg.AsyncConnection: self._connecting_async}, put)
             put(*_COMMANDS, _commands(self, BaseConnection._exec_command))
-            put(RoundTrips, "replaces_cursor", lambda *_: False)  # only a cursor's statements get the explorer's clock
+            put(
+                PipelinedStatementSender, "replaces_cursor", lambda *_: False
+            )  # only a cursor's statements get the explorer's clock
             _allow_cancelling(put)
             execute = BaseCursor._execute_gen
             for owner, name in _CURSORS:
@@ -347,7 +349,7 @@ class Seam:
     def _refusing(self, module: str) -> Callable[..., Any]:
         def connect(*_: Any, **__: Any) -> Any:
             self._scene.guard.refuse(
-                Action.CALL,
+                SideEffectKind.CALL,
                 f"a connection by {module}",
                 f"the explorer sees what psycopg says, not what {module} says; in an exploration open connections of your own "
                 f"with psycopg (SQLAlchemy: postgresql+psycopg://, for coroutines as well), or use the handler's",
@@ -381,7 +383,7 @@ def _refuse_unknown() -> None:
         )
 
 
-def _commands(seam: Seam, original: Any) -> Any:
+def _commands(seam: PsycopgInterceptor, original: Any) -> Any:
     """Wraps the generator with which psycopg connections send BEGIN, COMMIT and savepoints, so that these are recorded."""
 
     def command(self: Any, command: Any, *arguments: Any, **options: Any) -> Generator[Any, Any, Any]:
@@ -392,7 +394,7 @@ def _commands(seam: Seam, original: Any) -> Any:
     return command
 
 
-def _statements(seam: Seam, original: Any, execute: Any) -> Any:
+def _statements(seam: PsycopgInterceptor, original: Any, execute: Any) -> Any:
     """Wraps a generator with which psycopg cursors send statements, so that these are recorded and use the simulated clock."""
 
     def statement(self: Any, query: Any, *arguments: Any, **options: Any) -> Generator[Any, Any, Any]:
@@ -403,7 +405,7 @@ def _statements(seam: Seam, original: Any, execute: Any) -> Any:
             text = "".join(query.strings)
             sent_query = query
         else:
-            sent_query = lent(text)
+            sent_query = with_simulated_clock(text)
         return (
             yield from seam._through(
                 self._conn, text, lambda: original(self, sent_query, *arguments, **options), lambda: execute(self, _FAILING)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-__all__ = ["SCHEMA", "SET", "SETUP", "lent"]
+__all__ = ["SCHEMA", "SET", "SETUP", "with_simulated_clock"]
 
 SCHEMA = "bothends_clock"
 
@@ -58,7 +58,7 @@ _TOKEN = re.compile(rf"""{_QUOTED} | (?<![\w$."]) (?: {_FUNCTION} | {_WORD} )"""
 
 
 @lru_cache(maxsize=4096)
-def lent(text: str) -> str:
+def with_simulated_clock(text: str) -> str:
     """Rewrites the SQL ``text`` so that time functions such as ``now()`` read the simulated clock. Quoted text is not changed,
     except for function bodies between ``$$``."""
     return _TOKEN.sub(_replace_time_function, text) if _TIMELY.search(text) else text

@@ -6,17 +6,22 @@ from collections.abc import Callable
 from functools import cached_property
 from typing import Any
 
-from bothends.explorer.databases.connections import Explored, ExploredAsyncConnection, ExploredConnection, Scene
-from bothends.explorer.databases.postgresql.seam import Seam, link_of, lost
+from bothends.explorer.databases.connections import (
+    AsyncFaultInjectingConnection,
+    BaseFaultInjectingConnection,
+    FaultInjectingConnection,
+    SimulationContext,
+)
+from bothends.explorer.databases.postgresql.seam import PsycopgInterceptor, connection_state_of, lost
 from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
-from bothends.stores.steps import Result, Sql
+from bothends.stores.steps import Sql, SqlResult
 
-__all__ = ["ExploredPostgresqlStore"]
+__all__ = ["FaultInjectingPostgresqlStore"]
 
 
-class _Psycopg(Explored):
-    def __init__(self, inner: Any, scene: Scene, seam: Seam) -> None:
+class _PsycopgFaultInjectionMixin(BaseFaultInjectingConnection):
+    def __init__(self, inner: Any, scene: SimulationContext, seam: PsycopgInterceptor) -> None:
         super().__init__(inner, scene)
         self.seam = seam
         seam.adopt(self.driver)
@@ -26,7 +31,7 @@ class _Psycopg(Explored):
         return lost()
 
     def saying(self, ours: bool) -> None:
-        link_of(self.driver).ours = ours
+        connection_state_of(self.driver).ours = ours
 
     def end(self) -> None:
         """Closes the connection because its process ends, either cleanly or in the middle of a transaction."""
@@ -34,12 +39,12 @@ class _Psycopg(Explored):
         self.seam.let_go(self.driver)
 
 
-class _ExploredPsycopg(_Psycopg, ExploredConnection):
+class _FaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, FaultInjectingConnection):
     def close(self) -> None:
         self.end()
 
 
-class _ExploredAsyncPsycopg(_Psycopg, ExploredAsyncConnection):
+class _AsyncFaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, AsyncFaultInjectingConnection):
     async def lose(self) -> None:
         self.end()
 
@@ -47,17 +52,17 @@ class _ExploredAsyncPsycopg(_Psycopg, ExploredAsyncConnection):
         self.end()
 
 
-class _Asking:
+class _UnpipelinedRelayExecutor:
     """The relay's statement executor during a check. A statement that the relay sends ahead runs at once, and its result or
     error is kept until the relay reads it."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    def execute(self, statement: Sql, /) -> Result:
+    def execute(self, statement: Sql, /) -> SqlResult:
         return self._connection.execute(statement)
 
-    def ask(self, statement: Sql, /) -> Callable[[], Result]:
+    def ask(self, statement: Sql, /) -> Callable[[], SqlResult]:
         try:
             result = self._connection.execute(statement)
         except Exception as error:
@@ -65,17 +70,17 @@ class _Asking:
         return lambda: result
 
 
-def _raising(error: Exception) -> Callable[[], Result]:
-    def answer() -> Result:
+def _raising(error: Exception) -> Callable[[], SqlResult]:
+    def answer() -> SqlResult:
         raise error
 
     return answer
 
 
-class _Relay:
+class _RelayQueriesProxy:
     """Proxies the store's relay steps, and replaces their executor, which would bypass the recorded connections."""
 
-    executor = _Asking
+    executor = _UnpipelinedRelayExecutor
 
     def __init__(self, inner: Any) -> None:
         self._inner = inner
@@ -84,32 +89,34 @@ class _Relay:
         return getattr(self._inner, group)
 
 
-class ExploredPostgresqlStore:
+class FaultInjectingPostgresqlStore:
     """Wraps the PostgreSQL store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
-    def __init__(self, inner: Store, scene: Scene, seam: Seam) -> None:
+    def __init__(self, inner: Store, scene: SimulationContext, seam: PsycopgInterceptor) -> None:
         self._inner = inner
         self._scene = scene
         self._seam = seam
         self.url = inner.url
         self.schema = inner.schema
         self.dialect = inner.dialect
-        self._open: list[tuple[str, _Psycopg]] = []
+        self._open: list[tuple[str, _PsycopgFaultInjectionMixin]] = []
 
     def __getattr__(self, group: str) -> Any:
         return getattr(self._inner, group)
 
     @cached_property
     def relay(self) -> Any:
-        return _Relay(self._inner.relay)
+        return _RelayQueriesProxy(self._inner.relay)
 
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
-        connection = _ExploredPsycopg(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
+        connection = _FaultInjectingPsycopgConnection(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
         self._open.append((self._scene.recording.process, connection))
         return connection
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
-        connection = _ExploredAsyncPsycopg(await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam)
+        connection = _AsyncFaultInjectingPsycopgConnection(
+            await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam
+        )
         self._open.append((self._scene.recording.process, connection))
         return connection
 

@@ -9,20 +9,25 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
-from bothends.explorer.databases.anchored import Anchored
-from bothends.explorer.databases.connections import Scene
-from bothends.explorer.databases.saved_states import SavedState, events_out, keys_of_once, letters, outside_calls
-from bothends.explorer.databases.sqlite.drivers import ExploredSqliteStore, probed_sqlite, without_attaching, without_waiting
+from bothends.explorer.databases.anchored import BaseScratchDatabase
+from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.saved_states import SavedRunState, add_published_events, keys_of_once, letters, outside_calls
+from bothends.explorer.databases.sqlite.drivers import (
+    FaultInjectingSqliteStore,
+    recording_sqlite_class,
+    without_attaching,
+    without_waiting,
+)
 from bothends.explorer.databases.sqlite.saved_states import tables
-from bothends.explorer.world.brokers import ExploredBroker
-from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.world.brokers import FaultInjectingBroker
+from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.schema import apply
-from bothends.testing.stand_ins import OutsideCall
+from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["SqliteDatabase"]
+__all__ = ["SqliteScratchDatabase"]
 
 T = TypeVar("T")
 
@@ -30,14 +35,14 @@ LEASE_S = 4.0
 TOPICS_MAX = 1_000
 
 
-class SqliteDatabase(Anchored):
+class SqliteScratchDatabase(BaseScratchDatabase):
     """The scratch database of an exploration on SQLite, in memory or in a file that is overwritten."""
 
     lease_s = LEASE_S
 
-    def __init__(self, services: Sequence[Service], url: str, scene: Scene) -> None:
+    def __init__(self, services: Sequence[Service], url: str, scene: SimulationContext) -> None:
         self._store: Store = open_store(url)
-        self._explored = ExploredSqliteStore(self._store, scene)
+        self._explored = FaultInjectingSqliteStore(self._store, scene)
         self.stores: Sequence[Store] = [cast(Store, self._explored)]
         self._scene = scene
         self._with_sessions = any(service.session_factory is not None for service in services)
@@ -50,11 +55,11 @@ class SqliteDatabase(Anchored):
             empty.backup(self._driver)
         self._driver.execute("pragma synchronous = off")
         self._driver.execute("pragma read_uncommitted = true")
-        lend_to_sqlite(self._driver, scene.clock)
+        install_sqlite_clock(self._driver, scene.clock)
         apply(self._store, connection=self._anchor)
 
     @contextmanager
-    def opened(self) -> Iterator[SqliteDatabase]:
+    def opened(self) -> Iterator[SqliteScratchDatabase]:
         try:
             with self._users_connections():
                 yield self
@@ -153,10 +158,10 @@ class SqliteDatabase(Anchored):
         def connect(*arguments: Any, **options: Any) -> Any:
             if "factory" in options or len(arguments) > 5:  # a connection of bothends, or of a class of the user's
                 return original(*arguments, **options)
-            connection = original(*arguments, factory=probed_sqlite(sqlite3.Connection), **options)
+            connection = original(*arguments, factory=recording_sqlite_class(sqlite3.Connection), **options)
             without_waiting(connection)
             without_attaching(connection, self._scene)
-            lend_to_sqlite(connection, self._scene.clock)
+            install_sqlite_clock(connection, self._scene.clock)
             connection.scene = self._scene
             self._users.add(connection)
             return connection
@@ -177,11 +182,13 @@ class SqliteDatabase(Anchored):
             except sqlite3.ProgrammingError:  # already closed
                 self._users.discard(driver)
 
-    def saved_state(self, consumers: Sequence[Consumer], broker: ExploredBroker, calls: Iterable[OutsideCall]) -> SavedState:
+    def saved_state(
+        self, consumers: Sequence[Consumer], broker: FaultInjectingBroker, calls: Iterable[RecordedExternalCall]
+    ) -> SavedRunState:
         store = self._store
-        saved_state = SavedState()
+        saved_state = SavedRunState()
         self.ask(tables(saved_state))
         self.ask(letters(saved_state, [store]))
-        events_out(saved_state, broker, list(broker.log.topics()))
+        add_published_events(saved_state, broker, list(broker.log.topics()))
         outside_calls(saved_state, calls, self.ask(keys_of_once([store])))
         return saved_state

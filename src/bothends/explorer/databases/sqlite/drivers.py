@@ -14,24 +14,30 @@ from collections.abc import Callable, Coroutine
 from functools import cache, partial
 from typing import Any, TypeVar
 
-from bothends.explorer.databases.connections import SETTING_UP, Explored, ExploredAsyncConnection, ExploredConnection, Scene
-from bothends.explorer.world.boundaries import Kind
-from bothends.explorer.world.clock import lend_to_sqlite
+from bothends.explorer.databases.connections import (
+    SETTING_UP,
+    AsyncFaultInjectingConnection,
+    BaseFaultInjectingConnection,
+    FaultInjectingConnection,
+    SimulationContext,
+)
+from bothends.explorer.world.boundaries import BoundaryKind
+from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.explorer.world.statements import is_formatting, kind_of, writes
 from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
-from bothends.stores.guard import Guard, Phase
+from bothends.stores.guard import ConnectionGuardPhase, Guard
 from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
-from bothends.stores.sqlite.guard import GuardedSqlite
+from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.testing.guard import OutsideRefused
 
-__all__ = ["ExploredSqliteStore", "broken_sqlite", "probed_sqlite", "without_attaching", "without_waiting"]
+__all__ = ["FaultInjectingSqliteStore", "broken_sqlite", "recording_sqlite_class", "without_attaching", "without_waiting"]
 
 _TRIES = 50
 """How many times a statement tries to get a lock within the busy timeout."""
 
 
-C = TypeVar("C", bound="ExploredSqlite | ExploredAiosqlite")
+C = TypeVar("C", bound="FaultInjectingSqliteConnection | FaultInjectingAiosqliteConnection")
 
 
 def broken_sqlite(*, lost: bool) -> sqlite3.Error:
@@ -47,10 +53,10 @@ def broken_sqlite(*, lost: bool) -> sqlite3.Error:
 # The user's statements
 
 
-class _Probed:
+class _SqliteRecordingState:
     """The attributes that the checker adds to each recorded ``sqlite3`` connection."""
 
-    scene: Scene | None = None
+    scene: SimulationContext | None = None
     ours = False
     """Whether bothends is executing a statement, which has already passed the recording."""
 
@@ -61,7 +67,7 @@ def without_waiting(driver: sqlite3.Connection) -> None:
     sqlite3.Connection.execute(driver, "pragma busy_timeout = 0").fetchall()
 
 
-def without_attaching(driver: sqlite3.Connection, scene: Scene) -> None:
+def without_attaching(driver: sqlite3.Connection, scene: SimulationContext) -> None:
     """Makes the guard check ATTACH and VACUUM INTO on this connection, since they open a file without Python's knowledge."""
 
     def authorize(action: int, name: str | None, *_: Any) -> int:
@@ -79,7 +85,7 @@ def _locked(error: sqlite3.Error) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 
 
-def _wait_for_lock(scene: Scene, do: Callable[[], Any]) -> Any:
+def _wait_for_lock(scene: SimulationContext, do: Callable[[], Any]) -> Any:
     """Calls ``do`` again while its statement fails on a locked database, with simulated sleeps in which another thread of the
     handler can commit."""
     for _ in range(_TRIES - 1):
@@ -95,18 +101,18 @@ def _wait_for_lock(scene: Scene, do: Callable[[], Any]) -> Any:
 def _run_user_statement(
     driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False, is_single: bool = False
 ) -> Any:
-    scene: Scene | None = driver.scene
+    scene: SimulationContext | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
         return do()
     if (is_formatting(text) or SETTING_UP.get()) and not (scene.recording.dead or scene.recording.over):
         return do()
     kind = kind_of(text)
-    durable = kind is Kind.COMMIT or (
+    durable = kind is BoundaryKind.COMMIT or (
         writes(text) and not driver.in_transaction and (commits or driver.isolation_level is None)
     )
 
     def fail() -> sqlite3.Error:
-        if kind is Kind.COMMIT:  # after a failed COMMIT no transaction is open
+        if kind is BoundaryKind.COMMIT:  # after a failed COMMIT no transaction is open
             sqlite3.Connection.rollback(driver)
         return broken_sqlite(lost=False)
 
@@ -124,25 +130,31 @@ def _run_user_statement(
         raise
 
 
-class _Cursor(sqlite3.Cursor):
+class _RecordingSqliteCursor(sqlite3.Cursor):
     def execute(self, sql: str, *parameters: Any) -> Any:
-        return _run_user_statement(self.connection, sql, lambda: super(_Cursor, self).execute(sql, *parameters), is_single=True)
+        return _run_user_statement(
+            self.connection, sql, lambda: super(_RecordingSqliteCursor, self).execute(sql, *parameters), is_single=True
+        )
 
     def executemany(self, sql: str, *parameters: Any) -> Any:
-        return _run_user_statement(self.connection, sql, lambda: super(_Cursor, self).executemany(sql, *parameters))
+        return _run_user_statement(
+            self.connection, sql, lambda: super(_RecordingSqliteCursor, self).executemany(sql, *parameters)
+        )
 
     def executescript(self, sql: str) -> Any:
         if not isinstance(self.connection, Guard):
             self.connection.commit()  # The driver would commit here too, but without being recorded.
-        return _run_user_statement(self.connection, sql, lambda: super(_Cursor, self).executescript(sql), commits=True)
+        return _run_user_statement(
+            self.connection, sql, lambda: super(_RecordingSqliteCursor, self).executescript(sql), commits=True
+        )
 
 
 @cache
 def _recorded(factory: Any) -> Any:
     """Returns a subclass of the cursor class ``factory``, such as Django's, whose statements are recorded."""
     if factory is sqlite3.Cursor:
-        return _Cursor
-    return type(factory.__name__, (_Cursor, factory), {}) if isinstance(factory, type) else factory
+        return _RecordingSqliteCursor
+    return type(factory.__name__, (_RecordingSqliteCursor, factory), {}) if isinstance(factory, type) else factory
 
 
 def _close_cursors(driver: Any) -> None:
@@ -153,10 +165,10 @@ def _close_cursors(driver: Any) -> None:
 
 
 @cache
-def probed_sqlite(base: Any) -> type[Any]:
+def recording_sqlite_class(base: Any) -> type[Any]:
     """Returns a subclass of ``base``, a class of ``sqlite3.Connection``, whose statements are recorded."""
 
-    class Probed(_Probed, base):  # type: ignore[misc]
+    class RecordingSqliteDriver(_SqliteRecordingState, base):  # type: ignore[misc]
         def __init__(self, *arguments: Any, **options: Any) -> None:
             super().__init__(*arguments, **options)
             self.cursors: weakref.WeakSet[sqlite3.Cursor] = weakref.WeakSet()
@@ -168,7 +180,7 @@ def probed_sqlite(base: Any) -> type[Any]:
                 super().__setattr__(name, value)
 
         def cursor(self, factory: Any = None) -> Any:
-            cursor = super().cursor(_Cursor if factory is None else _recorded(factory))
+            cursor = super().cursor(_RecordingSqliteCursor if factory is None else _recorded(factory))
             self.cursors.add(cursor)
             return cursor
 
@@ -207,13 +219,13 @@ def probed_sqlite(base: Any) -> type[Any]:
             else:
                 super().rollback()
 
-    return Probed
+    return RecordingSqliteDriver
 
 
 # Statements of bothends
 
 
-class _Sqlite(Explored):
+class _SqliteFaultInjectionMixin(BaseFaultInjectingConnection):
     driver: Any
 
     def lost(self) -> Exception:
@@ -225,7 +237,7 @@ class _Sqlite(Explored):
         return text.startswith("pragma synchronous")
 
 
-class ExploredSqlite(_Sqlite, ExploredConnection):
+class FaultInjectingSqliteConnection(_SqliteFaultInjectionMixin, FaultInjectingConnection):
     def saying(self, ours: bool) -> None:
         self.driver.ours = ours
 
@@ -235,17 +247,17 @@ class ExploredSqlite(_Sqlite, ExploredConnection):
         self.closed = True
         driver = self.driver
         _close_cursors(driver)
-        if isinstance(driver, GuardedSqlite):
-            driver.phase = Phase.FREE
+        if isinstance(driver, GuardedSqliteConnection):
+            driver.phase = ConnectionGuardPhase.FREE
             driver.set_authorizer(None)
         sqlite3.Connection.rollback(driver)
 
 
-class ExploredAiosqlite(_Sqlite, ExploredAsyncConnection):
+class FaultInjectingAiosqliteConnection(_SqliteFaultInjectionMixin, AsyncFaultInjectingConnection):
     ended = False
     """Whether the driver's connection is closed and its thread has ended."""
 
-    def __init__(self, inner: Any, scene: Scene) -> None:
+    def __init__(self, inner: Any, scene: SimulationContext) -> None:
         super().__init__(inner, scene)
         self.underneath = inner.driver._conn
         """The connection below aiosqlite. aiosqlite drops its reference when it is told to close, even if closing fails."""
@@ -266,27 +278,27 @@ class ExploredAiosqlite(_Sqlite, ExploredAsyncConnection):
             await self.inner.close()
 
 
-class ExploredSqliteStore:
+class FaultInjectingSqliteStore:
     """Wraps the SQLite store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
-    def __init__(self, inner: Store, scene: Scene) -> None:
+    def __init__(self, inner: Store, scene: SimulationContext) -> None:
         self._inner = inner
         self._scene = scene
         self.url = inner.url
         self.schema = inner.schema
         self.dialect = inner.dialect
-        self._open: list[tuple[str, ExploredSqlite | ExploredAiosqlite]] = []
+        self._open: list[tuple[str, FaultInjectingSqliteConnection | FaultInjectingAiosqliteConnection]] = []
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         """Ends the connections of a dead process, so that the database rolls back."""
         ended = [connection for name, connection in self._open if name == process]
         self._open = [(name, connection) for name, connection in self._open if name != process]
         for connection in ended:
-            if isinstance(connection, ExploredSqlite):
+            if isinstance(connection, FaultInjectingSqliteConnection):
                 connection.close()
                 sqlite3.Connection.close(connection.driver)
             elif not connection.ended:
-                connection.underneath.phase = Phase.FREE
+                connection.underneath.phase = ConnectionGuardPhase.FREE
                 with contextlib.suppress(ValueError):  # aiosqlite has dropped its reference
                     run_async(connection.inner.close())
                 _close_cursors(connection.underneath)
@@ -297,18 +309,18 @@ class ExploredSqliteStore:
 
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
         base: Any = factory or sqlite3.Connection
-        inner: Any = self._inner.connect(name=name, factory=probed_sqlite(base))
+        inner: Any = self._inner.connect(name=name, factory=recording_sqlite_class(base))
         inner.turns = None  # The pauses between writers' turns would depend on earlier runs.
         self._prepare(inner.driver)
-        return self._kept(ExploredSqlite(inner, self._scene))
+        return self._kept(FaultInjectingSqliteConnection(inner, self._scene))
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
         base: Any = factory or sqlite3.Connection
-        inner: Any = await self._inner.connect_async(name=name, factory=probed_sqlite(base))
+        inner: Any = await self._inner.connect_async(name=name, factory=recording_sqlite_class(base))
         driver = inner.driver
         inner.turns = None
         await driver._execute(self._prepare, driver._conn)  # runs in aiosqlite's thread
-        return self._kept(ExploredAiosqlite(inner, self._scene))
+        return self._kept(FaultInjectingAiosqliteConnection(inner, self._scene))
 
     def _kept(self, connection: C) -> C:
         self._open.append((self._scene.recording.process, connection))
@@ -317,5 +329,5 @@ class ExploredSqliteStore:
     def _prepare(self, driver: Any) -> None:
         sqlite3.Connection.execute(driver, "pragma synchronous = off")
         without_waiting(driver)
-        lend_to_sqlite(driver, self._scene.clock)
+        install_sqlite_clock(driver, self._scene.clock)
         driver.scene = self._scene

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.explorer.databases.saved_states import ROWS_MAX, SavedState, quoted, texts
+from bothends.explorer.databases.saved_states import ROWS_MAX, SavedRunState, quoted, texts
 from bothends.explorer.databases.snapshots import check_size
 from bothends.stores.steps import Sql, Steps
 
 __all__ = ["tables"]
 
 
-def tables(saved_state: SavedState) -> Steps[None]:
+def tables(saved_state: SavedRunState) -> Steps[None]:
     """Reads the rows of all tables except those of bothends into ``saved_state``. Raises TooManyRows for a table of more than
     ``ROWS_MAX`` rows."""
     result = yield Sql(
@@ -42,7 +42,7 @@ def _are_generated(numbers: Sequence[int], definition: str) -> bool:
     return "autoincrement" in definition.lower() or sorted(numbers) == list(range(1, len(numbers) + 1))
 
 
-def _referring(saved_state: SavedState) -> Steps[None]:
+def _referring(saved_state: SavedRunState) -> Steps[None]:
     """Marks the foreign key columns in ``saved_state`` that refer to numbers which SQLite generates."""
     counted = dict(saved_state.rowids)
     for name in list(saved_state.rows):

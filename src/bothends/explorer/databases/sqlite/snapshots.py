@@ -8,12 +8,12 @@ from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases.saved_states import ROWS_MAX, quoted
-from bothends.explorer.databases.snapshots import Snapshot, check_size
+from bothends.explorer.databases.snapshots import UserDatabaseSnapshot, check_size
 
 __all__ = ["read"]
 
 
-def read(connection: sqlite3.Connection) -> Snapshot:
+def read(connection: sqlite3.Connection) -> UserDatabaseSnapshot:
     """Copies the definitions and rows of an SQLite database, except for the tables of bothends. Raises ConfigError."""
     cursor = sqlite3.Cursor(connection)
     cursor.row_factory = None
@@ -25,7 +25,7 @@ def read(connection: sqlite3.Connection) -> Snapshot:
         ) from error
 
 
-def _read(cursor: sqlite3.Cursor) -> Snapshot:
+def _read(cursor: sqlite3.Cursor) -> UserDatabaseSnapshot:
     objects = cursor.execute(
         "select type, name, sql from sqlite_master where sql is not null and tbl_name not like 'bothends\\_%' escape '\\' "
         "and (name not like 'sqlite\\_%' escape '\\' or name = 'sqlite_sequence') order by name = 'sqlite_sequence', rowid"
@@ -41,7 +41,7 @@ def _read(cursor: sqlite3.Cursor) -> Snapshot:
             rows = cursor.execute(f"select +{', +'.join(names)} from {quoted(name)} limit {ROWS_MAX + 1}").fetchall()
             check_size(name, rows)
         steps.append(partial(_table, name, sql, names, rows))
-    return Snapshot(steps + [partial(_execute, sql) for kind, _, sql in objects if kind != "table"])
+    return UserDatabaseSnapshot(steps + [partial(_execute, sql) for kind, _, sql in objects if kind != "table"])
 
 
 def _execute(sql: str, connection: sqlite3.Connection) -> None:

@@ -20,7 +20,7 @@ from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.outbox import lock_keys, statements
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["EVENTS_MAX", "Content", "PostgresqlMessages", "check", "pack", "prefix", "unpack"]
+__all__ = ["EVENTS_MAX", "Content", "WalMessageOutbox", "check", "pack", "prefix", "unpack"]
 
 _Id = Annotated[bytes, msgspec.Meta(max_length=4 * LIMITS.id_chars)]
 _Text = Annotated[str, msgspec.Meta(max_length=LIMITS.id_chars)]
@@ -111,7 +111,7 @@ def check(row: OutboxRow) -> None:
         )
 
 
-class PostgresqlMessages:
+class WalMessageOutbox:
     """Adds events as logical decoding messages in the write-ahead log instead of outbox rows, for one schema: see
     ``OutboxSteps``."""
 

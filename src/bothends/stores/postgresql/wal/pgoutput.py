@@ -9,11 +9,11 @@ from collections.abc import Callable
 from struct import Struct
 from typing import NamedTuple
 
-from bothends.core.relay_rules import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES, TOO_LARGE, UNREADABLE, Cursor
+from bothends.core.relay_rules import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES, TOO_LARGE, UNREADABLE, OutboxCursor
 from bothends.stores.postgresql.wal.inserts import COLUMNS, HEADER, LogUnreadable, Row, inserts
 from bothends.stores.postgresql.wal.messages import unpack
 
-__all__ = ["LogEnded", "LogPage", "PgOutput"]
+__all__ = ["WalStreamEnded", "WalEventPage", "PgOutputDecoder"]
 
 
 Covers = Callable[[int, int, bytes | None], bool]
@@ -24,20 +24,20 @@ _BEGIN, _COMMIT, _INSERT, _MESSAGE, _RELATION = (ord(c) for c in "BCIMR")
 _LONG = Struct(">q").unpack_from
 
 
-class LogEnded(Exception):
+class WalStreamEnded(Exception):
     """Raised when the server has ended the replication stream."""
 
 
-class LogPage(NamedTuple):
+class WalEventPage(NamedTuple):
     """Outbox rows read from the write-ahead log, in commit order and as ``relay.records`` has them. When they and all earlier
     rows are published, so is everything before the log ``position`` (0: no progress) and before ``cursor``."""
 
     rows: list[Row]
     position: int
-    cursor: Cursor | None
+    cursor: OutboxCursor | None
 
 
-class PgOutput:
+class PgOutputDecoder:
     """Decodes one logical replication stream to pages of outbox rows.
 
     A marker is a message that the relay writes to the log to tie a cursor to a log position. ``markers`` has the cursor of each
@@ -49,7 +49,7 @@ class PgOutput:
         self._events = prefix.encode() + b"\0" if messages else None
         self._marks = prefix.encode() + b".marker\0"
         self._schema = prefix.partition(".")[2].encode()
-        self.markers: dict[bytes, Cursor] = {}
+        self.markers: dict[bytes, OutboxCursor] = {}
         self.covers = covers
         self._row: Callable[[bytes], Row | None] | None = None
         """Decodes inserts of the outbox. Set once the stream has described that table."""
@@ -59,12 +59,12 @@ class PgOutput:
         self.reply = False
         """True if the server has asked for an answer."""
 
-    def page(self, receive: Callable[[int], tuple[int, memoryview]], consume: Callable[[], None], limit: int) -> LogPage:
+    def page(self, receive: Callable[[int], tuple[int, memoryview]], consume: Callable[[], None], limit: int) -> WalEventPage:
         """Decodes the replication messages that have arrived, up to ``limit`` rows or PAGE_BYTES. The events of one message
         stay together. Raises ``WalStreamEnded``, LogUnreadable, and the driver's errors."""
         rows: list[Row] = []
         before = self.position
-        cursor: Cursor | None = None
+        cursor: OutboxCursor | None = None
         consumed = False
         size = 0
         decode, covers, append = self._row, self.covers, rows.append  # local names, since the loop runs for every event
@@ -72,7 +72,7 @@ class PgOutput:
             count, view = receive(1)
             if count <= 0:
                 if count < 0:
-                    raise LogEnded
+                    raise WalStreamEnded
                 if consumed:
                     break
                 consume()
@@ -109,9 +109,9 @@ class PgOutput:
                 self.reply = self.reply or data[17] == 1
                 self.position = max(self.position, _LONG(data, 1)[0])
         moved = self.position if self.position > before else 0
-        return LogPage(rows, moved, cursor)
+        return WalEventPage(rows, moved, cursor)
 
-    def _message(self, data: bytes, rows: list[Row]) -> Cursor | None:
+    def _message(self, data: bytes, rows: list[Row]) -> OutboxCursor | None:
         """Handles a logical decoding message: returns the cursor if it is one of the relay's markers, or appends its events to
         ``rows``. Ignores messages of other programs."""
         position = _LONG(data, HEADER + 2)[0]

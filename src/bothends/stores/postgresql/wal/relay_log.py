@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from bothends.core.relay_rules import EVERY_LANE, Cursor, Hold, signed
+from bothends.core.relay_rules import EVERY_LANE, OutboxCursor, OutboxRowToHold, signed
 from bothends.stores.common.held import FIELDS
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.wal.messages import prefix
-from bothends.stores.postgresql.wal.slots import SlotSteps, lsn_text
+from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, lsn_text
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["LogReader", "LogSteps", "Stored"]
+__all__ = ["WalReaderStatus", "WalRelaySteps", "WalPositionSaveResult"]
 
 Row = tuple[Any, ...]
 
@@ -33,7 +33,7 @@ _DUE = (  # the log has microseconds since 2000; too many for one interval, so d
 _TYPES = {"key": "bytea", "body": "bytea", "headers": "bytea", "version": "int"}
 
 
-class LogReader(NamedTuple):
+class WalReaderStatus(NamedTuple):
     """Which relay currently reads the write-ahead log, and whether it is ready."""
 
     relay: int | None
@@ -44,27 +44,27 @@ class LogReader(NamedTuple):
     """Number of live relays of this outbox that were told to read another source; they keep their lanes."""
 
 
-class Stored(NamedTuple):
+class WalPositionSaveResult(NamedTuple):
     """The result of storing a relay's position in the write-ahead log."""
 
     mine: bool
     """False if the relay's registration has ended; nothing was stored then."""
     done: bool
     """False although ``mine`` is True if the publication was changed; nothing was stored then."""
-    cursor: Cursor
+    cursor: OutboxCursor
     """The cursor that belongs to the marker."""
 
 
-class LogSteps:
+class WalRelaySteps:
     def __init__(self, schema: str, *, messages: bool = False) -> None:
         self._s = quoted_schema(schema)
         self.prefix = prefix(schema)
         self.messages = messages
-        self.slots = SlotSteps(schema, messages=messages)
+        self.slots = ReplicationSlotSteps(schema, messages=messages)
         self._log = f"{self._s}.relay_log where messages = {str(messages).lower()}"
         self._me = f"me as materialized (select id from {self._s}.relays where id = :me for key share)"
 
-    def reader(self, family: Sequence[str]) -> Steps[LogReader]:
+    def reader(self, family: Sequence[str]) -> Steps[WalReaderStatus]:
         """Returns which relay reads the write-ahead log. ``family`` has the values of ``wants`` with which relays read the same
         log."""
         result = yield Sql(
@@ -72,7 +72,7 @@ class LogSteps:
             f"{self._s}.relays where wants <> all(:family))::int from {self._log}",
             {"family": list(family)},
         )
-        return LogReader(*result.rows[0])
+        return WalReaderStatus(*result.rows[0])
 
     def take(self, me: int) -> Steps[bool]:
         """Makes relay ``me`` the one that reads the write-ahead log, if no other does. Returns whether it did."""
@@ -117,8 +117,8 @@ class LogSteps:
         )
 
     def store(
-        self, me: int, position: int, cursor: Cursor | None, published: int, marker: str | None, *, under: str
-    ) -> Steps[Stored]:
+        self, me: int, position: int, cursor: OutboxCursor | None, published: int, marker: str | None, *, under: str
+    ) -> Steps[WalPositionSaveResult]:
         """Stores the ``position`` up to which the write-ahead log is published, and emits ``marker`` into the log if there is
         one. Changes nothing if the publication's version is no longer ``under``, with which the log was read.
 
@@ -152,9 +152,9 @@ class LogSteps:
             f"{_DURABLE} from {self._s}.outbox_seq s"
         )
         mine, done, last, snapshot, *_ = (yield Sql(text, params)).rows[0]
-        return Stored(mine, done, Cursor(last, snapshot))
+        return WalPositionSaveResult(mine, done, OutboxCursor(last, snapshot))
 
-    def keep(self, me: int, holds: Sequence[tuple[Hold, Row]], delays: Sequence[Row]) -> Steps[bool]:
+    def keep(self, me: int, holds: Sequence[tuple[OutboxRowToHold, Row]], delays: Sequence[Row]) -> Steps[bool]:
         """Copies held and delayed rows from memory to their tables, since the relay goes on in the log without them. Returns
         False if the relay's registration has ended."""
         ctes = [self._me]

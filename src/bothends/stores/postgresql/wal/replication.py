@@ -14,10 +14,10 @@ from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn, ending_with_client, login
-from bothends.stores.postgresql.wal.pgoutput import LogEnded, LogPage, PgOutput
+from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder, WalEventPage, WalStreamEnded
 from bothends.stores.postgresql.wal.slots import FAILOVER_MIN, lsn_text
 
-__all__ = ["Replication", "ReplicationFailed"]
+__all__ = ["ReplicationConnection", "ReplicationFailed"]
 
 SENDER_TIMEOUT = "3s"
 """The server frees the slot of a reader that is silent for this long. A live reader answers every second."""
@@ -38,7 +38,7 @@ class ReplicationFailed(Exception):
         self.sqlstate = sqlstate
 
 
-class Replication:
+class ReplicationConnection:
     """A logical replication connection that reads the write-ahead log of the database at ``url``. Only opening and closing
     block, for some seconds at most."""
 
@@ -64,7 +64,7 @@ class Replication:
             self._connection.finish()
             raise ReplicationFailed(text)
         self._connection.nonblocking = 1
-        self._decoder: PgOutput | None = None
+        self._decoder: PgOutputDecoder | None = None
         self._creating = False
         self._todo: deque[str] = deque()
         self._rows: list[tuple[str | None, ...]] = []
@@ -133,7 +133,7 @@ class Replication:
             "COMMIT",
         )
 
-    def start(self, slot: str, position: int, publication: str, decoder: PgOutput) -> None:
+    def start(self, slot: str, position: int, publication: str, decoder: PgOutputDecoder) -> None:
         """Begins to stream from ``position``; ``answer`` returns an empty list once the stream has begun."""
         self._decoder = decoder
         name = publication.replace("'", "''").replace('"', '""')
@@ -144,14 +144,14 @@ class Replication:
 
     # The stream
 
-    def page(self, limit: int) -> LogPage:
+    def page(self, limit: int) -> WalEventPage:
         """Returns the outbox rows that have arrived on the replication stream, up to ``limit``. Raises ReplicationFailed and
         LogUnreadable."""
         assert self._decoder is not None
         connection = self._connection
         try:
             return self._decoder.page(connection.get_copy_data, connection.consume_input, limit)
-        except LogEnded as ended:
+        except WalStreamEnded as ended:
             raise self._reason() from ended
         except psycopg.Error as error:
             raise ReplicationFailed(str(error)) from error

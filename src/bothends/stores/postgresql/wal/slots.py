@@ -7,13 +7,13 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 
-from bothends.core.sources import Facts, Slot
+from bothends.core.sources import ReplicationSlotState, WalPrerequisites
 from bothends.errors import ConfigError
 from bothends.stores.dialect import dollar_quote, quoted_schema
 from bothends.stores.postgresql.wal.messages import Content, prefix, unpack
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["FAILOVER_MIN", "SlotSteps", "lsn_text", "publication_of"]
+__all__ = ["FAILOVER_MIN", "ReplicationSlotSteps", "lsn_text", "publication_of"]
 
 FAILOVER_MIN = 170_000
 """First server version that copies slots to its stand-bys."""
@@ -38,7 +38,7 @@ def publication_of(schema: str, *, messages: bool) -> str:
     return f"{schema}_messages" if messages else f"{schema}_outbox"
 
 
-class SlotSteps:
+class ReplicationSlotSteps:
     """Step functions that manage an outbox's replication slot and publication: with ``messages`` those that carry log messages,
     else those that carry rows."""
 
@@ -85,7 +85,7 @@ class SlotSteps:
         digest = hashlib.sha256(f"{database}/{self._schema}".encode()).hexdigest()[:8]
         return f"be_{plain}_{digest}{'_m' if self._messages else ''}"
 
-    def facts(self, slot: str, family: Sequence[str]) -> Steps[Facts]:
+    def facts(self, slot: str, family: Sequence[str]) -> Steps[WalPrerequisites]:
         """Reads what ``core.sources.plan`` needs to decide whether a relay can read the write-ahead log: server settings,
         privileges, the publication and the slot. ``family`` has the values of ``wants`` with which relays read the same log."""
         result = yield Sql(
@@ -101,7 +101,7 @@ class SlotSteps:
             {"family": list(family), "messages": self._messages},
         )
         version, logical, recovering, may, slots, senders, pollers, read_under, published, position, ahead = result.rows[0]
-        known = Facts(
+        known = WalPrerequisites(
             version, logical, recovering, may, slots, senders, pollers, None, position, published or "", read_under, ahead
         )
         if recovering or not logical:
@@ -116,7 +116,9 @@ class SlotSteps:
         found_slot = None
         for is_ours, confirmed, retained, status in slots_of.rows:
             # A slot without restart_lsn was invalidated. An 'unreserved' slot can be read until its part of the log is removed.
-            found_slot = Slot(bool(is_ours), confirmed or 0, retained or 0, status == "lost" or retained is None)
+            found_slot = ReplicationSlotState(
+                bool(is_ours), confirmed or 0, retained or 0, status == "lost" or retained is None
+            )
         return known._replace(slot=found_slot)
 
     def retained(self, slot: str) -> Steps[int | None]:
