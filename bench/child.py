@@ -22,7 +22,7 @@ from bench.timing import TimedStore
 from bothends import Retry, wiring
 from bothends.brokers import open_broker
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Partition, Publisher, StartAt
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import describe_error
 from bothends.errors import BothendsError
 from bothends.handling.transactions.delivery import read
 from bothends.relay import Relay

@@ -18,8 +18,6 @@ from bothends.errors import ConfigError
 from bothends.service import Consumer, Service, check_receivers
 from bothends.telemetry import logs
 
-__all__ = ["LoadedApplication", "OutboxWithServices", "imported", "load", "observed", "of", "warn_without_handlers"]
-
 _log = logs.get("app")
 
 

@@ -10,8 +10,6 @@ from bothends.codecs.timer_calls import SetTimerArguments, TimerOptions, check_n
 from bothends.core.timers import TimerSet
 from bothends.errors import InvalidEvent
 
-__all__ = ["AsyncContextTimers", "ContextTimers", "ContextTimerBackend"]
-
 
 class ContextTimerBackend(Protocol):
     """Sets and cancels timers for a handler's context. For asynchronous handlers both methods return coroutines. ``source`` is

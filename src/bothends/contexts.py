@@ -29,16 +29,6 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
-__all__ = [
-    "PURE_CALL",
-    "RUNNING",
-    "AsyncBatchContext",
-    "AsyncContext",
-    "BatchContext",
-    "BatchCausationTracker",
-    "Context",
-    "HandlerContextBackend",
-]
 
 R = TypeVar("R")
 D = TypeVar("D", default=Any)

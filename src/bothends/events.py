@@ -17,27 +17,6 @@ import msgspec
 
 from bothends.errors import ConfigError
 
-__all__ = [
-    "NOT_DONE",
-    "QUEUE_DELETED",
-    "UNSET",
-    "EventId",
-    "EventType",
-    "NotDone",
-    "Tombstone",
-    "Unset",
-    "check_consumer_name",
-    "describe",
-    "event",
-    "find_event_type",
-    "has_attribute",
-    "is_event_like",
-    "is_pydantic",
-    "is_topic",
-    "EventVersionConverter",
-    "command",
-]
-
 E = TypeVar("E")
 EventId: TypeAlias = str
 """The id of an event: the string that ``add`` and ``emit`` return."""

@@ -19,8 +19,6 @@ from bothends.errors import ConfigError, InvalidEvent, Undecodable
 from bothends.events import VERSION_MAX
 from bothends.message import Message, Record
 
-__all__ = ["ForeignJson", "for_every_record"]
-
 Rule: TypeAlias = "str | Callable[[Message], str]"
 _UNITS = {"ms": timedelta(milliseconds=1), "s": timedelta(seconds=1)}
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)

@@ -10,8 +10,6 @@ import uuid
 
 import msgspec
 
-__all__ = ["derived_id", "saga_event_id", "instance_id", "uuid7"]
-
 _DERIVED = uuid.UUID("6f2d35bb-5a0f-5f0b-9d5c-0d5a0c2f7e11")
 _COUNTER_BITS = 74  # rand_a and rand_b of RFC 9562, used as one counter
 _SEED_BITS = 72  # each millisecond starts in the lowest quarter of the counter, so that it cannot overflow

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from bothends.config.resolving import ConfigurableService
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
-__all__ = ["RESULT_MAX", "Inbox", "InboxState", "MustAwaitCoroutine"]
 
 P = ParamSpec("P")
 T = TypeVar("T")

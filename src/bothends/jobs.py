@@ -7,8 +7,6 @@ from datetime import datetime
 
 from bothends.events import event
 
-__all__ = ["JobRun"]
-
 
 @event("bothends.job")
 @dataclass(frozen=True)

@@ -16,8 +16,6 @@ from bothends.config.urls import address_of, parts_of
 from bothends.core.thread_context import empty_context
 from bothends.errors import RegistryError, Undecodable
 
-__all__ = ["ConfluentRegistryClient"]
-
 T = TypeVar("T")
 
 TIMEOUT_S = 30.0

@@ -20,7 +20,6 @@ from bothends.stores.steps import Steps
 if TYPE_CHECKING:
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
-__all__ = ["Timers", "cancel_on", "set_on"]
 
 T = TypeVar("T")
 

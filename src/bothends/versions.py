@@ -9,8 +9,6 @@ from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
 from bothends.events import EventType, EventVersionConverter, describe
 
-__all__ = ["chain", "check_upcasters", "downcast", "upcast"]
-
 F = TypeVar("F", bound=Callable[[Any], Any])
 
 

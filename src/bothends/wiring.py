@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from bothends.worker.hooks import ConsumerUpgradeHook
     from bothends.worker.host import WorkerHost
 
-__all__ = ["FeatureThreadFactory", "choose_transaction_s", "import_features", "relay_hooks", "status_hooks", "upgrade"]
 
 _Threads: TypeAlias = "dict[str, DeliveryVerifier | SagaDeadlineThread]"
 _SAGA_TRANSACTION_S = 0.2

@@ -32,7 +32,8 @@ from bothends.brokers import open_broker
 from bothends.errors import Blame, PublishError
 from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import RecordPosition
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.stores import troubles
 from bothends.stores.troubles import HealthProblem
 from bothends.testing.clock import earlier

@@ -23,8 +23,9 @@ from bothends.brokers.database import DatabaseRecordLog
 from bothends.brokers.log.memberships import _GroupHeartbeatTask
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
 from bothends.relay.events import RecordsPublished
+from bothends.relay.settings import RelaySettings
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import RecordingGroupMember, publish
@@ -42,7 +43,8 @@ pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql"
 RELAY = """
 import sys, threading
 from bothends.brokers import open_broker
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.stores import open_store
 from bothends.wiring import relay_hooks
 settings = RelaySettings(lease_s=2.0, renew_s=0.2, poll_idle_s=0.01)

@@ -20,7 +20,8 @@ from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.errors import Blame, PublishError, StoreUnavailable
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.repairs.retentions import retentions_sharing_tables
 from bothends.runtime.purger import RetentionPurger
 from bothends.stores import open_store

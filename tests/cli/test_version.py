@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 import bothends
-from bothends.brokers.embedded import FORMAT
+from bothends.brokers.embedded_formats import FORMAT
 from bothends.cli import run
 from bothends.stores.schema import migrations
 

@@ -11,20 +11,17 @@ from hypothesis import strategies as st
 from bothends import Permanent, Retry, RetryAfter, Transient
 from bothends.codecs import outbox_rows
 from bothends.core.consuming import (
-    ERROR_MAX,
     HISTORY_MAX,
     REASON_MAX,
-    TRACEBACK_MAX,
     HandlerTimeout,
     OutcomeUnknown,
     SwallowedError,
     decide_crash,
     decide_failure,
-    describe_error,
     fingerprint,
     history_with,
-    plain,
 )
+from bothends.core.error_texts import ERROR_MAX, TRACEBACK_MAX, describe_error, plain
 from bothends.core.retry import DELAY_MAX_S
 from bothends.errors import HandlerEndedTransaction, Undecodable
 

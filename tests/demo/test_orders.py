@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.demo.audit import Sums, plain_sums
-from bothends.demo.orders import COLUMNS, LINES_MAX, InvalidOrders, InvoiceLine, read_orders
+from bothends.demo.csv_files import InvalidOrders
+from bothends.demo.orders import COLUMNS, LINES_MAX, InvoiceLine, read_orders
 from bothends.demo.seeded import make_orders
 
 HEADER = ",".join(COLUMNS)

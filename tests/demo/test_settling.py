@@ -15,8 +15,9 @@ from bothends.demo.events import RUN
 from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.producer import place_all
 from bothends.demo.seeded import make_orders
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
 from bothends.relay.events import RelaySourceChanged
+from bothends.relay.settings import RelaySettings
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 

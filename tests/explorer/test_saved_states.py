@@ -10,7 +10,8 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.databases.saved_states import MASKED, SavedRunState, TableDifference, masks_of
+from bothends.explorer.databases.constants import MASKED
+from bothends.explorer.databases.saved_states import SavedRunState, TableDifference, masks_of
 from bothends.explorer.databases.snapshots import TooManyRows
 from bothends.explorer.databases.sqlite.saved_states import tables
 from bothends.explorer.findings.causes import FindingCause

@@ -11,7 +11,8 @@ from hypothesis.stateful import initialize, precondition, rule
 
 from bothends import Retry, Service, event, wiring
 from bothends.admin import outbox as operator
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.repairs.audit import AuditActor
 from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.transactions import in_transaction

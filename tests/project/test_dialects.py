@@ -125,7 +125,11 @@ def test_shared_sql_has_what_only_some_databases_can_run_behind_the_helpers():
 
 
 def test_only_the_module_meta_spells_the_prefixes_of_its_rows():
-    prefixes = {value for name in meta.__all__ if isinstance(value := getattr(meta, name), str) and value.endswith(":")}
+    prefixes = {
+        value
+        for name in dir(meta)
+        if name.isupper() and name[0] != "_" and isinstance(value := getattr(meta, name), str) and value.endswith(":")
+    }
     prefixes |= {meta.PUBLISH, *map(meta.seen_prefix, get_args(meta.Seen))}
     spelling = {
         path.relative_to(PACKAGE).as_posix()

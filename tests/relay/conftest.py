@@ -26,7 +26,8 @@ from bothends.core.lanes import lane
 from bothends.core.retry import Retry
 from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import Record
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, open_store
 from bothends.stores.postgresql import relay_rows
 from bothends.stores.postgresql.connection import UNANSWERED

@@ -19,7 +19,8 @@ from bothends import Context, Permanent, Service, Tombstone, command, event
 from bothends.brokers import open_broker
 from bothends.codecs.debezium import PACKED, unpacked
 from bothends.message import Message, Record
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.worker import Worker

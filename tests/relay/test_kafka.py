@@ -19,8 +19,9 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from bothends.brokers import open_broker
 from bothends.brokers.kafka.publisher import KafkaPublisher
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
 from bothends.relay.events import OutboxEventDeadLettered, RecordsPublished, TopicBecameUnavailable
+from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database
@@ -32,7 +33,8 @@ MAIN = f"""
 import sys, threading
 from bothends import wiring
 from bothends.brokers import open_broker
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.stores import open_store
 settings = RelaySettings(lease_s={NEVER_S}, renew_s=0.2, batch_max=200, poll_idle_s=0.01)
 hooks = dict(hooks=wiring.relay_hooks) if {HAS_VERIFICATION} else dict()

@@ -28,8 +28,8 @@ from sqlalchemy.orm import Session, sessionmaker
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
 from bothends.config.resolving import resolve
 from bothends.repairs.purge import PurgeStatistics, purge
-from bothends.repairs.retentions import ServiceRetentionPeriods
 from bothends.stores import open_store
+from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
 from bothends.stores.steps import run
 from bothends.worker.renamed_consumers import find_consumer_row
 from tests.stores.handles import Held, HeldAsync

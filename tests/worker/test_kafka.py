@@ -12,7 +12,8 @@ from bothends import Permanent
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Record
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 from tests.worker.conftest import Desk, Placed, attentive

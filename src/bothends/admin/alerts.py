@@ -23,8 +23,6 @@ from bothends.core.display import amount
 from bothends.core.terminal import escape_for_terminal
 from bothends.telemetry import logs
 
-__all__ = ["LOOK_S", "AlertMonitor"]
-
 LOOK_S = 10.0
 _BACKLOG_S = 10.0
 """An outbox counts as behind only if its oldest event has waited longer than this many seconds."""

@@ -14,8 +14,6 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 
-__all__ = ["left_in", "unread"]
-
 
 def unread(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> Steps[list[str]]:
     """Returns the consumer's priority topics (bands) that its workers do not read."""

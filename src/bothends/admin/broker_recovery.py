@@ -18,8 +18,6 @@ from bothends.stores.operations.relay_processes import relay_processes
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["adopt", "check_stopped", "restart_consumers"]
-
 
 def check_stopped(console: AdminSession, service: str | None) -> None:
     """Raises OperatorCommandRefused while a relay runs, since it would publish new events before the lost ones."""

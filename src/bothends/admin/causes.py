@@ -25,8 +25,6 @@ from bothends.stores.operations.dead_letter_rows import is_old_copy
 from bothends.stores.operations.letter_selection import DeadLetterSelection
 from bothends.stores.steps import Steps
 
-__all__ = ["causes", "hold", "of_consumer", "release", "until_of"]
-
 TREND_HOURS = 24
 _OPEN = DeadLetterFilter()
 _LISTED_MAX = 100

@@ -14,8 +14,6 @@ from bothends.stores.consumers import WORKER_GONE_S, recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["risks"]
-
 _FIXES = {
     "role": "raise it (`alter role ... connection limit N`)",
     "database": "raise it (`alter database ... connection limit N`)",

@@ -29,8 +29,6 @@ from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
-__all__ = ["AdminSession", "AdminDatabase", "WrongTables", "actor", "console"]
-
 T = TypeVar("T")
 _PING_S = 2.0
 _LIMIT_S, _COMMAND_LIMIT_S = 10.0, 300.0

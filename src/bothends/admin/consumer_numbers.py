@@ -28,8 +28,6 @@ from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import StoredHealthProblem, noted
 
-__all__ = ["consumer_status", "loops", "never_started"]
-
 _RECENT_MAX = 1_000
 _WINDOW_S = 60.0
 

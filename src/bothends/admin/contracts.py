@@ -25,8 +25,6 @@ from bothends.registry import ConfluentRegistryClient
 from bothends.service import Service
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["EventContractCheck", "compare", "find_owed_versions"]
-
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 

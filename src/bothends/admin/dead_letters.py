@@ -19,8 +19,6 @@ from bothends.stores.operations import audit_log, dead_letter_rows, effect_rows,
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
-__all__ = ["LIST_MAX", "letters", "owners", "record_of", "seen_now", "show"]
-
 LIST_MAX = 10_000
 TEXT_MAX = 100_000
 """Largest number of a body's bytes that are shown."""

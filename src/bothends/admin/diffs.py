@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from difflib import Match, SequenceMatcher
 
-__all__ = ["diff"]
-
 _EXACT_MAX = 200
 """The maximum number of lines, from the first change to the last, that difflib compares. Its cost is quadratic or worse."""
 

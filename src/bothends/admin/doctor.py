@@ -28,8 +28,6 @@ from bothends.stores.faults import fault_of, sqlstate_of
 from bothends.stores.operations import dead_letter_counts
 from bothends.versions import chain, check_upcasters
 
-__all__ = ["Examined", "examine", "risks_at"]
-
 Examined = dict[str, list[ConfigurationRisk]]
 
 

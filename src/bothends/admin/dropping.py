@@ -27,8 +27,6 @@ from bothends.stores.operations import dropped_rows
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["WHY_LEFT", "ParkedMessageDropper", "DroppedMessagesReport"]
-
 LISTED_MAX = 100
 WHY_LEFT = {
     "begun": "a run has begun, and its outcome may be unknown; let it end, or give it up with `bothends keys skip`",

@@ -12,8 +12,6 @@ from bothends.stores import receipts
 from bothends.stores.receipts import KEPT_S, BrokerWithPublishReceipts
 from bothends.stores.troubles import HealthProblem
 
-__all__ = ["losses"]
-
 
 def losses(
     console: AdminSession, service: Service, database: AdminDatabase, unknown: list[HealthFinding]

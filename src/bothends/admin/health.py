@@ -23,8 +23,6 @@ from bothends.errors import hint
 from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 
-__all__ = ["HealthFinding", "findings", "of_consumer", "of_outbox", "unreachable"]
-
 WAITING_S = 60.0
 """Seconds that an event may wait in the outbox before this is a finding."""
 RETAINED_BYTES = 16 * 1024 * 1024

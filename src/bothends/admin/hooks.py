@@ -14,8 +14,6 @@ from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import ConsumerStatus
 from bothends.service import Consumer
 
-__all__ = ["CompositeStatusHooks", "ConsumerHealthProblem", "StatusHooks"]
-
 
 class ConsumerHealthProblem(NamedTuple):
     """A problem that a feature has found at a consumer, such as missing events from one source, with its fix."""

@@ -11,8 +11,6 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
 from bothends.stores.steps import Steps
 
-__all__ = ["job_status"]
-
 
 def job_status(admin: AdminSteps, name: str, schedule: JobSchedule) -> Steps[JobStatus]:
     """Returns the planned times of a job's last successful run, of its unfinished run, and of its next run."""

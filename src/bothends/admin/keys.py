@@ -29,8 +29,6 @@ from bothends.stores.operations.start_markers import crashed_with
 from bothends.stores.rows import OrderingKey, queue_key
 from bothends.stores.steps import Steps
 
-__all__ = ["advance", "answer", "keys", "later_versions", "receiver_of", "record_of_head", "replace", "retry", "show", "skip"]
-
 _SKIPPED = failure("skipped", "an operator has skipped the request")
 _STATES = {"retrying": "parked"}
 """Names of a key's states for ``--json``, where they differ from those in the table.

@@ -25,8 +25,6 @@ from bothends.stores.consumers import (
 )
 from bothends.stores.troubles import HealthProblem, backlog_old
 
-__all__ = ["abandoned", "add_from_broker"]
-
 _LOOKED_MAX = 3
 _YOUNG_S = 10.0
 """The broker is asked for a topic's retention only if its next record has waited longer than this many seconds."""

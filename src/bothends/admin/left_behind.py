@@ -17,8 +17,6 @@ from bothends.stores.operations.line_rows import count_waiting
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["is_replaced", "left_behind"]
-
 _Successor = Literal["declared", "started"]
 _SIDE_BY_SIDE_S = 86_400.0
 """If two consumers have run side by side for more seconds than this, neither is taken for the renamed successor of the

@@ -6,8 +6,6 @@ from bothends.admin.hooks import ConsumerHealthProblem
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.display import amount
 
-__all__ = ["find_stuck_wait_queues"]
-
 
 def find_stuck_wait_queues(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
     """Returns a problem for each limit whose wait queue is stuck. Returns none for a consumer without a live worker, which has

@@ -24,8 +24,6 @@ from bothends.stores.operations.line_rows import LISTED_MAX, WaitQueueSummary, l
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["add_to_status", "change_everywhere", "find_databases", "list_limits"]
-
 _LONGEST_MAX = 5
 
 

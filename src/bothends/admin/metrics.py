@@ -24,9 +24,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts, dead_letter_counts, saga_rows, start_markers
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-from bothends.telemetry.metrics import CONTENT_TYPE, OTHER, TOPICS_MAX, Series, Values, client, text
-
-__all__ = ["CONTENT_TYPE", "FRESH_S", "SOON_S", "DatabaseMetrics", "gauges"]
+from bothends.telemetry.metrics import OTHER, TOPICS_MAX, Series, Values, client, text
 
 FRESH_S = 5.0
 """Seconds for which one reading answers all scrapes."""

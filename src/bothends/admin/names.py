@@ -11,8 +11,6 @@ from typing import Any
 
 from bothends.stores.consumers import StoredConsumer
 
-__all__ = ["as_declared"]
-
 
 def as_declared(value: Any, renamed: Mapping[str, str], field: object = "") -> Any:
     """Returns ``value`` with stored consumer names replaced according to ``renamed``: in a ``StoredConsumer``, and in the

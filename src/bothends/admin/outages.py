@@ -13,8 +13,6 @@ from bothends.stores import outage_rows
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["problems", "read", "sentence"]
-
 _BLIP_S = 60.0
 """Seconds for which a few keys may find a system unavailable before that is a finding."""
 _STATES = {CircuitState.OPEN: "probing", CircuitState.RESUMING: "resuming", CircuitState.CLOSED: "retrying"}

@@ -20,8 +20,6 @@ from bothends.stores.operations import held_rows
 from bothends.stores.operations.held_rows import HeldEvent, Request
 from bothends.stores.steps import Steps
 
-__all__ = ["dead", "keys", "replace", "request", "request_key"]
-
 _DISCARDED = failure("discarded", "the broker has refused the request, and an operator has discarded it")
 
 

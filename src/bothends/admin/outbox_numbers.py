@@ -24,8 +24,6 @@ from bothends.stores.operations.timer_counts import TimerCounts, count_timers
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import OUTBOX, noted, unreadable
 
-__all__ = ["outbox_status"]
-
 _RECENT_MAX = 1_000
 _WINDOW_S = 60.0
 

@@ -10,8 +10,6 @@ from bothends.admin.console import AdminSession
 from bothends.admin.status_types import AppStatus, ConsumerStatus, ForecastStatus
 from bothends.errors import PublishError
 
-__all__ = ["CapacityForecast", "StatusHistory", "forecasts", "totals"]
-
 _APART_S, _KEPT_S = 2.0, 900.0
 _TREND_S, _TREND_MIN_S = 120.0, 10.0
 _SOON_S = 2 * 86_400.0

@@ -13,8 +13,6 @@ from bothends.core.message_names import TASK_TYPE
 from bothends.stores.consumers import StoredConsumer, functions_of
 from bothends.stores.operations.owed import FutureWorkKind, find_owed
 
-__all__ = ["REMEDY", "describe_owed", "left_by", "read_all", "stranded"]
-
 OwedByDatabase = Mapping[AdminDatabase, Mapping[FutureWorkKind, int]]
 REMEDY = (
     "declare the consumer or task queue again until that work is done, or cancel the work; `bothends scheduled list` and "

@@ -25,21 +25,6 @@ from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import HealthProblem, backlog_old
 from bothends.worker.line_duties import PAUSING_KEYS
 
-__all__ = [
-    "UNREAD_FIX",
-    "ConsumerQueue",
-    "backlog",
-    "backlog_age_s",
-    "check_no_relay",
-    "consumer_queues",
-    "has_foreign_positions",
-    "left_behind",
-    "manifest_queues",
-    "resources",
-    "risks",
-    "unread",
-]
-
 UNREAD_FIX = "delete it at the broker once no running release reads it, or let the consumer read that topic again"
 
 

@@ -13,8 +13,6 @@ from bothends.stores.operations import dead_letter_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
-__all__ = ["RedrivePreview", "expired_requests", "preview"]
-
 
 class RedrivePreview(NamedTuple):
     """The predicted result of a redrive. The id of each dead letter appears in exactly one field."""

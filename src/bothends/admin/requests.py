@@ -15,8 +15,6 @@ from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.requests import RequestRow, count_unanswered, latest_requests
 from bothends.stores.steps import Steps
 
-__all__ = ["command_findings", "requests"]
-
 _OVERDUE_S, _RECENT_S = 60.0, 3_600.0
 
 

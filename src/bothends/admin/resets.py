@@ -28,8 +28,6 @@ from bothends.stores.consumers import StoredConsumer
 from bothends.stores.received_manifests import verify_from_now
 from bothends.stores.steps import Steps
 
-__all__ = ["LOOKED_AT_MAX", "OffsetResetPreview", "PartitionOffsetChange", "effect", "moves", "reset", "target"]
-
 LOOKED_AT_MAX = 100_000
 """Largest number of records that are read to predict the result of a reset."""
 _LOOK_S, _WATCH_LEASE_S = 0.1, 4.0

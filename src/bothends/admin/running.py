@@ -15,8 +15,6 @@ from bothends.service import Consumer
 from bothends.stores.common.running import MARKERS_MAX, HandlerRunInProgress
 from bothends.stores.consumers import StoredConsumer, by_name
 
-__all__ = ["add_to_status", "longest_first", "runs", "traced", "which"]
-
 _LONGEST_SHOWN, _AMONG_MAX = 5, 100
 _UNDECLARED_S = 3_600.0
 """The timeout that is assumed for a consumer that was removed from the code."""

@@ -29,22 +29,6 @@ from bothends.stores.operations.scheduled_rows import (
     ScheduledEventSearchCriteria,
 )
 
-__all__ = [
-    "ScheduledEventMatch",
-    "Kind",
-    "Page",
-    "Places",
-    "Scheduled",
-    "ScheduledEventFilter",
-    "State",
-    "content_of",
-    "described",
-    "find",
-    "page",
-    "places",
-    "version_of",
-]
-
 Places = Mapping[AdminDatabase, Sequence[str]]
 """The databases to search, each with the sources whose events to include."""
 State = Literal["waiting", "in_outbox", "task_cancelled"]

@@ -15,8 +15,6 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.table_contents import RowKind, count_lost_contents
 from bothends.stores.steps import Steps, run
 
-__all__ = ["SchemaMigrationTarget", "apply", "losses", "not_rolling", "tables_of"]
-
 _NOUNS: dict[RowKind, tuple[str, str | None]] = {
     "unpublished": ("unpublished event", None),
     "held": ("held event", None),

@@ -26,8 +26,6 @@ from bothends.stores.operations.scheduled_changes import Withdrawn
 from bothends.stores.operations.scheduled_rows import ScheduledEventRow, ScheduledEventSearchCriteria
 from bothends.stores.steps import Steps
 
-__all__ = ["CHANGED", "NOT_SCHEDULED", "ScheduledEventActionResult", "cancel", "cancel_all", "fate", "run_now"]
-
 READ_S = 1.0
 """Seconds that a relay's statement may take between taking its snapshot and reading the clock."""
 UNREAD_S = 10.0

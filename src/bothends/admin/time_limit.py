@@ -14,8 +14,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps
 
-__all__ = ["limited"]
-
 T = TypeVar("T")
 _AGAIN_S = 0.1
 """Seconds between repeated cancel requests. A request is lost if it arrives between two statements."""

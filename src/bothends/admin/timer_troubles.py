@@ -6,8 +6,6 @@ from bothends.core.display import amount
 from bothends.stores.operations.timer_counts import TimerCounts
 from bothends.stores.troubles import HealthProblem
 
-__all__ = ["timer_troubles"]
-
 OVERDUE_S = 60.0
 """Seconds by which a timer may be late before this is a finding, while a process that could fire it may be alive."""
 

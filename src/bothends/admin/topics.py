@@ -22,24 +22,6 @@ from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Service
 from bothends.stores.operations.waiting_events import count_by_topic
 
-__all__ = [
-    "EventProducersAndConsumers",
-    "TopicUsage",
-    "declared",
-    "delete",
-    "find_events_in_source_files",
-    "flows",
-    "forget_manifests",
-    "has_manifests",
-    "in_use",
-    "known_events",
-    "needs_broker",
-    "partitions_of",
-    "readable",
-    "users_of",
-    "uses",
-]
-
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
 _OF_DJANGO = {("bothends.django", name) for name in ("", "outbox", "service")}
 

@@ -34,8 +34,6 @@ from bothends.stores.operations.trace import ContentTable, EventFoundByKey, Outb
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
-__all__ = ["caused_earlier", "content", "in_order", "of_event", "of_key", "trace"]
-
 CAUSED_MAX = 50
 """Largest number of caused events per handler run that are looked up."""
 _CONSUMERS_MAX = 1_000

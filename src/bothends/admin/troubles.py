@@ -12,8 +12,6 @@ from bothends.stores.operations import start_markers
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem, StoredHealthProblem
 
-__all__ = ["RECENT_S", "STARTS_MIN", "as_json", "crashes", "present", "series"]
-
 _OUTLIVED_S = 60.0
 """A problem that stopped a process counts as solved once other processes have run for this many seconds after it. This is
 needed because workers of an older release do not clear reports."""

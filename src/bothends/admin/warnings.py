@@ -11,8 +11,6 @@ from bothends.stores import warnings
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["declared", "stored"]
-
 
 def stored(admin: AdminSteps, places: Mapping[str, str]) -> Steps[list[HealthFinding]]:
     """Returns the warnings that processes have stored about ``places``, which maps each stored name to the name to show."""

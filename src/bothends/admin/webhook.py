@@ -14,8 +14,6 @@ from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandl
 from bothends.errors import ConfigError
 from bothends.telemetry import logs
 
-__all__ = ["AlertWebhookSender"]
-
 WAITING_MAX = 1_000
 _AT_ONCE = 10
 _TIMEOUT_S = 5.0

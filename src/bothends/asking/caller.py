@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from bothends.config.resolving import ConfigurableService
     from bothends.config.settings import Settings
 
-__all__ = ["RequestReplyClient", "DatabaseRequestReplyClient"]
 
 IN_FLIGHT_MAX = 10_000
 _SEND_MAX = 50

@@ -16,8 +16,6 @@ from bothends.stores.caller_transaction import join
 from bothends.stores.common.requests import record_reply
 from bothends.telemetry import logs
 
-__all__ = ["declare_replies"]
-
 _TYPE = "bothends.reply"
 _log = logs.get("worker")
 _store = cache(open_store)

@@ -23,8 +23,6 @@ from bothends.events import queue_of
 from bothends.ids import uuid7
 from bothends.telemetry import logs
 
-__all__ = ["is_over", "reply_row"]
-
 _log = logs.get("worker")
 _AMQP_NAME_MAX = 255
 _ID_MAX = 1_024

@@ -40,8 +40,6 @@ from bothends.stores.common.requests import ASK, add_request, ask_again, record_
 from bothends.stores.steps import Steps
 from bothends.system.wakeup import database_of
 
-__all__ = ["PendingRequest"]
-
 _TIMEOUT_MAX_S = 86_400
 _ID_BYTES_MAX = 255
 """The limit of AMQP's correlation id."""

@@ -9,8 +9,6 @@ from dataclasses import dataclass, field
 from bothends.stores import Store
 from bothends.stores.rows import ExternalCallKey
 
-__all__ = ["ASKING", "BLOCKS", "HandlerRunRequests"]
-
 
 @dataclass(eq=False)
 class HandlerRunRequests:

@@ -12,8 +12,6 @@ from typing import Any, Generic, Protocol, TypeVar
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
-__all__ = ["ClientThreadPool"]
-
 _log = logs.get("brokers")
 
 

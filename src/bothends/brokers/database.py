@@ -45,8 +45,6 @@ from bothends.stores.receipts import BrokerPublishReceipt, Fate
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.telemetry import logs
 
-__all__ = ["DatabaseBroker", "DatabaseRecordLog"]
-
 _log = logs.get("brokers")
 
 _RETENTION = "retention_days"

@@ -22,8 +22,6 @@ from bothends.errors import PublishError
 from bothends.stores.log_tables import BrokerTables, TopicEndOffsets, TopicUnusable
 from bothends.telemetry import logs
 
-__all__ = ["NewRecordListener"]
-
 _log = logs.get("brokers")
 
 _LOOK_ALL_S = 1.5

@@ -16,8 +16,6 @@ from bothends.errors import Blame, PublishError
 from bothends.stores.log_tables import BrokerTables
 from bothends.telemetry import logs
 
-__all__ = ["ASK_AGAIN_S", "ReadConnectionPool"]
-
 _log = logs.get("brokers")
 
 _MOST = 2

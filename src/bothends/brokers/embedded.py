@@ -26,7 +26,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 import msgspec
 
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.embedded_formats import FORMAT, prepare
+from bothends.brokers.embedded_formats import prepare
 from bothends.brokers.embedded_watcher import EndOffsetWatcher, Ends
 from bothends.brokers.log.broker import LogBroker, keep_s_of
 from bothends.brokers.log.groups import SqlConsumerGroupStore
@@ -41,8 +41,6 @@ from bothends.stores.steps import Steps, run
 from bothends.system import sqlite_wal as wal
 from bothends.system.processes import boot_clock
 from bothends.telemetry import logs
-
-__all__ = ["FORMAT", "EmbeddedBroker", "SqliteRecordLog", "SqliteLogConnection"]
 
 T = TypeVar("T")
 

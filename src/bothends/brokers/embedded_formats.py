@@ -11,8 +11,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores.groups import sqlite_tables
 from bothends.system.processes import boot_clock, boot_id
 
-__all__ = ["FORMAT", "prepare"]
-
 FORMAT = 3
 _APPLICATION_ID = 0x626F7468
 _FORMAT_1_LEASE_S = 4.0

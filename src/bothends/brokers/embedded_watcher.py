@@ -16,8 +16,6 @@ from bothends.brokers.contract import Partition
 from bothends.core.thread_context import empty_context
 from bothends.telemetry import logs
 
-__all__ = ["Ends", "EndOffsetWatcher"]
-
 _log = logs.get("brokers")
 
 _ASK_EVERY_S = 0.01

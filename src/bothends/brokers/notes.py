@@ -9,8 +9,6 @@ import msgspec
 
 from bothends.errors import Blame, PublishError
 
-__all__ = ["NoteId", "identity_in", "read_note"]
-
 T = TypeVar("T")
 NoteId = Annotated[str, msgspec.Meta(pattern=r"\A[ -~]{1,255}\Z")]
 """The id of a topic or queue. It is stored with messages, and is part of index entries."""

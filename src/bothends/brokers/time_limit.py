@@ -17,8 +17,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
-__all__ = ["POLL_S", "is_polling", "may_begin", "poll_limit", "stopping_when", "time_left"]
-
 POLL_S = 3.0
 """Seconds for which a poll waits for one answer at most."""
 _BEGIN_S = 0.5

@@ -16,8 +16,6 @@ from bothends.core.relay_rules import BODY_MAX
 from bothends.message import Record
 from bothends.service import Consumer
 
-__all__ = ["check_readable", "in_editor", "read_body"]
-
 
 def check_readable(consumer: Consumer | None, record: Record, body: bytes | None) -> None:
     """Raises CliUsageError if the consumer could not decode ``record`` with this body."""

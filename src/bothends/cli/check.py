@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from bothends.explorer.findings.reports import Report
     from bothends.explorer.functions.plain_caller import FunctionCaller
 
-__all__ = ["check", "exit_status"]
 
 BUDGET = 2_000
 COULD_NOT_CHECK = 3

@@ -18,8 +18,6 @@ from bothends.core.command_texts import what_and_fix
 from bothends.errors import Blame, BothendsError, PublishError, hint
 from bothends.runtime.child_link import SpareProcess
 
-__all__ = ["build", "execute"]
-
 EXIT_FAILED, EXIT_WRONG_USE, EXIT_INTERRUPTED = 1, 2, 130
 
 _EXTRA = re.compile(r"unexpected extra argument\S* \(([^\s)]+)")

@@ -25,8 +25,6 @@ from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.purge import PurgeStatistics, purge_forgotten
 from bothends.stores.operations.dropped_rows import extent
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="CONSUMER", help="service.consumer")]

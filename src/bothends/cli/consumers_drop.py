@@ -15,8 +15,6 @@ from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import as_json, ask, progress, say, table
 from bothends.core.display import amount
 
-__all__ = ["drop_"]
-
 
 def drop_(
     consumer: Annotated[str, typer.Argument(metavar="CONSUMER", help="service.consumer")],

@@ -15,8 +15,6 @@ from bothends.cli.output import as_json, complain, copyable, note, say
 from bothends.core.compatibility import SchemaCompatibilityMode
 from bothends.errors import ConfigError, StoreUnavailable
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True, rich_markup_mode=None)
 
 Folder = Annotated[Path, typer.Option("--dir", help="The folder with this application's contract files.")]

@@ -44,8 +44,6 @@ from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.repairs.redrive import Outcome, decision, redrive, sort
 from bothends.stores.steps import Steps
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 ConsumerOption = Annotated[str | None, typer.Option("--consumer", help="service.consumer")]

@@ -22,8 +22,6 @@ from bothends.repairs.redrive import UnknownEffectDecision
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps, run
 
-__all__ = ["MORE_MATCH", "redrive_letters"]
-
 _ENDS = ("redriven", "done", "waiting", "failed_again", "left")
 _PATIENCE_S = 5.0
 """Seconds without progress after which a redrive without ``--wait`` leaves its job to the workers."""

@@ -13,8 +13,6 @@ from bothends.core.display import FRAME, LIBRARY, amount, indented, users_line
 from bothends.core.on_dead import last_report
 from bothends.errors import hint
 
-__all__ = ["print_groups", "print_letter", "print_letters"]
-
 _BODY_MAX = 4_000
 """Largest number of a body's characters that are shown; `--json` has more."""
 _KEY_MIN = 40

@@ -13,7 +13,6 @@ import typer
 if TYPE_CHECKING:
     from bothends.demo.run import DemoOptions
 
-__all__ = ["demo"]
 
 EVENTS = 1_000
 """Number of generated orders if no file is given: enough for some seconds of work."""
@@ -95,7 +94,7 @@ def demo(
 
 
 def _audited(as_json: bool, options: DemoOptions) -> None:
-    from bothends.demo.orders import InvalidOrders
+    from bothends.demo.csv_files import InvalidOrders
     from bothends.demo.report import DemoProgressDisplay
     from bothends.demo.run import run_demo
     from bothends.errors import BothendsError

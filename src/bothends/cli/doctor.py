@@ -17,8 +17,6 @@ from bothends.core.capacity import drain_s
 from bothends.core.display import amount, size
 from bothends.verification.advice import advise
 
-__all__ = ["doctor", "plan"]
-
 _COLOURS = {"error": "red", "warning": "yellow", "unknown": "blue"}
 _RATE_MAX = 1e9
 

@@ -21,8 +21,6 @@ from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, progress, say, table
 from bothends.core.display import amount, parse, shown
 
-__all__ = ["erase"]
-
 KEYS_MAX = 100_000
 _FILE_MAX = 32 * 1024 * 1024
 _NAMED_MAX = 100

@@ -10,8 +10,6 @@ import typer
 
 from bothends.cli.output import as_json, say
 
-__all__ = ["init"]
-
 _TABLE = """\
 [tool.bothends]
 app = "shop"

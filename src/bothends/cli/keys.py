@@ -19,8 +19,6 @@ from bothends.core.display import parse
 from bothends.events import SEQUENCE_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 Key = Annotated[str, typer.Argument(metavar="KEY", help="Text, or base64:... for bytes that are none.")]

@@ -14,8 +14,6 @@ from bothends.cli.output import as_json, ask, duration, say, table
 from bothends.core.display import amount
 from bothends.core.limits import RateAndConcurrencyBounds
 
-__all__ = ["app", "describe_wait"]
-
 app = typer.Typer(no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="LIMIT", help="The limit's name.")]

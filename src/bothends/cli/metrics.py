@@ -20,8 +20,6 @@ from bothends.telemetry import logs
 from bothends.telemetry.metrics import OF_DATABASES, text
 from bothends.wiring import status_hooks
 
-__all__ = ["metrics"]
-
 Port = Annotated[int | None, typer.Option("--port", min=0, max=65535, help="Serve /metrics on this port, and send alerts.")]
 Host = Annotated[str | None, typer.Option("--host", help="Listen on this address; default: metrics_host, or 127.0.0.1.")]
 

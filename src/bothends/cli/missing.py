@@ -13,8 +13,6 @@ from bothends.cli.output import as_json, ask, columns_for_rows, echo, say, table
 from bothends.core.display import amount
 from bothends.verification import missing_events
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 

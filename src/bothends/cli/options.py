@@ -9,8 +9,6 @@ import typer
 
 from bothends.config.durations import EXAMPLES, seconds_of
 
-__all__ = ["AppArgument", "AppOption", "By", "Json", "Reason", "ServiceOption", "Yes", "duration_option"]
-
 AppArgument = Annotated[str | None, typer.Argument(metavar="APP", hidden=True)]
 """The application as a positional argument. It still works, but help and docs show ``--app``."""
 AppOption = Annotated[

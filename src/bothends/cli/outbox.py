@@ -14,8 +14,6 @@ from bothends.core.display import amount
 from bothends.verification import resend_request
 from bothends.verification.resend import RATE, ResendOptions, resend
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 _TIME = "a time with its zone, or a duration before now such as 2h"
 

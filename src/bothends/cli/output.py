@@ -21,27 +21,6 @@ from bothends.errors import ConfigError, hint
 if TYPE_CHECKING:
     from rich.console import Console
 
-__all__ = [
-    "CliUsageError",
-    "app_options",
-    "as_json",
-    "ask",
-    "complain",
-    "copyable",
-    "duration",
-    "echo",
-    "fields",
-    "columns_for_rows",
-    "note",
-    "note_cut",
-    "only_json",
-    "paint",
-    "progress",
-    "say",
-    "table",
-    "width",
-    "with_app",
-]
 
 _WHOLE = ("consumer", "fingerprint")
 _FOLDED_MIN = 6

@@ -15,8 +15,6 @@ from bothends.runtime.child_link import CANNOT, WORKS, SpareProcess, spawn
 from bothends.runtime.supervisor import ChildProcessAssignment, Supervisor
 from bothends.telemetry import logs
 
-__all__ = ["relay", "run", "work"]
-
 PROCESSES_MAX = 64
 _PLACEHOLDER_SERVICE = SimpleNamespace(name="supervisor", database=None, broker=None, relay_source=None)
 """A placeholder for a service without settings in code, used to resolve the supervisor's settings. Importing ``Service`` would

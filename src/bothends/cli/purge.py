@@ -16,8 +16,6 @@ from bothends.repairs import purge as operations
 from bothends.repairs.audit import audit
 from bothends.repairs.retentions import retentions_sharing_tables
 
-__all__ = ["purge"]
-
 
 def purge(
     app: AppArgument = None,

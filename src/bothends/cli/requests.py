@@ -13,8 +13,6 @@ from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, fields, note_cut, table
 from bothends.repairs.errors import OperatorTargetNotFound
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 _LISTED = ("id", "source", "type", "state", "asked_at", "late", "duplicates")
 

@@ -11,8 +11,6 @@ from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, duration, note, say, table
 
-__all__ = ["print_long_runs", "running"]
-
 
 def running(
     app: AppArgument = None,

@@ -17,8 +17,6 @@ from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFou
 from bothends.sagas.instances import SagaInstanceAdmin, chosen
 from bothends.service.sagas.definition import AbortRequested
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 Name = Annotated[str, typer.Argument(metavar="SAGA", help="The saga's name.")]

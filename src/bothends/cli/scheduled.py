@@ -18,8 +18,6 @@ from bothends.repairs.audit import AuditActor
 from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.stores.operations.scheduled_rows import ScheduledEventRow
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 EventId = Annotated[str | None, typer.Argument(metavar="[ID]")]

@@ -14,8 +14,6 @@ from bothends.config.resolving import app_name
 from bothends.config.urls import mask
 from bothends.stores import schema
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 
 

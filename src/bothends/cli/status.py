@@ -23,8 +23,6 @@ from bothends.core.display import amount, size
 from bothends.deprecated import json_fields
 from bothends.wiring import status_hooks
 
-__all__ = ["config", "health", "status"]
-
 _TYPES_SHOWN = 5
 
 

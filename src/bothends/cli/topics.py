@@ -15,8 +15,6 @@ from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, Servi
 from bothends.cli.output import as_json, ask, copyable, note, say, table
 from bothends.config.urls import mask
 
-__all__ = ["app"]
-
 app = typer.Typer(no_args_is_help=True)
 _SHAPES = {"service": '["{}"]', "event": '(["{}"])', "consumer": '[["{}"]]'}
 

@@ -13,8 +13,6 @@ from bothends.cli.output import CliUsageError, as_json, copyable, echo, note, pr
 from bothends.core.display import parse
 from bothends.deprecated import json_fields
 
-__all__ = ["trace"]
-
 SHOWN_MAX = 20
 """Largest number of a key's events that are shown. The latest are chosen."""
 

@@ -8,10 +8,8 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 import bothends
-from bothends.brokers.embedded import FORMAT
+from bothends.brokers.embedded_formats import FORMAT
 from bothends.stores.migration_files import newest
-
-__all__ = ["version_text"]
 
 
 def version_text() -> str:

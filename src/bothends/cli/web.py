@@ -12,8 +12,6 @@ from bothends.cli.output import as_json
 from bothends.config.resolving import app_name
 from bothends.telemetry import logs
 
-__all__ = ["web"]
-
 
 def web(
     app: AppArgument = None,

@@ -25,8 +25,6 @@ from bothends.core.error_texts import describe_error
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
 
-__all__ = ["AvroFormat", "fingerprint_of"]
-
 _PRIMITIVES = {"string": "string", "integer": "long", "number": "double", "boolean": "boolean", "null": "null"}
 _NAME = re.compile(r"[A-Za-z_]\w*", re.ASCII)
 

@@ -23,8 +23,6 @@ from bothends.errors import Undecodable
 from bothends.events import is_pydantic
 from bothends.message import Headers
 
-__all__ = ["ParsedBody", "mark_of", "marked", "read"]
-
 _HEADER = "bothends-bytes"
 _HEADER_MAX = 10_000
 _OF_MODELS = {"binary": "text", "base64url": "base64url"}

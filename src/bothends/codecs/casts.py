@@ -22,8 +22,6 @@ from bothends.events import EventType, Tombstone
 from bothends.message import Message
 from bothends.versions import chain
 
-__all__ = ["DROPPED", "event_of", "readings", "encode_all_versions"]
-
 DROPPED: Final = object()
 """Stands for an event that an upcaster has dropped. None would be a tombstone."""
 NEWER_BYTES_MAX = 100_000

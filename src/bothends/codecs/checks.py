@@ -31,8 +31,6 @@ from msgspec import inspect as mi
 from bothends.errors import ConfigError
 from bothends.events import is_pydantic
 
-__all__ = ["CompiledTypeCheck", "AnnotationMismatch", "as_base", "check_plain", "checker_for", "find_unencodable"]
-
 Check = Callable[[Any], None]
 _DEPTH_MAX = 100
 _INT_MIN, _INT_MAX = -(2**63), 2**64 - 1

@@ -20,19 +20,6 @@ import msgspec
 from bothends.errors import Undecodable
 from bothends.message import Headers, Message, Record
 
-__all__ = [
-    "ATTRIBUTES",
-    "ATTRIBUTE_MAX",
-    "carrier_of",
-    "from_record",
-    "is_name",
-    "is_text",
-    "pack_attributes",
-    "pack_headers",
-    "unpack_attributes",
-    "unpack_headers",
-]
-
 STRUCTURED = "application/cloudevents"
 ATTRIBUTE_MAX = 1_024
 """The most bytes in an attribute. A longer value stays among the headers. The limit exists because ids become part of index

@@ -27,8 +27,6 @@ from bothends.errors import BothendsError, InvalidEvent, MissingExtra, Undecodab
 from bothends.events import EventType
 from bothends.message import Headers
 
-__all__ = ["FINGERPRINT", "NO_ID", "SCHEMA", "SUBJECT", "SchemaNeeded", "as_json", "format_of", "framed", "subject_of"]
-
 NO_ID = bytes(5)
 SCHEMA = "bothends-schema"
 """The header with the schema's text. Outbox rows, parked messages and dead letters have it."""

@@ -19,7 +19,6 @@ from bothends.message import Record
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
 
-__all__ = ["PACKED", "check", "unpacked"]
 
 PACKED = "bothends-packed-headers"
 

@@ -9,8 +9,6 @@ import msgspec
 
 from bothends.codecs.binary import ParsedBody
 
-__all__ = ["Need", "UnreadableValue", "as_parsed", "encode_exactly"]
-
 Need = Literal["no", "optional", "yes"]
 """Whether decoding a body requires the schema that it was written with."""
 

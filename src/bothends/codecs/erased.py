@@ -6,8 +6,6 @@ import msgspec
 
 from bothends.codecs.requests import failure
 
-__all__ = ["ERROR", "NOT_BEGUN_REPLY", "REPLY", "RESULT"]
-
 ERROR = "an operator has erased its content"
 """The error text that is stored for an erased dead letter, outside call or task."""
 REPLY = failure("erased", "an operator has erased the request and its reply; it may have been carried out")

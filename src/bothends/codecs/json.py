@@ -23,8 +23,6 @@ from bothends.core.error_texts import quote_error
 from bothends.errors import BothendsError, ConfigError, InvalidEvent, Undecodable
 from bothends.events import EventType, is_pydantic
 
-__all__ = ["Codec", "body_hash", "codec_for", "decode", "encode", "encode_plain", "encode_for_redaction"]
-
 
 class Codec(Protocol):
     """Encodes values of one Python type as message bodies, and decodes them."""

@@ -15,22 +15,6 @@ from bothends.core.gaps import NUMBER_MAX
 from bothends.core.times import TIME_MAX
 from bothends.events import TOPIC_MAX, is_topic
 
-__all__ = [
-    "BYTES_MAX",
-    "HEARTBEAT_S",
-    "IDS_MAX",
-    "SUFFIX",
-    "TYPE",
-    "PublishedEventsManifest",
-    "Page",
-    "count_of",
-    "decode",
-    "decode_pages",
-    "group_for",
-    "has_manifests",
-    "topic_for",
-]
-
 TYPE = "bothends.manifest"
 IDS_MAX, BYTES_MAX = 2_000, 120_000
 """The most event ids in one manifest, and the most bytes of those ids."""

@@ -21,8 +21,6 @@ from bothends.codecs.checks import as_base
 from bothends.core.error_texts import quote_error
 from bothends.errors import InvalidEvent, Undecodable
 
-__all__ = ["PydanticModelCodec", "has_plain_bytes"]
-
 _PLAIN_BYTES = (("utf8", "utf8"), ("base64", "base64"))
 _BASE64 = 'give the model ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")'
 

@@ -35,17 +35,6 @@ from bothends.events import (
 from bothends.ids import uuid7
 from bothends.message import Headers
 
-__all__ = [
-    "LIMITS",
-    "BodyEnvelopeFormat",
-    "EventSizeLimits",
-    "OutboxRow",
-    "check_text",
-    "outbox_row",
-    "reply_row",
-    "sequence_of",
-]
-
 
 class EventSizeLimits(NamedTuple):
     """The size limits of one event that apply with every broker. Sizes are in bytes of UTF-8, and lengths in characters."""

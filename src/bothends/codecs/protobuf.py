@@ -20,8 +20,6 @@ from bothends.core.compatibility import Schema, alternatives
 from bothends.errors import ConfigError, Undecodable
 from bothends.events import EventType
 
-__all__ = ["ProtobufFormat"]
-
 _WELL_KNOWN = "google/protobuf/"
 _TOKEN = re.compile(r"""//[^\n]*|/\*.*?(?:\*/|\Z)|"(?:[^"\\]|\\.)*+"?|'(?:[^'\\]|\\.)*+'?|([\w.]+|[{}])""", re.DOTALL)
 

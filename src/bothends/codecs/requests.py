@@ -9,26 +9,6 @@ import msgspec
 
 from bothends.events import event, is_topic
 
-__all__ = [
-    "DEADLINE",
-    "DISCARDED_LETTER",
-    "FAILED",
-    "REPLY_QUEUE",
-    "REPLY_TO",
-    "REQUEST_ID",
-    "REQUEST_SOURCE",
-    "TO_QUEUES",
-    "WAITING",
-    "WITHDRAWN",
-    "WITHDRAW_AFTER",
-    "FailureReply",
-    "EncodedReply",
-    "dead_letter_failure",
-    "failure",
-    "is_reply_queue",
-    "is_reply_topic",
-]
-
 REPLY_TO = "ce_replyto"
 """In a request: the topic for the reply, or ``queue:NAME`` for a queue of RabbitMQ."""
 DEADLINE = "ce_deadline"

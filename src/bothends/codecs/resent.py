@@ -10,20 +10,6 @@ from msgspec.structs import replace
 from bothends.core.times import TIME_MAX
 from bothends.message import Headers, Message
 
-__all__ = [
-    "HEADER",
-    "ID_PREFIX",
-    "LATER_BYTES",
-    "NAMES",
-    "RECOVERY",
-    "RESTORE",
-    "ResentEventHeader",
-    "bytes_of",
-    "encode",
-    "find",
-    "hidden",
-]
-
 HEADER = "bothends-resent"
 NAMES = (HEADER, "bothends-restored")
 """The names of the header. The second is used for ``RESTORE``, which workers of 0.2.0 would mistake for a resend."""

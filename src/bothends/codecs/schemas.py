@@ -10,8 +10,6 @@ from bothends.codecs.json import codec_for
 from bothends.core.compatibility import Schema
 from bothends.events import is_pydantic
 
-__all__ = ["json_schema"]
-
 _LEFT_OUT = frozenset({"$defs", "title", "description", "examples", "deprecated", "discriminator"})
 
 

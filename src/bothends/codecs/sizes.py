@@ -11,8 +11,6 @@ from bothends.config.schemes import SCHEMES, BrokerSizeLimit
 from bothends.config.urls import parts_of
 from bothends.errors import ConfigError, InvalidEvent
 
-__all__ = ["REPLY_BYTES", "SMALL", "BrokerSizeLimitChecker"]
-
 SMALL = 8_000
 """An event with at most so many bytes of body and own headers fits every broker, whatever its key and attributes."""
 REPLY_BYTES = 8_000

@@ -11,8 +11,6 @@ from bothends.core.timers import RelativeOrAbsoluteTime, RequestedTimerTimes
 from bothends.errors import InvalidEvent
 from bothends.events import Unset
 
-__all__ = ["NAME_MAX", "SetTimerArguments", "TimerOptions", "check_name", "timer_call"]
-
 NAME_MAX = 255
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _INSTEAD = {

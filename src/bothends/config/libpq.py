@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["for_libpq"]
-
 _RENAMED = {"ssl": "sslmode", "timeout": "connect_timeout", "database": "dbname"}
 _OF_THE_CLIENT = frozenset(
     {

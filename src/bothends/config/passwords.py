@@ -18,8 +18,6 @@ from bothends.config.urls import parts_of
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
 
-__all__ = ["ANSWER_S", "PARAMETER", "NoPassword", "ask", "checked", "imported", "taken_from"]
-
 PARAMETER = "password_from"
 ANSWER_S = 10.0
 _CALLS_MAX = 100

@@ -17,22 +17,6 @@ from bothends.config.settings import DECLARED, SettingDeclaration, Settings, Sou
 from bothends.config.urls import mask, normal_broker, normal_database, normal_registry
 from bothends.errors import ConfigError
 
-__all__ = [
-    "ConfigurableService",
-    "app_name",
-    "broker_url",
-    "need_broker",
-    "need_database",
-    "need_source",
-    "read_toml",
-    "relay_source",
-    "resolve",
-    "resolve_all",
-    "shown",
-    "unknown_variables",
-    "unused_tables",
-]
-
 _FILE_MAX = 64 * 1024
 _NORMAL = {"database_url": normal_database, "broker_url": normal_broker, "registry_url": normal_registry}
 

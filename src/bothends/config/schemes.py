@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["SCHEMES", "STORES", "BrokerUrlScheme", "BrokerSizeLimit", "DatabaseUrlScheme"]
-
 
 class DatabaseUrlScheme(NamedTuple):
     """Describes the store adapter for one database URL scheme."""

@@ -15,8 +15,6 @@ import msgspec
 from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.errors import ConfigError
 
-__all__ = ["DECLARED", "SettingDeclaration", "Settings", "Source", "reference"]
-
 Source = Literal["auto", "poll", "wal", "message"]
 """Where relays read events from: the outbox table or the write-ahead log."""
 

@@ -10,18 +10,6 @@ from bothends.config.libpq import for_libpq
 from bothends.config.schemes import SCHEMES, STORES
 from bothends.errors import ConfigError
 
-__all__ = [
-    "BROKERS",
-    "DATABASES",
-    "address_of",
-    "addresses",
-    "mask",
-    "normal_broker",
-    "normal_database",
-    "normal_registry",
-    "parts_of",
-]
-
 DATABASES = tuple(STORES)
 BROKERS = tuple(SCHEMES)
 _ALIASES = {alias: name for name, store in STORES.items() for alias in store.aliases}

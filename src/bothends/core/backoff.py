@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["PAUSE_MAX_S", "Backoff", "BrokerCircuitBreaker"]
-
 
 class Backoff(NamedTuple):
     """An exponential backoff: pauses that grow by ``factor`` from ``first_s`` up to ``cap_s`` seconds."""

@@ -12,8 +12,6 @@ from typing import Any
 
 from bothends.core.consuming import history_with
 
-__all__ = ["failed_runs", "history_has_run", "history_with_not_sent", "history_with_undone_run"]
-
 _UNDONE = "a run was rolled back or interrupted"
 _NOT_SENT_END = '"not_sent": true}]'
 """The last characters of a history that has the ``not_sent`` mark. A user's text cannot produce this ending, because JSON

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-__all__ = ["ParkingCapacity", "drain_s", "rate_per_s"]
-
 _RESUME_BELOW_SHARE = 0.9
 _WAITING_FACTOR = 10
 

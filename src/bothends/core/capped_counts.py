@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-__all__ = ["CappedCount", "at_least", "capped_names", "with_capped"]
-
 
 class CappedCount(int):
     """A count that stopped at a limit, so the real value may be higher. It is printed with a trailing ``+``, and so is any sum

@@ -17,23 +17,6 @@ from typing import NamedTuple
 from bothends.core.backoff import Backoff
 from bothends.core.limits import AppliedLimit
 
-__all__ = [
-    "HOLD_S",
-    "IDLE_S",
-    "PACE_MAX",
-    "RETRY_AFTER_MAX_S",
-    "TRIP_KEYS",
-    "HandlerCircuitBreaker",
-    "CircuitState",
-    "OutageFailedRun",
-    "after_failure",
-    "after_step",
-    "after_success",
-    "circuit_name",
-    "split_circuit_name",
-    "with_probe",
-]
-
 TRIP_KEYS = 5
 """Different keys that must fail, with no success between, before the circuit opens."""
 PACE_MAX = 64

@@ -12,8 +12,6 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import NamedTuple
 
-__all__ = ["MentionedCliCommand", "argument", "code_apart", "rewritten", "what_and_fix"]
-
 _VERBS = (
     "--help|check|config|consumers|contracts|dead|doctor|erase|health|keys|limits|metrics|missing|outbox|plan|purge|relay"
     "|requests|run|running|sagas|scheduled|schema|status|topics|trace|web|work"

@@ -12,8 +12,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-__all__ = ["SchemaCompatibilityMode", "Schema", "alternatives", "breaks"]
-
 Schema = dict[str, Any]
 
 _COMPARED = frozenset({"type", "enum", "properties", "required", "items", "additionalProperties", "default"})

@@ -19,21 +19,6 @@ from typing import Generic, NamedTuple, TypeVar
 
 from bothends.core.backoff import Backoff
 
-__all__ = [
-    "IDLE_S",
-    "OTHER_CONNECTIONS",
-    "SHARED",
-    "STARVED_S",
-    "THREADS",
-    "WITH_DJANGO",
-    "ConnectionBudget",
-    "ConnectionAllocator",
-    "ConnectionLoan",
-    "ConnectionLoanPurpose",
-    "ConnectionLoanState",
-    "budget",
-]
-
 L = TypeVar("L")
 
 THREADS = 4

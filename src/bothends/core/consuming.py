@@ -15,33 +15,9 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Literal
 
-from bothends.core.error_texts import ERROR_MAX, TRACEBACK_MAX, attribute_of, describe_error, plain, text_of, traceback_of
+from bothends.core.error_texts import ERROR_MAX, attribute_of, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Unavailable, Undecodable
-
-__all__ = [
-    "ERROR_MAX",
-    "HISTORY_MAX",
-    "REASON_MAX",
-    "SHARED_CONSUMER_REMEDY",
-    "TRACEBACK_MAX",
-    "FailureDecision",
-    "HandlerStuck",
-    "HandlerTimeout",
-    "OutcomeUnknown",
-    "SwallowedError",
-    "bounded_delay_s",
-    "class_path",
-    "describe_error",
-    "fingerprint",
-    "fingerprint_of_reason",
-    "history_with",
-    "decide_failure",
-    "decide_crash",
-    "members_of",
-    "plain",
-    "traceback_of",
-]
 
 SHARED_CONSUMER_REMEDY = (
     "in a rolling release, nothing: this ends with the old workers. If one is a copy, stop it, and give its Service another "

@@ -17,8 +17,6 @@ from typing import Any
 
 import msgspec
 
-__all__ = ["HASH_OF_NONE", "canonical", "content_hash"]
-
 HASH_OF_NONE = bytes(32)
 """The hash of a message without a body (a tombstone). No body is known to have it."""
 

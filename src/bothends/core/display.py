@@ -13,20 +13,6 @@ import msgspec
 
 from bothends.errors import ConfigError
 
-__all__ = [
-    "FRAME",
-    "LIBRARY",
-    "amount",
-    "as_text",
-    "indented",
-    "describe_dead_letters",
-    "parse",
-    "rounded",
-    "shown",
-    "size",
-    "users_line",
-]
-
 _PREFIX = "base64:"
 _INDENTATION_MAX = 300_000
 _STRUCTURE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[][{},]')

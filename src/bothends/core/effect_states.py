@@ -16,8 +16,6 @@ from __future__ import annotations
 import enum
 from typing import Literal
 
-__all__ = ["OutsideCallNextAction", "EffectState", "IfUnknown", "next_move", "pause_s"]
-
 IfUnknown = Literal["hold", "repeat", "find_out"]
 
 _PAUSE_MIN_S = 0.1

@@ -19,19 +19,6 @@ from typing import NamedTuple
 from bothends.core.redaction import SEARCHED_MAX
 from bothends.errors import BothendsError
 
-__all__ = [
-    "ERROR_MAX",
-    "TRACEBACK_MAX",
-    "attribute_of",
-    "describe_error",
-    "is_small",
-    "plain",
-    "quote_error",
-    "text_of",
-    "traceback_of",
-    "uncut",
-]
-
 ERROR_MAX = 500
 """The most characters in an error's one-line text. Longer texts are cut in the middle, since the advice is at the end."""
 OWN_ERROR_MAX = 2_000

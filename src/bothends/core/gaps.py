@@ -7,8 +7,6 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-__all__ = ["GAPS_MAX", "NUMBER_MAX", "MissingNumberRange", "filled", "opened", "ranges_of", "text_of"]
-
 GAPS_MAX, NUMBER_MAX = 100, 10**18 - 1
 _RANGES_MAX = 20
 _RANGE = re.compile(r"\s*([0-9]{1,18})\s*(?:-\s*([0-9]{1,18})\s*)?")

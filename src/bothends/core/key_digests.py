@@ -5,8 +5,6 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-__all__ = ["key_digest"]
-
 _KEY_BYTES, _TOPIC_BYTES = 16, 8
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-__all__ = ["FORFEITS_MAX", "RateSlotLatenessTracker"]
-
 FORFEITS_MAX = 2
 """How many slots one message may lose in a row. It then runs however late it is, so that slowness cannot block it for ever."""
 _WEIGHT = 0.2

@@ -14,8 +14,6 @@ from typing import NamedTuple
 
 from bothends.core.limits import AppliedLimit, RateLimit
 
-__all__ = ["AHEAD_MAX_S", "LimitSlotAllocation", "LimitCounterState", "LimitSlotRequest", "allot"]
-
 AHEAD_MAX_S = 2.0
 """A slot is handed out at most this many seconds before its run."""
 _JUMP_S = AHEAD_MAX_S + 1.0

@@ -11,8 +11,6 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple
 
-__all__ = ["WAIT_LAPSES_S", "SharedLimitTurns"]
-
 WAIT_LAPSES_S = 1.5
 _RENEW_S = 0.5
 _CONSUMERS_MAX = 200

@@ -15,21 +15,6 @@ from uuid import UUID
 
 from bothends.errors import ConfigError
 
-__all__ = [
-    "WAIT_QUEUE_PREFIX",
-    "RUNNING_MAX",
-    "STUCK_S",
-    "RateAndConcurrencyBounds",
-    "By",
-    "Limit",
-    "RateLimit",
-    "AppliedLimit",
-    "find_mistake_in_by",
-    "limits_of",
-    "read_field",
-    "text_of_value",
-]
-
 By: TypeAlias = "str | Callable[..., Any]"
 WAIT_QUEUE_PREFIX = "limit:"
 RUNNING_MAX = 10_000

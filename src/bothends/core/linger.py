@@ -11,8 +11,6 @@ from __future__ import annotations
 
 import math
 
-__all__ = ["LINGER_S", "RelayLingerPolicy"]
-
 LINGER_S = 0.02
 """Seconds from one page to the next while the relay lingers."""
 _PAGES_PER_S_MIN = 1.5 / LINGER_S

@@ -11,18 +11,6 @@ from functools import lru_cache
 
 from bothends.message import Message
 
-__all__ = [
-    "NAME_MAX",
-    "TASK_TYPE",
-    "cause_of_task",
-    "is_cause_of",
-    "is_task_name",
-    "message_name",
-    "name_from",
-    "task_from",
-    "task_of",
-]
-
 TASK_TYPE = "django.task"
 NAME_MAX = 200
 """Most characters of a task's name."""

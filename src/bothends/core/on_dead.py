@@ -12,16 +12,6 @@ from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 from bothends.core.effect_states import EffectState
 
-__all__ = [
-    "RETRIED_REASONS",
-    "OnDeadReport",
-    "MessageEffectHistory",
-    "find_doubt",
-    "has_committed",
-    "history_with_report",
-    "last_report",
-]
-
 DOUBTFUL_REASONS = ("maybe_handled", "outcome_unknown")
 """Reasons which mean that the message's effect may have happened. They count even if the handler gave the reason itself."""
 RETRIED_REASONS = ("handler_error", "handler_timeout", "swallowed_error", "transient", "unavailable", "worker_lost")

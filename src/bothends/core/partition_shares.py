@@ -11,8 +11,6 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-__all__ = ["PartitionRebalancePlan", "quota", "share"]
-
 
 class PartitionRebalancePlan(NamedTuple):
     """The partitions that one member of a consumer group takes and gives up in a rebalance."""

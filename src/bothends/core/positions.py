@@ -12,8 +12,6 @@ from collections.abc import Hashable, Iterator, Mapping
 from operator import attrgetter, lt
 from typing import Generic, TypeVar
 
-__all__ = ["UNSETTLED_MAX", "OffsetTracker", "PartitionOffsets"]
-
 P = TypeVar("P", bound=Hashable)
 _IN_FLIGHT, _NEXT = attrgetter("_in_flight"), attrgetter("next")
 

@@ -14,8 +14,6 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.errors import ConfigError
 
-__all__ = ["HIDDEN", "NO_RULES", "SEARCHED_MAX", "VERSION_HEADER", "Redactor", "Rule"]
-
 T = TypeVar("T")
 Rule: TypeAlias = str | re.Pattern[str] | Callable[[str, str], str]
 

@@ -15,34 +15,6 @@ from typing import Any, NamedTuple
 from bothends.core.lanes import LANES
 from bothends.core.spans import LateRowRanges
 
-__all__ = [
-    "BLOCKED",
-    "BODY_MAX",
-    "DELAYED",
-    "EVERY_LANE",
-    "MESSAGE_SEQ",
-    "PAGE_BYTES",
-    "TOO_LARGE",
-    "UNREADABLE",
-    "OutboxCursor",
-    "HeldEventsSummary",
-    "OutboxRowToHold",
-    "FetchedOutboxPage",
-    "Row",
-    "LaneProgress",
-    "LaneGroupCursor",
-    "advance",
-    "fair_share",
-    "is_full",
-    "lanes_of",
-    "mask_of",
-    "merge",
-    "newest",
-    "pause_s",
-    "signed",
-    "surplus",
-]
-
 EVERY_LANE = (1 << LANES) - 1
 
 DELAYED = 1

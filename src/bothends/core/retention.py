@@ -9,8 +9,6 @@ from typing import Literal, NamedTuple
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import ConfigError
 
-__all__ = ["CHECK_S", "TopicRetentionWindow", "inbox_keep_s", "retry_horizon_s"]
-
 CHECK_S = 300.0
 """Seconds between a broker's checks for records that it may delete (Kafka's default log.retention.check.interval.ms)."""
 _UNBOUNDED_ATTEMPTS = 100

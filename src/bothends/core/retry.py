@@ -15,7 +15,6 @@ if TYPE_CHECKING:
 else:
     By = Any  # programs read a Retry from their settings with msgspec, which refuses a union of a text and a function
 
-__all__ = ["DELAY_MAX_S", "Retry"]
 
 DELAY_MAX_S = 7 * 24 * 3600.0
 """The longest delay of any policy and of ``RetryAfter``: seven days."""

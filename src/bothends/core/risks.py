@@ -5,8 +5,6 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-__all__ = ["ConfigurationRisk"]
-
 
 class ConfigurationRisk(NamedTuple):
     level: Literal["error", "warning", "unknown"]

@@ -18,20 +18,6 @@ from typing import Literal, NamedTuple
 
 from msgspec import Struct
 
-__all__ = [
-    "PATIENCE_S",
-    "StuckSagaAlarm",
-    "SagaTimelineEntry",
-    "SagaInstanceState",
-    "EncodedSagaValue",
-    "SagaStepState",
-    "Trouble",
-    "SagaEventWait",
-    "digest_of",
-    "instance_of",
-    "message_id",
-]
-
 OVERDUE_S = 300.0
 """Seconds after which a deadline that has not fired is reported."""
 PATIENCE_S = 3_600.0

@@ -10,8 +10,6 @@ from zoneinfo import ZoneInfo
 
 from bothends.errors import ConfigError, MissingExtra
 
-__all__ = ["LATE_S", "JobSchedule"]
-
 LATE_S = 60
 """Seconds after its planned time from which a run that has not begun is late."""
 _SECOND = timedelta(seconds=1)

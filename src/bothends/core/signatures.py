@@ -6,8 +6,6 @@ import inspect
 
 from bothends.errors import ConfigError
 
-__all__ = ["check_function"]
-
 
 def check_function(what: str, function: object, *parameters: str, may_be_async: bool = False) -> None:
     """Raises ConfigError unless calling the user's ``function`` with ``parameters`` would run its code. ``what`` describes the

@@ -8,8 +8,6 @@ from typing import NamedTuple, Self
 from bothends.core.lanes import LANES, lane
 from bothends.core.relay_rules import LaneGroupCursor
 
-__all__ = ["PostgresqlSnapshot", "covers"]
-
 
 class PostgresqlSnapshot(NamedTuple):
     """A PostgreSQL snapshot. It sees a transaction whose id is below ``xmax`` and not in ``running``."""

@@ -10,25 +10,6 @@ from typing import Literal, NamedTuple
 
 from bothends.core.backoff import Backoff
 
-__all__ = [
-    "AGAIN",
-    "BEGINS",
-    "LEAD",
-    "MEGABYTE",
-    "ON_THE_WAY",
-    "POOLED",
-    "SEAM",
-    "SERVER_MIN",
-    "STANDS_BY",
-    "TAKES_OVER",
-    "WalPrerequisites",
-    "RelaySourceDecision",
-    "ReplicationSlotState",
-    "SourceAction",
-    "over_budget",
-    "plan",
-]
-
 MEGABYTE = 1024 * 1024
 SERVER_MIN = 140_000
 """The oldest server version that can send its log in binary form."""

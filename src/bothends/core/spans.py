@@ -7,8 +7,6 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 
-__all__ = ["SPANS_MAX", "SPAN_WIDTH", "LateRowRanges"]
-
 SPAN_WIDTH = 64
 """The most sequence numbers in one span. At worst, this many rows are read to find one late row."""
 SPANS_MAX = 100_000

@@ -6,8 +6,6 @@ import enum
 import json
 from typing import NamedTuple
 
-__all__ = ["LONG_S", "StartMarkerCallInfo", "StartMarkerInboxStatus", "is_run_in_progress"]
-
 LONG_S = 1.0
 """Seconds from which a run counts as long."""
 

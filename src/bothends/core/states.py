@@ -20,8 +20,6 @@ from __future__ import annotations
 
 import enum
 
-__all__ = ["InboxState", "BlockedKeyState", "DeliveryOutcome"]
-
 
 class DeliveryOutcome(enum.Enum):
     """The outcome of delivering one message to a consumer."""

@@ -3,8 +3,6 @@ it."""
 
 from __future__ import annotations
 
-__all__ = ["rollback_s", "whole_stop_s"]
-
 _LEAVE_S = 1.0
 """Seconds in which a worker leaves its group and writes its last report."""
 

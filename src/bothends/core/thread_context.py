@@ -11,8 +11,6 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Any, TypeAlias
 
-__all__ = ["Suspension", "empty_context"]
-
 Suspension: TypeAlias = Callable[[Callable[[], None]], None]
 """What a generator yields when it needs no thread for a while. It is called with a callback, which it calls when the generator
 needs a thread again."""

@@ -7,16 +7,6 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple
 
-__all__ = [
-    "BATCH_MAX",
-    "EVER_S",
-    "TimerFiringSchedule",
-    "RelativeOrAbsoluteTime",
-    "TimerSet",
-    "RequestedTimerTimes",
-    "due_and_latest",
-]
-
 BATCH_MAX = 500
 """Most timers that fire in one transaction."""
 EVER_S = 100 * 365 * 86_400.0

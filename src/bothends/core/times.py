@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-__all__ = ["TIME_MAX", "plausible_time", "rfc3339", "unix_of"]
-
 TIME_MAX = 10**11
 """The latest Unix time that a record may have, in the year 5138."""
 _SET_BACK_S = 366 * 86_400.0

@@ -21,17 +21,6 @@ from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, Transient, Unavailable, Undecodable
 
-__all__ = [
-    "REASON",
-    "UnavailableSystem",
-    "MessageOutageWait",
-    "as_outage",
-    "find_unavailability",
-    "is_not_sent",
-    "last_wait",
-    "wait_in",
-]
-
 REASON = "unavailable"
 """The reason of a parked message or a dead letter."""
 _DELAYS = Backoff(1.0, 30.0)

@@ -19,8 +19,6 @@ from bothends.demo.names import schema_of
 from bothends.demo.shop import Connection, DemoShopTables
 from bothends.demo.wallet import PaymentGatewayClient
 
-__all__ = ["analytics", "inventory", "order_event", "orders", "payments", "place_order", "was_placed"]
-
 # The demo kills processes all the time, so crashes must not be blamed on the message that was being handled.
 RETRY = Retry(attempts=30, first_s=0.5, cap_s=10, then="hold", crashes=None)
 KEEP = timedelta(days=7) if os.environ.get("DEMO_OUTBOX_KEEP") else None

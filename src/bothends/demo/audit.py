@@ -14,8 +14,6 @@ from typing import NamedTuple
 from bothends.demo import money
 from bothends.demo.orders import Order
 
-__all__ = ["GatewayCharge", "DemoAuditFindings", "LoggedEffect", "Sums", "audit", "plain_sums"]
-
 _EXAMPLES_MAX = 20
 
 

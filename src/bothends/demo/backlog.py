@@ -15,8 +15,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, run
 
-__all__ = ["PendingWorkCounts", "behind", "count_pending"]
-
 
 @dataclass(frozen=True)
 class PendingWorkCounts:

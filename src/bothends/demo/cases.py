@@ -13,8 +13,6 @@ from bothends.demo.names import SERVICES
 from bothends.demo.shop import Connection, DemoShopTables
 from bothends.explorer import answering, case
 
-__all__ = ["an_order_without_a_price", "gateway", "orders_and_a_cancellation"]
-
 GATEWAY = "http://gateway.demo"
 
 

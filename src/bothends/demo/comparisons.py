@@ -13,8 +13,6 @@ from bothends.stores import kept_events, received_manifests
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run
 
-__all__ = ["ManifestComparisonState", "compared", "last_manifest", "of_consumer", "workers_alive"]
-
 _ROWS_MAX = 10_000
 
 

@@ -14,8 +14,6 @@ from itertools import islice
 from pathlib import Path
 from typing import IO, NamedTuple
 
-__all__ = ["InvalidOrders", "lines_of"]
-
 _HEADER_WITHIN = 20
 """Lines at the start of a file among which the header is searched for, since a title may stand above it."""
 _DELIMITERS = ",;\t|"

@@ -27,8 +27,6 @@ from bothends.stores import Store, open_store
 from bothends.stores import schema as tables
 from bothends.stores.steps import run
 
-__all__ = ["DemoDeployment", "address_of", "moved"]
-
 PARTITIONS = 8
 _FREE_MAX = 10
 _DEFAULT_PORTS = {"postgresql": 5432} | {name: scheme.port for name, scheme in SCHEMES.items() if scheme.port}

@@ -11,8 +11,6 @@ from pathlib import Path
 from bothends.demo import money
 from bothends.demo.audit import Sums
 
-__all__ = ["read_export", "write_export"]
-
 _HEADER = ["product", "units", "revenue"]
 
 

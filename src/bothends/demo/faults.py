@@ -6,8 +6,6 @@ import random
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, get_args
 
-__all__ = ["KINDS", "FaultAction", "Kind", "PlannedFault", "lost_positions", "plan"]
-
 Kind = Literal["none", "crash", "acks", "outage", "all", "loss"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 FaultAction = Literal["kill", "rewind", "forget", "broker outage", "database outage"]

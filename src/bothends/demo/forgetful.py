@@ -22,8 +22,6 @@ from typing import Any
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Publisher
 from bothends.demo.processes import DemoProcess, start_self_killing_process
 
-__all__ = ["CrashOnConfirmPublisher", "CrashOnConfirmBroker", "RelayCrashFault", "main"]
-
 PATIENCE_S = 45.0
 """Seconds after which the relay is stopped if it has had no event to publish."""
 
@@ -102,7 +100,8 @@ def main() -> None:
     from bothends.app import load
     from bothends.brokers import open_broker
     from bothends.config.resolving import need_broker
-    from bothends.relay import Relay, RelaySettings
+    from bothends.relay import Relay
+    from bothends.relay.settings import RelaySettings
     from bothends.stores import open_store
 
     outbox = load("bothends.demo.app").outboxes(sys.argv[1])[0]

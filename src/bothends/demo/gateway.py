@@ -20,8 +20,6 @@ from urllib.parse import unquote
 
 from bothends.demo.audit import GatewayCharge
 
-__all__ = ["LATE_EVERY", "LATE_S", "DemoPaymentGateway", "main", "read_charges"]
-
 LATE_EVERY = 500
 """The first response is delayed for about one in this many idempotency keys."""
 LATE_S = 1.6

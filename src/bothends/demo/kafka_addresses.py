@@ -12,8 +12,6 @@ import struct
 from collections.abc import Callable
 from typing import NamedTuple
 
-__all__ = ["FRAME_MAX", "KafkaAddressRewriter"]
-
 FRAME_MAX = 200 * 1024 * 1024
 _METADATA, _FIND_COORDINATOR, _API_VERSIONS, _DESCRIBE_CLUSTER = 3, 10, 18, 60
 _READ = {_METADATA, _FIND_COORDINATOR, _API_VERSIONS}

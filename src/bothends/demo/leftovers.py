@@ -13,8 +13,6 @@ from bothends.stores import open_store
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql, run
 
-__all__ = ["open_liveness_connection", "sweep"]
-
 _SCHEMA = f"^demo_[0-9a-f]{{8}}_({'|'.join(names.SERVICES)})$"
 _RUN = len("demo-") + 8
 _SCHEMAS_MAX = 1000

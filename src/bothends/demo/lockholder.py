@@ -9,8 +9,6 @@ import sqlite3
 import sys
 import time
 
-__all__ = ["hold", "main"]
-
 _PATIENCE_S = 60.0
 
 

@@ -14,8 +14,6 @@ from bothends.demo.operator import SimulatedOperator
 from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.result import EventLossResult
 
-__all__ = ["EventLossScenario", "ledger_of", "naming_errors"]
-
 _READERS = [consumer for consumer, topic in names.CONSUMERS.items() if topic == "orders"]
 _EXAMPLES_MAX = 5
 

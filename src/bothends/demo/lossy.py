@@ -7,8 +7,6 @@ from typing import Any
 
 from bothends.brokers.contract import BatchReport, Outgoing, Publisher
 
-__all__ = ["LossyPublisher"]
-
 
 class LossyPublisher:
     """Wraps a publisher: drops the records for which ``loses`` returns True, but reports them as confirmed."""

@@ -20,8 +20,6 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.codecs import manifests, resent
 from bothends.demo.lossy import LossyPublisher
 
-__all__ = ["DroppedRecords", "LossyBroker", "main", "read_dropped"]
-
 
 class DroppedRecords(NamedTuple):
     """The events and manifests that the demo's lossy broker has dropped."""
@@ -84,7 +82,8 @@ def main() -> None:
     from bothends.app import load
     from bothends.brokers import open_broker
     from bothends.config.resolving import need_broker
-    from bothends.relay import Relay, RelaySettings
+    from bothends.relay import Relay
+    from bothends.relay.settings import RelaySettings
     from bothends.stores import open_store
     from bothends.telemetry import logs
 

@@ -23,8 +23,6 @@ from bothends.demo.deployment import DemoDeployment
 from bothends.demo.processes import DemoProcess, start_self_killing_process
 from bothends.message import RecordPosition
 
-__all__ = ["LostQueueAckFault", "main"]
-
 PATIENCE_S = 45.0
 """Seconds after which the worker is stopped if it has had no message to handle."""
 

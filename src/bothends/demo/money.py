@@ -7,8 +7,6 @@ import re
 from collections.abc import Iterable
 from decimal import Decimal
 
-__all__ = ["ZERO", "add", "parse", "plain", "times", "total"]
-
 ZERO = Decimal(0)
 _EXACT = decimal.Context(prec=60, traps=[decimal.Inexact, decimal.InvalidOperation, decimal.Overflow, decimal.Subnormal])
 _NUMBER = re.compile(r"[+-]?(\d{1,20}(\.\d{0,12})?|\.\d{1,12})")

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import secrets
 
-__all__ = ["APP", "CHARGE", "CONFIRMED", "CONSUMERS", "SERVICES", "TOPICS", "new_run", "schema_of", "topic_of"]
-
 APP = "bothends.demo.app"
 SERVICES = ("orders", "inventory", "payments", "analytics")
 TOPICS = ("orders", "payments")

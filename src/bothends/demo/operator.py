@@ -15,8 +15,6 @@ from bothends.demo.deployment import DemoDeployment
 from bothends.demo.processes import DemoProcessGroup
 from bothends.demo.report import DemoProgressDisplay
 
-__all__ = ["OperatorGaveUp", "SimulatedOperator"]
-
 PATIENCE_S = 240.0
 """Seconds without any progress after which the operator stops waiting: twice the time within which a loss must be reported."""
 _LOOK_S, _TELL_S, _COMMAND_S = 0.5, 10.0, 900.0

@@ -16,8 +16,6 @@ from typing import NamedTuple
 from bothends.demo import money
 from bothends.demo.csv_files import InvalidOrders, lines_of
 
-__all__ = ["COLUMNS", "LINES_MAX", "InvalidOrders", "InvoiceLine", "Order", "read_orders"]
-
 COLUMNS = (
     "InvoiceNo",
     "StockCode",

@@ -14,8 +14,6 @@ from pathlib import Path
 
 from bothends.demo.proxies import ProxyProcessController
 
-__all__ = ["CUT_S", "HOLD_S", "SimulatedNetworkOutage", "SqliteLockOutage", "Outage"]
-
 CUT_S = 4.0
 HOLD_S = 6.5
 """Seconds for which a lock is held: longer than the busy timeout of 5 s."""

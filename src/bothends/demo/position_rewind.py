@@ -14,8 +14,6 @@ from bothends.demo.processes import DemoProcess
 from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 
-__all__ = ["PositionRewindFault"]
-
 PATIENCE_S = 30.0
 """Seconds to wait for the consumer group to be empty, which it must be before its position can be moved. Kafka notices a dead
 member after 6 s."""

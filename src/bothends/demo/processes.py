@@ -20,15 +20,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-__all__ = [
-    "DemoProcessGroup",
-    "KilledProcess",
-    "DemoProcess",
-    "children_of",
-    "start_self_killing_process",
-    "terminate_with_parent",
-]
-
 STOP_S = 30.0
 OUTCOMES = ("processed", "duplicate", "conflict", "parked", "dead", "ignored")
 RESTARTS_MAX = 20

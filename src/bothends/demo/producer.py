@@ -25,8 +25,6 @@ from bothends.demo.orders import Order, read_orders
 from bothends.demo.seeded import make_orders
 from bothends.demo.shop import Connection, open_database
 
-__all__ = ["ProducerOrderShard", "DemoOrderSource", "main", "place_all"]
-
 GIVE_UP_S = 300.0
 """Seconds for which the database may be unavailable. After that the process ends with the error."""
 _PAUSE_FIRST_S, _PAUSE_MAX_S = 0.05, 1.0

@@ -29,8 +29,6 @@ from typing import Any, Literal, NamedTuple, cast, get_args
 
 from bothends.demo.kafka_addresses import KafkaAddressRewriter
 
-__all__ = ["Address", "Direction", "ProxyProcessController", "FaultInjectingProxy", "main"]
-
 Direction = Literal["requests", "answers"]
 
 _CONNECTIONS_MAX = 2_000

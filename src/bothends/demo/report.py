@@ -13,8 +13,6 @@ from rich.table import Table
 
 from bothends.demo.result import DemoResult
 
-__all__ = ["DemoProgressDisplay"]
-
 _ROWS = (
     ("events", "orders placed"),
     ("published", "records in the topics (more than once is allowed)"),

@@ -6,8 +6,6 @@ from dataclasses import asdict, dataclass, field
 
 from bothends.demo.audit import DemoAuditFindings
 
-__all__ = ["DemoResult", "EventLossResult"]
-
 
 @dataclass
 class EventLossResult:

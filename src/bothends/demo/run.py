@@ -16,6 +16,7 @@ from pathlib import Path
 from bothends.demo import names
 from bothends.demo.audit import LoggedEffect, audit
 from bothends.demo.backlog import PendingWorkCounts, count_pending
+from bothends.demo.csv_files import InvalidOrders
 from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
 from bothends.demo.faults import Kind, lost_positions, plan
@@ -23,7 +24,7 @@ from bothends.demo.gateway import read_charges
 from bothends.demo.losses import EventLossScenario, ledger_of
 from bothends.demo.names import APP
 from bothends.demo.operator import OperatorGaveUp, SimulatedOperator
-from bothends.demo.orders import InvalidOrders, Order
+from bothends.demo.orders import Order
 from bothends.demo.processes import DemoProcessGroup, terminate_with_parent
 from bothends.demo.producer import DemoOrderSource, ProducerOrderShard
 from bothends.demo.proxies import Address, ProxyProcessController
@@ -31,8 +32,6 @@ from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.result import DemoResult
 from bothends.demo.shop import Connection
 from bothends.demo.tormentor import DemoFaultInjector
-
-__all__ = ["DemoOptions", "run_demo"]
 
 STUCK_S = 120.0
 """Seconds without any progress after which a demo run is stopped and fails."""

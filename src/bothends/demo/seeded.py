@@ -13,8 +13,6 @@ from decimal import Decimal
 
 from bothends.demo.orders import InvoiceLine, Order
 
-__all__ = ["make_orders"]
-
 _COUNTRIES = ("United Kingdom", "Germany", "France", "EIRE", "España")
 
 

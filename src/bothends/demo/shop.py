@@ -18,7 +18,6 @@ from bothends.demo.names import schema_of
 if TYPE_CHECKING:
     import psycopg
 
-__all__ = ["Connection", "DemoShopTables", "open_database"]
 
 Connection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection"
 

@@ -15,8 +15,6 @@ from bothends.demo.processes import DemoProcessGroup
 from bothends.demo.proxies import ProxyProcessController
 from bothends.demo.report import DemoProgressDisplay
 
-__all__ = ["DemoFaultInjector"]
-
 
 class DemoFaultInjector:
     """Injects the planned faults into a demo run. ``tick(progress)`` applies the faults that are due. ``idle`` is true once

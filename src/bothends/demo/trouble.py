@@ -35,8 +35,6 @@ from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.stores.schema import apply
 from bothends.telemetry import logs
 
-__all__ = ["run"]
-
 OPEN_HOURS = 8
 """Hours after which the demo ends by itself, in case it was forgotten."""
 _NIGHT_MAX_S = 120.0

@@ -11,8 +11,6 @@ from urllib.parse import quote, urlsplit
 
 from bothends import NOT_DONE, NotDone, NotSent, Permanent
 
-__all__ = ["PaymentGatewayClient"]
-
 TIMEOUT_S = 1.0
 _ANSWER_MAX = 64 * 1024
 

@@ -14,21 +14,6 @@ from importlib import import_module
 from types import FrameType
 from typing import Any
 
-__all__ = [
-    "MOVED",
-    "REPLACED",
-    "TOOLS",
-    "DeprecatedStarImportName",
-    "callers",
-    "direct_user",
-    "moved",
-    "starred",
-    "successor",
-    "text_of",
-    "warn",
-    "warn_at_reading",
-]
-
 MOVED = {
     **{
         f"bothends.testing.{name}": f"bothends.explorer.{name}"

@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from bothends.deprecated import REPLACED, warn
 
-__all__ = ["DeprecatedMembersEnumMeta"]
-
 T = TypeVar("T")
 
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-__all__ = ["of_dead_letter", "of_status", "of_trace"]
-
 Fields = dict[str, Any]
 
 

@@ -13,8 +13,6 @@ import msgspec
 
 from bothends.deprecated import TOOLS, callers, successor, warn
 
-__all__ = ["like_dataclass"]
-
 T = TypeVar("T")
 
 _READERS = ("fields", "replace", "_replace")

@@ -7,8 +7,6 @@ from typing import Any, TypeVar
 
 from bothends.deprecated import TOOLS, direct_user, warn
 
-__all__ = ["NOT_GIVEN", "asks_to_block", "with_mode"]
-
 T = TypeVar("T")
 
 # Private copies of the mode strings, which `is` can distinguish from literals in a program. So neither the default nor a value

@@ -12,8 +12,6 @@ import itertools
 from types import FunctionType, ModuleType
 from typing import Any
 
-__all__ = ["runs_coroutines"]
-
 _WITH_RUN = ("asyncio", "anyio", "uvloop")
 _RUNNING = ({"run_until_complete"}, {"async_to_sync"}, {"run_coroutine_threadsafe", "result"}, {"asyncio", "Runner", "run"})
 """Code that uses all names in one of these sets runs a coroutine to completion."""

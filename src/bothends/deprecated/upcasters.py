@@ -8,8 +8,6 @@ import warnings
 import weakref
 from typing import Any
 
-__all__ = ["reads_older_as_is", "warn_once"]
-
 _warned: weakref.WeakSet[type] = weakref.WeakSet()
 
 

@@ -13,8 +13,6 @@ from bothends.config.resolving import resolve
 from bothends.django.conf import keeps_own_topics, project_service
 from bothends.django.threads import watch_thread
 
-__all__ = ["service"]
-
 if not apps.ready:
     django.setup()
 connection_created.connect(watch_thread)

@@ -11,8 +11,6 @@ from django.utils.module_loading import autodiscover_modules
 
 from bothends.errors import ConfigError, reword_hints
 
-__all__ = ["BothendsConfig"]
-
 
 class BothendsConfig(AppConfig):
     name = "bothends.django"

@@ -14,8 +14,6 @@ from bothends.errors import StoreUnavailable
 from bothends.handling.running.django_writes import JUDGE
 from bothends.stores.django_connections import is_left_open
 
-__all__ = ["new_connections"]
-
 
 @contextmanager
 def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object], None]) -> Iterator[None]:

@@ -17,8 +17,6 @@ from bothends.errors import ConfigError, EffectNotAllowed
 from bothends.events import UNSET, EventId
 from bothends.outbox import AddOptions
 
-__all__ = ["DjangoInbox", "DjangoOutbox", "DjangoTimers", "inbox", "outbox", "timers"]
-
 T = TypeVar("T")
 
 

@@ -15,8 +15,6 @@ from bothends.django.conf import configured, project_service
 from bothends.errors import ConfigError, hint
 from bothends.stores.django_connections import may_fail_on_locks
 
-__all__ = ["check_before_database_use", "check_servers", "check_settings"]
-
 _LEVELS = {"error": checks.ERROR, "warning": checks.WARNING, "unknown": checks.INFO}
 _OUTAGE_S = 3 * 86_400
 """The longest outage that topics must outlast, in seconds. The same as the default of ``bothends doctor``."""

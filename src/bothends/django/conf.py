@@ -18,8 +18,6 @@ from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.stores.django_connections import own_broker, url_of
 
-__all__ = ["BothendsDjangoSettings", "configured", "database_url", "keeps_own_topics", "project_service"]
-
 _KEYS = {"SERVICE": str, "DATABASE": str, "BROKER": str, "OPTIONS": Mapping}
 _OPTIONS = inspect.signature(Service).parameters.keys() - {"name", "database", "broker", "session_factory"}
 

@@ -14,8 +14,6 @@ from django.core.management import call_command
 from django.db import connections, transaction
 from django.utils.module_loading import module_has_submodule
 
-__all__ = ["DjangoExplorerAdapter"]
-
 
 class DjangoExplorerAdapter:
     """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.FrameworkAdapter``."""

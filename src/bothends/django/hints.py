@@ -9,8 +9,6 @@ from django.db import DEFAULT_DB_ALIAS
 
 from bothends.core.command_texts import MentionedCliCommand, rewritten
 
-__all__ = ["for_manage_py"]
-
 
 def for_manage_py(service: str, alias: str, text: str) -> str:
     """Rewrites each ``bothends`` command in ``text`` as a ``manage.py`` command, and ``schema apply`` as ``migrate`` for the

@@ -11,8 +11,6 @@ from typing import Any
 from django.db import connections
 from django.utils.functional import cached_property
 
-__all__ = ["ConnectionAttributesSnapshot", "changed_ones_replaced"]
-
 _BOOKKEEPING = frozenset(
     {
         "_named_cursor_idx",

@@ -31,18 +31,6 @@ from bothends.stores.steps import Steps
 from bothends.system.thread_end import at_thread_end
 from bothends.telemetry import logs
 
-__all__ = [
-    "HANDLER",
-    "ORM",
-    "DjangoOrm",
-    "after_transaction",
-    "call_after_commit",
-    "is_before_begin",
-    "orm_for",
-    "refuse_broken",
-    "within_transaction",
-]
-
 T = TypeVar("T")
 ORM: ContextVar[DjangoOrm] = ContextVar("bothends_django_orm")
 """The ``DjangoOrm`` of the current handler run."""

@@ -15,8 +15,6 @@ from bothends.stores.django_connections import DjangoExecutor, dialect_of
 from bothends.stores.steps import run
 from bothends.stores.table_resets import delete_messages
 
-__all__ = ["create_without_migrations", "empty"]
-
 
 def create_without_migrations(using: str, **_: object) -> None:
     """Receives ``post_migrate``, and creates the tables if the app's migrations are switched off."""

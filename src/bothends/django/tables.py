@@ -11,8 +11,6 @@ from bothends.stores import open_store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.django_connections import DjangoExecutor, dialect_of
 
-__all__ = ["migrate"]
-
 
 class _DjangoMigrationExecutor(DjangoExecutor):
     """Adapts a Django connection for ``schema.apply``, with transactions implemented by ``atomic()``."""

@@ -27,8 +27,6 @@ from bothends.message import Message
 from bothends.outbox import AddOptions
 from bothends.service import Consumer, Handler
 
-__all__ = ["Backend"]
-
 
 class Backend(BaseTaskBackend):
     """Enqueues tasks in the caller's transaction. By default each runs in one transaction with its inbox row.

@@ -20,8 +20,6 @@ from bothends.stores.django_connections import DjangoExecutor, dialect_of
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
-__all__ = ["declare_bands", "topic_for"]
-
 _log = logs.get("django")
 
 

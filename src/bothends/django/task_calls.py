@@ -16,8 +16,6 @@ from bothends.errors import Undecodable
 from bothends.events import event
 from bothends.message import Message
 
-__all__ = ["TaskCallExtras", "EnqueuedTaskCall", "TaskCall", "arg_names", "extras_of", "plain"]
-
 
 @event("django.task")
 @dataclass(frozen=True)

@@ -14,8 +14,6 @@ from bothends.django.task_calls import TaskCall, signature_of
 from bothends.django.task_interface import Task
 from bothends.message import Message
 
-__all__ = ["find_unknown_parameters", "read_argument"]
-
 
 class _TaskArgumentNames(msgspec.Struct):
     arg_names: list[str] = []

@@ -30,8 +30,6 @@ from bothends.stores import Store, notices
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
-__all__ = ["signalling", "report_dead_task"]
-
 _WITHIN_S, _CAUSES_MAX = 3600.0, 20
 _ASK_AGAIN_S = 60.0
 """Seconds for which a process does not ask the database about a cause again."""

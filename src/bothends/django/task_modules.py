@@ -21,8 +21,6 @@ from django.utils.module_loading import module_has_submodule
 from bothends.errors import Transient
 from bothends.telemetry import logs
 
-__all__ = ["declared", "import_all", "loaded"]
-
 T = TypeVar("T")
 _PATCHES = re.compile(rb"\b(patch_all|monkey_patch)\(")
 _NOT_LOADED = (

@@ -13,8 +13,6 @@ from bothends.django.task_interface import Task, TaskResultStatus
 from bothends.django.task_results import errors_of, in_order, now_text, ready
 from bothends.handling.running.handler_scope import HandlerScope
 
-__all__ = ["call_on_dead"]
-
 
 def call_on_dead(function: Callable[[Any], object], call: TaskCall, *, backend: str, queue: str) -> object:
     """Calls ``function`` with the failed result of ``call``, and returns what it returns."""

@@ -16,8 +16,6 @@ from bothends.django.task_limits import find_unknown_parameters
 from bothends.errors import ConfigError
 from bothends.service.handlers import TASK_TIMEOUT_S
 
-__all__ = ["TaskBackendOptions", "TaskOptions"]
-
 _TIMEOUT_MAX_S = 86_400
 _KEEP_MIN, _KEEP_MAX = timedelta(minutes=1), timedelta(days=3_650)
 _OF_TASKS: dict[str, tuple[type, ...]] = {

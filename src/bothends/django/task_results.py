@@ -29,22 +29,6 @@ from bothends.stores.common.running import HandlerRunInProgress
 from bothends.stores.django_connections import dialect_of, in_transaction
 from bothends.stores.steps import Sql, Steps
 
-__all__ = [
-    "aware",
-    "callers_transaction",
-    "cancel",
-    "errors_of",
-    "joined",
-    "in_order",
-    "now_text",
-    "read",
-    "ready",
-    "store",
-    "store_with_event",
-    "unique_key",
-    "worker_id",
-]
-
 T = TypeVar("T")
 _STATUS = {
     "waiting": TaskResultStatus.READY,

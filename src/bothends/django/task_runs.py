@@ -38,8 +38,6 @@ from bothends.stores.steps import Steps
 from bothends.system.processes import this_process
 from bothends.telemetry import logs
 
-__all__ = ["TaskRun", "find_cancelled"]
-
 _VALUE_MAX = 900_000
 """Largest number of characters of a task's return value as JSON."""
 _CANCEL_AFTER_S = 1.0

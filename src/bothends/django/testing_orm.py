@@ -26,8 +26,6 @@ from bothends.stores.django_connections import DjangoExecutor, dialect_of, forge
 from bothends.stores.django_tests import NestedTestTransaction, borrowed, kept_open
 from bothends.stores.guard import ConnectionGuardPhase, guard_of
 
-__all__ = ["DjangoTestConnectionOrm"]
-
 T = TypeVar("T")
 _SAVEPOINTS = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.I)
 _ENDS = re.compile(r"\s*(commit|end|rollback|abort)\b", re.I)

@@ -20,8 +20,6 @@ from bothends.testing.relay_driver import take_events
 from bothends.testing.snapshots import Snapshot, snapshot
 from bothends.testing.stage import HarnessEnvironment
 
-__all__ = ["DjangoTestEnvironment"]
-
 T = TypeVar("T")
 
 

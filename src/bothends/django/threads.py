@@ -12,8 +12,6 @@ from django.db.backends.signals import connection_created
 
 from bothends.handling.running.django_writes import JUDGE, is_write, warn, watch
 
-__all__ = ["other_threads_watched", "watch_thread"]
-
 
 def _from_a_thread(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
     if JUDGE.get(None) is None and threading.current_thread() is not threading.main_thread() and is_write(sql):

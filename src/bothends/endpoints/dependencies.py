@@ -13,8 +13,6 @@ from contextlib import AsyncExitStack
 from functools import partial
 from typing import Any
 
-__all__ = ["end_before_the_response", "is_idempotent", "mark", "may_write_late"]
-
 _MARK = "bothends_transaction"
 
 

@@ -11,8 +11,6 @@ from typing_extensions import TypeVar
 
 from bothends.errors import ConfigError
 
-__all__ = ["CASE_MARK", "CheckCase", "case", "cases_in"]
-
 C = TypeVar("C", bound=Callable[..., Sequence[object] | Awaitable[Sequence[object]]])
 
 CASE_MARK = "__bothends_case__"

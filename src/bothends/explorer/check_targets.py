@@ -27,8 +27,6 @@ from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpR
 from bothends.explorer.world.frameworks import framework_of
 from bothends.service import Service
 
-__all__ = ["CheckTarget", "CheckTargetResolver", "cases_of", "check"]
-
 _AS_ARGUMENT = "name Class.method, and give the instance as the first argument of --call"
 
 

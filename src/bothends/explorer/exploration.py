@@ -31,8 +31,6 @@ from bothends.testing.callers import RefusingRequestCaller, asking_through
 from bothends.testing.guard import SideEffectKind
 from bothends.testing.kernel.guard import KERNEL
 
-__all__ = ["BUDGET", "explore"]
-
 BUDGET = 2_000
 """Default for the largest number of runs of one exploration."""
 

@@ -11,8 +11,6 @@ from bothends.explorer.world.meetings import AFTERWARDS, GETS
 from bothends.explorer.world.statements import touches_timer
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["FaultCandidate", "pairs", "singles"]
-
 _RANKS = {
     BoundaryKind.COMMIT: 0,
     BoundaryKind.CALL: 0,

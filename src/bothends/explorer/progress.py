@@ -23,8 +23,6 @@ from bothends.core.terminal import escape_for_terminal
 from bothends.explorer.findings.stories import relative
 from bothends.testing.guard import SourceLocation, is_user_file
 
-__all__ = ["CheckProgressDisplay", "current", "shown_on"]
-
 QUIET_S = 1.0
 """Seconds from the start of a check until its progress is first shown and sampled."""
 TICK_S = 0.1

@@ -35,8 +35,6 @@ from bothends.testing.guard import RefusedSideEffect, SideEffectKind
 from bothends.testing.kernel import seccomp
 from bothends.testing.kernel.guard import KERNEL, read_refusals
 
-__all__ = ["SandboxRehearsal", "SandboxRehearsalRefused", "as_reason"]
-
 T = TypeVar("T")
 
 STALL_S = 20.0

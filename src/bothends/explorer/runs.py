@@ -42,8 +42,6 @@ from bothends.service.lifespans import call_lifespan
 from bothends.stores import Store
 from bothends.testing.clock import seconds_to_next_retry
 
-__all__ = ["ENDLESS_DELAYS", "ROUNDS_MAX", "RunAbandoned", "PostPublishCheckpoint", "SimulatedRun"]
-
 ROUNDS_MAX = 200
 """Largest number of rounds of publishing and delivering in one run."""
 _ROUNDS_PER_TIMER = 5

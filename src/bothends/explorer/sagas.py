@@ -27,8 +27,6 @@ from bothends.testing.clients import watched
 from bothends.testing.guard import SideEffectGuard, SourceLocation, is_user_file
 from bothends.testing.kernel.guard import KERNEL
 
-__all__ = ["check_rows", "check_samples", "explore_saga"]
-
 _CAUSES = {
     "raises": FindingCause.SAGA_RAISES,
     "never_ends": FindingCause.SAGA_NEVER_ENDS,

@@ -40,8 +40,6 @@ from bothends.explorer.world.meetings import (
 )
 from bothends.service import Consumer
 
-__all__ = ["FaultSearch"]
-
 REPEAT_FROM = 20
 """Smallest budget with which the explorer also checks that the undisturbed run repeats exactly, and does so without batches."""
 _OF_ONE_REQUEST = frozenset({Fault.DELAYED_COPY, Fault.CRASH_MEETS, Fault.CRASH_FOR_A_DAY})

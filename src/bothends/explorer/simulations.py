@@ -45,8 +45,6 @@ from bothends.testing.opened import open_now
 from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import WATCHING
 
-__all__ = ["ANOTHER_DAY_S", "A_MOMENT_S", "SimulatedRunResult", "Simulation"]
-
 _STEPS_MAX = 2_000
 """Boundaries of a function's run. Fewer than a handler's, since it may poll a default stand-in for ever."""
 ANOTHER_DAY_S, A_MOMENT_S = 40 * DAY_S + 4_321.0, 7.3

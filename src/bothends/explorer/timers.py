@@ -19,8 +19,6 @@ from bothends.explorer.world.recorder import BOUNDARIES_MAX, RunRecording
 from bothends.stores import Store
 from bothends.stores.common.timers import TimerName
 
-__all__ = ["ENDLESS", "GENERATIONS_MAX", "SimulatedTimers"]
-
 GENERATIONS_MAX = 12
 ENDLESS = "endless"
 """The kind of timeline event which says that a timer was left waiting. Its text is the timer's name."""

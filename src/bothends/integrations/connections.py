@@ -13,8 +13,6 @@ from sqlalchemy import Connection, event
 
 from bothends.errors import EventNotAwaited
 
-__all__ = ["expect", "not_awaited"]
-
 _expected: WeakKeyDictionary[Connection, dict[object, str]] = WeakKeyDictionary()
 
 

@@ -21,8 +21,6 @@ from bothends.integrations.connections import not_awaited
 from bothends.system.wakeup import database_of, notify, postgresql_of
 from bothends.telemetry import logs
 
-__all__ = ["expect", "watch"]
-
 _KEY = "bothends.outbox"
 _TIMER_EFFECTS = {"timers.set": "the timer is not set or moved", "timers.cancel": "the timer still fires"}
 _log = logs.get("outbox")

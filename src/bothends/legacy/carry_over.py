@@ -17,7 +17,8 @@ from functools import partial
 from msgspec.structs import replace
 
 from bothends.brokers.contract import Broker, Lag
-from bothends.core.consuming import ERROR_MAX, fingerprint_of_reason, plain
+from bothends.core.consuming import fingerprint_of_reason
+from bothends.core.error_texts import ERROR_MAX, plain
 from bothends.core.retry import DELAY_MAX_S
 from bothends.core.states import BlockedKeyState
 from bothends.errors import PositionLost
@@ -46,8 +47,6 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 from bothends.worker.hooks import InheritedConsumerSettings
-
-__all__ = ["LegacyConsumerMigration"]
 
 _ATTEMPTS, _NOT_BEFORE, _ERROR, _ORIGIN = _HEADERS = (
     "bothends-attempts",

@@ -8,8 +8,6 @@ from bothends.foreign import for_every_record
 from bothends.service import Consumer
 from bothends.stores.carried_over import MigratedConsumerState
 
-__all__ = ["as_carried"]
-
 
 def as_carried(consumer: Consumer, note: MigratedConsumerState | None) -> Consumer:
     """Returns the consumer with its ``format`` applied to every record, as in the legacy release, if the migration ``note``

@@ -32,8 +32,6 @@ from bothends.system.processes import this_process
 from bothends.system.wakeup import RelayWakeUpListener, database_of
 from bothends.telemetry import logs, outages
 
-__all__ = ["Relay", "RelaySettings"]
-
 _log = logs.get("relay")
 
 _FAILURE_BACKOFF = Backoff(0.05, 2.0)

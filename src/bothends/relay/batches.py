@@ -15,7 +15,6 @@ from bothends.relay.records import BODY, KEY, SEQ, TOPIC, Row
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.pgoutput import WalEventPage
 
-__all__ = ["OutboxRowBatch", "rejected_rows", "too_large_error", "triage_failed_batches"]
 
 HELD_KEY_BYTES_MAX = 2_400
 """The maximum combined size of a held row's topic and key. A PostgreSQL index entry is limited to 2,700 bytes."""

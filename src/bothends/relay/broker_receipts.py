@@ -11,8 +11,6 @@ from bothends.stores import Store, receipts
 from bothends.stores.receipts import KEPT_S, BrokerPublishReceipt, BrokerWithPublishReceipts
 from bothends.stores.steps import Steps
 
-__all__ = ["BrokerReceiptRecorder"]
-
 _SUPERSEDED_S = 60.0
 """A stored receipt is deleted once a receipt of the same broker history is this many seconds newer."""
 

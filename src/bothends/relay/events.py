@@ -6,23 +6,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-__all__ = [
-    "PublishingPaused",
-    "PublishingResumed",
-    "OutboxEventDeadLettered",
-    "RelayLeaseLost",
-    "RelayLanesChanged",
-    "Observe",
-    "RecordsPublished",
-    "RelayRegistered",
-    "EventRejectedByBroker",
-    "RelaySourceChanged",
-    "RelayStopped",
-    "RelayDatabaseUnavailable",
-    "TopicBecameUnavailable",
-    "TopicBecameAvailable",
-]
-
 
 class RelayRegistered(NamedTuple):
     """The relay has registered in the database, under the id ``relay``."""

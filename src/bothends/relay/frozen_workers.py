@@ -13,8 +13,6 @@ from bothends.stores.steps import StepFunctionRunner
 from bothends.stores.troubles import OUTBOX, HealthProblem
 from bothends.telemetry import logs
 
-__all__ = ["FrozenWorkerWatch"]
-
 _log = logs.get("relay")
 
 _PAUSE_AFTER_REFUSAL_S = 300.0

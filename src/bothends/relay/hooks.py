@@ -6,8 +6,6 @@ from collections.abc import Sequence
 
 from bothends.relay.records import Row
 
-__all__ = ["RelayHooks"]
-
 
 class RelayHooks:
     """Base class of a relay's hooks. The defaults do nothing, and a feature overrides them. One instance serves one

@@ -50,7 +50,6 @@ from bothends.telemetry import logs, outages
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
-__all__ = ["MakeHooks", "LeasedRelayLoop"]
 
 MakeHooks = Callable[[Store, PublishPipeline], RelayHooks]
 

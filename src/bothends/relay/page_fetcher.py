@@ -11,8 +11,6 @@ from bothends.relay.settings import RelaySettings
 from bothends.stores.contract import RelaySteps
 from bothends.stores.steps import SqlExecutor, StepFunctionRunner, begin, run
 
-__all__ = ["BlockedKeyFinder", "OutboxPageFetcher"]
-
 FREE_KEYS_MAX = 50_000
 """The maximum number of unblocked keys that ``BlockedKeyFinder`` caches."""
 

@@ -34,7 +34,6 @@ from bothends.telemetry import traces
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.pgoutput import WalEventPage
 
-__all__ = ["RelayFencedOff", "PublishPipeline"]
 
 T = TypeVar("T")
 

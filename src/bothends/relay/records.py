@@ -11,27 +11,6 @@ from bothends.brokers.contract import Checked, Outgoing
 from bothends.codecs.cloudevents import ATTRIBUTES, is_text, unpack_attributes, unpack_headers
 from bothends.codecs.resent import ID_PREFIX
 
-__all__ = [
-    "ATTEMPTS",
-    "BODY",
-    "FLAG",
-    "HEADERS",
-    "ID",
-    "KEY",
-    "LANE",
-    "SEQ",
-    "SOURCE",
-    "STATE",
-    "TIME",
-    "TOPIC",
-    "TYPE",
-    "Row",
-    "added_at",
-    "is_resent",
-    "rows_to_records",
-    "with_read_errors",
-]
-
 Row = tuple[Any, ...]
 
 # Positions of the columns in a row that a store returns. The id and the time, which never repeat, come as bytes.

@@ -14,8 +14,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import Steps
 
-__all__ = ["mark_restored"]
-
 
 def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
     """Returns ``rows``, adding the header ``bothends-restored`` to each row that the original database may have published well

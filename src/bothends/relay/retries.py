@@ -24,8 +24,6 @@ from bothends.relay.events import (
 from bothends.relay.pipeline import PublishPipeline
 from bothends.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row
 
-__all__ = ["HeldEventPublisher"]
-
 PERMANENT_REASONS = frozenset({"too_large", "invalid", "unreadable"})
 """Rejection reasons that a retry cannot fix. Such an event becomes a dead letter the first time it is rejected on its own."""
 UNAVAILABLE_TOPICS_MAX = 1000

@@ -11,8 +11,6 @@ from bothends.errors import Blame, PublishError, RegistryError
 from bothends.registry import ConfluentRegistryClient
 from bothends.relay.batches import NOT_SENT
 
-__all__ = ["SchemaIdPublisher"]
-
 _REGISTRY_WAIT_S = 0.5
 """The longest time that one batch waits for the registry. The lease is renewed before the wait, and must outlast it."""
 

@@ -14,8 +14,6 @@ from bothends.stores.contract import RelayLeaseSteps
 from bothends.stores.meta import PUBLISH
 from bothends.stores.steps import StepFunctionRunner
 
-__all__ = ["PublishRetryPolicies", "RelaySettings"]
-
 _STORED_FIELDS = ("attempts", "first_s", "factor", "cap_s", "then")
 
 

@@ -12,7 +12,6 @@ from bothends.errors import Blame, PublishError
 if TYPE_CHECKING:
     from bothends.telemetry.spans import Span, SpanRecorder
 
-__all__ = ["TracedPublisher"]
 
 _SYSTEMS = {"amqp": "rabbitmq", "amqps": "rabbitmq", "rediss": "redis"}
 

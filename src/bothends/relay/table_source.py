@@ -9,8 +9,6 @@ from bothends.core.relay_rules import pause_s
 from bothends.relay.pipeline import PublishPipeline
 from bothends.system.wakeup import RelayWakeUpListener
 
-__all__ = ["OutboxTableSource"]
-
 _BUSY_S = 1.0
 """Seconds after the last row for which the outbox counts as busy."""
 _STORE_IDLE_CURSORS_S = 10.0

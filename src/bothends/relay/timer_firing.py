@@ -11,8 +11,6 @@ from bothends.stores.steps import StepFunctionRunner
 from bothends.stores.troubles import safe_error_text
 from bothends.telemetry import logs
 
-__all__ = ["TimerFiring"]
-
 RETRY_S = 60.0
 """Seconds until a timer is tried again after the outbox has refused its event."""
 _ALONE_MAX = 50

@@ -15,8 +15,6 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log
 from bothends.stores.steps import Steps
 
-__all__ = ["AuditActor", "audit", "consumer_row", "os_user"]
-
 TEXT_MAX = 1_000
 
 

@@ -16,20 +16,6 @@ from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.letter_selection import DeadLetterCutoff, DeadLetterSelection
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "DeadLetterFilter",
-    "discard",
-    "edit",
-    "hex_of",
-    "release_held_key",
-    "letter_of",
-    "locked",
-    "no_such_letter",
-    "is_held_by_other_letter",
-    "selection_of",
-    "split_mark",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class DeadLetterFilter:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from bothends.errors import Blame, BothendsError
 
-__all__ = ["OperatorTargetNotFound", "OperatorCommandRefused", "TooSlow"]
-
 
 class OperatorTargetNotFound(BothendsError):
     """The object that the operator names does not exist."""

@@ -20,7 +20,7 @@ from functools import cache, partial
 from bothends.brokers.contract import Broker
 from bothends.config.settings import Settings
 from bothends.core.retention import inbox_keep_s
-from bothends.repairs.retentions import ServiceRetentionPeriods, record
+from bothends.repairs.retentions import record
 from bothends.service import Consumer
 from bothends.stores import kept_events
 from bothends.stores.common import tasks
@@ -29,23 +29,10 @@ from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.operations import purge_rows, saga_rows, scheduled_changes
+from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
 from bothends.stores.received_manifests import unsettled_s
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
-
-__all__ = [
-    "PurgeStatistics",
-    "inbox_cutoff_s",
-    "keep_of",
-    "keeps_of",
-    "note_purgeable",
-    "purge",
-    "purge_forgotten",
-    "purge_given_ids",
-    "purge_history",
-    "purge_inbox",
-    "with_old_rows",
-]
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05

@@ -35,19 +35,6 @@ from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.steps import Steps, run
 
-__all__ = [
-    "READ_MAX",
-    "REFUSABLE",
-    "UnknownEffectDecision",
-    "Outcome",
-    "RedriveOrderingCheck",
-    "decision",
-    "redrive",
-    "refusal",
-    "sort",
-    "sorting",
-]
-
 Outcome = Literal["redriven", "already_waiting", "already_done"]
 READ_MAX = 100_000
 """Largest number of records that are read per partition to find overtaken dead letters."""

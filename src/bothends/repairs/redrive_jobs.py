@@ -28,8 +28,6 @@ from bothends.stores.operations.redrive_job_rows import COUNTS, RedriveJob
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 
-__all__ = ["JOB_MAX", "advance", "cancel", "due", "follow", "job", "jobs", "start", "take_over"]
-
 JOB_MAX = 100_000
 """Largest number of dead letters in one job."""
 WAITING_MAX = 1_000

@@ -11,8 +11,6 @@ from bothends.stores.operations import retention_rows
 from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
 from bothends.stores.steps import Steps
 
-__all__ = ["ServiceRetentionPeriods", "record", "retentions_sharing_tables"]
-
 _DAY_S = 86_400.0
 
 

@@ -8,8 +8,6 @@ from bothends.brokers.contract import Broker, Lag
 from bothends.errors import PositionLost
 from bothends.message import Record
 
-__all__ = ["has_unread", "newest", "pages"]
-
 _PAGE = 500
 _SURPLUS = 4
 """``newest`` stops reading a range once its surplus of records is this many times the number that was asked for."""

@@ -25,8 +25,9 @@ from bothends.core.capacity import ParkingCapacity
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError
 from bothends.registry import ConfluentRegistryClient
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
 from bothends.relay.events import TopicBecameUnavailable
+from bothends.relay.settings import RelaySettings
 from bothends.repairs.retentions import retentions_sharing_tables
 from bothends.runtime.child_link import ChildStatusReport
 from bothends.runtime.counters import MessageCountLogger
@@ -49,7 +50,6 @@ if TYPE_CHECKING:
     from bothends.worker import Worker
     from bothends.worker.host import WorkerHost
 
-__all__ = ["RelayAndWorkerBuilder", "prepare"]
 
 _log = logs.get("assembly")
 _TOPICS_MAX = 10_000

@@ -35,8 +35,6 @@ from bothends.stores import open_store
 from bothends.system.processes import this_process
 from bothends.telemetry import logs, sentry
 
-__all__ = ["main", "settle_memory"]
-
 EXIT_BROKEN, EXIT_WRONG_USE = 1, 2
 GC_DEFAULT = gc.get_threshold()
 GC_THRESHOLDS = (50_000, 20, 100)

@@ -28,21 +28,6 @@ from typing import Any, NamedTuple
 from bothends.core.thread_context import empty_context
 from bothends.system import deadline
 
-__all__ = [
-    "CANNOT",
-    "DONE",
-    "IDLE",
-    "MAY_RETIRE",
-    "RETIRES",
-    "WORKS",
-    "SupervisorConnection",
-    "ChildStatusReport",
-    "SpareProcess",
-    "spawn",
-    "split",
-    "standing_by",
-]
-
 WORKS, IDLE, CANNOT = b"w", b"i", b"x"
 """Answers to ``check``: workers have consumers; only relays are needed; the application is misconfigured or fails."""
 MAY_RETIRE, RETIRES, DONE = b"m", b"q", b"d"

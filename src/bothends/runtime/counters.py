@@ -16,8 +16,6 @@ from bothends.relay import events as relayed
 from bothends.telemetry import logs, sentry
 from bothends.worker.events import BatchHandled, MessageFailed
 
-__all__ = ["MessageCountLogger"]
-
 _log = logs.get("counters")
 FAILURE_EVERY_S = 10.0
 _FAILURES_MAX = 1000

@@ -16,8 +16,6 @@ from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.steps import run
 from bothends.stores.troubles import OUTBOX
 
-__all__ = ["DebeziumTimers"]
-
 
 class DebeziumTimers:
     """Fires the due timers of an outbox that Debezium publishes. It looks for timers as often as a relay would renew a lease of

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from bothends.runtime.threads import ComponentThreadGroup
     from bothends.service import Service
 
-__all__ = ["running"]
 
 READY_WITHIN_S = 10.0
 """Seconds for which an application's start waits until relay and workers are ready; then it goes on without them."""

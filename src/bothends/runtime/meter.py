@@ -16,8 +16,6 @@ from bothends.service import Consumer, name_of
 from bothends.telemetry.metrics import BUCKETS_S, OTHER, MetricsAccumulator, PrometheusCollector, Series, Values, client
 from bothends.worker.events import BatchHandled
 
-__all__ = ["MetricsRecorder", "of_application"]
-
 _EMPTY = (0.0,) * (len(BUCKETS_S) + 2)
 
 

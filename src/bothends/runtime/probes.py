@@ -21,8 +21,6 @@ from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.connection import Connection
 from bothends.telemetry import logs
 
-__all__ = ["LOOKS", "HealthProbes"]
-
 LOOKS = 6
 """How often servers and loops are checked within ``stuck_s``."""
 _PING_S = 2.0

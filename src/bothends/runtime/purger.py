@@ -11,17 +11,15 @@ from bothends.brokers.contract import Broker, expire
 from bothends.config.settings import Settings
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.repairs.purge import PurgeStatistics, keep_of, keeps_of, purge, with_old_rows
-from bothends.repairs.retentions import ServiceRetentionPeriods
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of, is_refusal
+from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
 from bothends.stores.refusals import RENEW_S, PermanentErrorReporter
 from bothends.stores.steps import run
 from bothends.stores.troubles import OUTBOX, HealthProblem, safe_error_text
 from bothends.telemetry import logs
-
-__all__ = ["RetentionPurger"]
 
 _PURGE_S = 60.0
 """Seconds that the next purge may take to fail, while the warning about the last one stays."""

@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from bothends.runtime.threads import BackgroundComponent
     from bothends.worker import Worker
 
-__all__ = ["ProcessReplacementLimits", "SupervisorProtocol", "WorkerProcessRecycler"]
 
 Timed = Callable[..., None]
 

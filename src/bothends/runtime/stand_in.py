@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from bothends.stores import Store
     from bothends.stores.connection import Connection
 
-__all__ = ["WorkerLeaseLocation", "SupervisorLeaseRenewer"]
 
 _log = logs.get("supervisor")
 

@@ -29,8 +29,6 @@ from bothends.system.processes import is_stopped
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import MetricsAccumulator, text
 
-__all__ = ["BEAT_S", "SILENCE_S", "Supervisor", "ChildProcessAssignment"]
-
 BEAT_S = 0.5
 SILENCE_S = 5.0
 """Seconds without a heartbeat after which a child counts as frozen and is killed. Time in which it computes does not count."""

@@ -14,8 +14,6 @@ from bothends.core.thread_context import Suspension, empty_context
 from bothends.errors import ConfigError, PositionLost
 from bothends.telemetry import logs, sentry
 
-__all__ = ["BackgroundComponent", "ComponentThreadGroup", "Run"]
-
 Run: TypeAlias = Callable[[threading.Event, threading.Event], Iterator[Suspension] | None]
 
 _log = logs.get("threads")

@@ -14,8 +14,6 @@ from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.runtime.threads import Run
 from bothends.telemetry import outages
 
-__all__ = ["TopicCreator"]
-
 _AGAIN_S, _LOOK_S = 1.0, 0.02
 _USER = "create_topics"
 _TOPIC_AWAY = frozenset({"no_leader", "slow_metadata", "unknown_partition"})

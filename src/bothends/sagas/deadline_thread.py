@@ -24,8 +24,6 @@ from bothends.telemetry import logs, outages
 from bothends.verification.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
 from bothends.worker.worker import Worker
 
-__all__ = ["SagaDeadlineThread"]
-
 ROUND_S = 1.0
 QUIET_S, BUSY_S = 75.0, 3_600.0
 """A queue has no end offset to read up to. There, a deadline waits for ``QUIET_S`` seconds in which the worker has kept up, or

@@ -15,8 +15,6 @@ from bothends.stores.contract import OutboxSteps
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["BATCH_MAX", "SagaDeadlineEmitter", "SagasWithParkedMessages"]
-
 BATCH_MAX = 100
 _HELD_S = 5.0
 """Seconds after which the deadlines of an instance with a parked message are checked again."""

@@ -14,8 +14,6 @@ from bothends.sagas.moves import SagaSearchNode
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.values import unpack, unpack_state
 
-__all__ = ["EmittedEventsNotStored", "SagaEnd"]
-
 S = TypeVar("S", default=Any)
 M = TypeVar("M")
 

@@ -21,8 +21,6 @@ from bothends.stores.common.sagas import SagaRow, save
 from bothends.stores.operations import saga_rows
 from bothends.stores.steps import Steps
 
-__all__ = ["SagaInstanceAdmin", "chosen"]
-
 _PAGE = 100
 
 

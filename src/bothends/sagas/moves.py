@@ -22,8 +22,6 @@ from bothends.service.sagas.machine import (
 )
 from bothends.service.sagas.values import pack_value, unpack
 
-__all__ = ["SagaTransition", "SagaTransitionGenerator", "SagaSearchNode"]
-
 _FAILURE = FailureReply("handler_error", "the receiver's dead letter has the error")
 
 

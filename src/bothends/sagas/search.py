@@ -25,8 +25,6 @@ from bothends.service.sagas.saga_context import SagaStateChange
 from bothends.service.sagas.values import find_unknown_fields
 from bothends.stores.common.sagas import SagaRow
 
-__all__ = ["STATES_MAX", "SagaFlaw", "SagaCheckResult", "VisitedSagaState", "search_from_row", "search_from_samples"]
-
 STATES_MAX = 100_000
 _DEPTH_MAX = 200
 _FLAWS_MAX = 10

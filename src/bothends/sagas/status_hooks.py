@@ -11,8 +11,6 @@ from bothends.service import Consumer
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.operations import saga_rows
 
-__all__ = ["SagaStatusHooks"]
-
 _TROUBLES = {
     "undo_failed": ("an undo has failed", "redrive the receiver's dead letter, or discard it, undo by hand and resolve"),
     "outcome_unknown": ("a step's outcome is unknown", "decide on the receiver's dead letter, and redrive it"),

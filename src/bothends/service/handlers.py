@@ -24,18 +24,6 @@ if TYPE_CHECKING:
     B = TypeVar("B", bound="BatchContext[Any] | AsyncBatchContext[Any]")
     C = TypeVar("C", bound="Context[Any] | AsyncContext[Any]")
 
-__all__ = [
-    "TASK_TIMEOUT_S",
-    "BatchHandlerDecorator",
-    "Handler",
-    "HandlerDecorator",
-    "JobDecorator",
-    "gives_coroutines",
-    "is_async_handler",
-    "is_required",
-    "name_of",
-    "refuse_uncallable",
-]
 
 E = TypeVar("E")
 R = TypeVar("R")

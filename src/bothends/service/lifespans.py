@@ -11,8 +11,6 @@ from typing import Any, TypeAlias
 from bothends.errors import ConfigError
 from bothends.service.handlers import name_of
 
-__all__ = ["Lifespan", "call_lifespan"]
-
 Lifespan: TypeAlias = Callable[[], AbstractAsyncContextManager[Any] | AbstractContextManager[Any]]
 
 

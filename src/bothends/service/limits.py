@@ -12,8 +12,6 @@ from bothends.errors import ConfigError
 from bothends.events import has_attribute
 from bothends.service.handlers import Handler
 
-__all__ = ["check_limits_agree", "check_limits_of_handler", "declared_limits", "pacing_limits"]
-
 
 class ConsumerWithLimits(Protocol):
     """The attributes of a ``Consumer`` that these functions read."""

@@ -11,8 +11,6 @@ from bothends.errors import ConfigError
 from bothends.events import describe
 from bothends.service.handlers import Handler, is_async_handler, is_required, name_of, refuse_uncallable
 
-__all__ = ["HandlerFailure", "build_on_dead_decorator", "count_arguments"]
-
 F = TypeVar("F", bound=Callable[..., object])
 
 _ARGUMENTS_MAX = 3

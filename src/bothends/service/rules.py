@@ -13,19 +13,6 @@ from bothends.events import is_topic, queue_of
 from bothends.foreign import ForeignJson
 from bothends.service.handlers import Handler
 
-__all__ = [
-    "check_functions",
-    "check_retry",
-    "names_of",
-    "GAP_PATIENCE_MAX",
-    "check_command",
-    "check_keep",
-    "check_queues",
-    "check_ranges",
-    "check_sequence",
-    "whole",
-]
-
 GAP_PATIENCE_MAX = timedelta(days=7)
 
 

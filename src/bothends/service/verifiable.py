@@ -6,8 +6,6 @@ from __future__ import annotations
 from bothends.codecs import manifests
 from bothends.service import Consumer
 
-__all__ = ["cannot_verify", "manifest_topics"]
-
 
 def cannot_verify(consumer: Consumer) -> str | None:
     """Returns why the consumer's inbox cannot be used to detect lost events, or None if it can."""

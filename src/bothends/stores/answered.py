@@ -25,26 +25,6 @@ from bothends.stores.consumers import seen
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "NEVER",
-    "ConsumerEventCoverage",
-    "TopicCoverage",
-    "LostPositionRecovery",
-    "HandlerCoveragePeriod",
-    "answered",
-    "forget_dropped",
-    "is_dropped",
-    "last_read",
-    "note_dropped",
-    "note_no_inbox",
-    "note_reading",
-    "note_recovery",
-    "note_retired",
-    "note_start",
-    "recoveries",
-    "retired",
-]
-
 NEVER = -1.0
 """A timestamp that is earlier than every event."""
 NO_INBOX_S = 30.0

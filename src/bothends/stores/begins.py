@@ -10,8 +10,6 @@ from typing import Any
 from bothends.errors import ConfigError
 from bothends.stores.caller_transaction import handle_of_class
 
-__all__ = ["NonSuppressingContextManager", "check_begin", "check_commits"]
-
 
 def check_begin(begin: object) -> None:
     """Raises ConfigError if calling ``begin`` cannot give a new context manager each time."""

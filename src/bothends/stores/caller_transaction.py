@@ -21,7 +21,6 @@ from bothends.stores.steps import Sql, Steps, run, run_async
 if TYPE_CHECKING:
     import sqlalchemy
 
-__all__ = ["Dialect", "CallerConnectionKind", "handle_of", "handle_of_class", "join", "join_async", "send_on_psycopg"]
 
 T = TypeVar("T")
 Dialect = Literal["postgresql", "sqlite"]

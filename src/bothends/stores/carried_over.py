@@ -18,18 +18,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import KEY_MAX, queue_key
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "NOTE",
-    "RETRY",
-    "MigratedConsumerState",
-    "carried",
-    "id_name",
-    "keep",
-    "latest_source",
-    "shorten_keys",
-    "with_effects",
-]
-
 RETRY = ".retry"
 
 

@@ -8,16 +8,6 @@ from typing import Any, Protocol
 from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Sql, SqlResult
 
-__all__ = [
-    "AsyncConnection",
-    "CommitRefused",
-    "Connection",
-    "NoAnswer",
-    "PipelineGivenUp",
-    "DriverTransactionState",
-    "is_pooled",
-]
-
 
 class DriverTransactionState(enum.Enum):
     OPEN = "open"

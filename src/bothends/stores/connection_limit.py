@@ -5,8 +5,6 @@ from __future__ import annotations
 import math
 from typing import NamedTuple
 
-__all__ = ["ConnectionLimit"]
-
 
 class ConnectionLimit(NamedTuple):
     """How many connections the current database role may open under each of three limits. Infinite where there is no limit."""

@@ -9,8 +9,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import BEGINS, beginning, seen_row
 from bothends.stores.steps import Steps
 
-__all__ = ["ConsumerReadingHistory", "clear_starts", "has_inbox_rows", "reading_history", "reset_ages_s"]
-
 _RESETS_MAX = 100
 
 

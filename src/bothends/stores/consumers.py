@@ -13,24 +13,6 @@ from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import logs
 
-__all__ = [
-    "CONSUMERS_MAX",
-    "LOST_TOPIC",
-    "SEEN_MAX",
-    "STALLED_S",
-    "WORKER_GONE_S",
-    "StoredConsumer",
-    "applications",
-    "band_readers_are_gone",
-    "by_name",
-    "functions_of",
-    "is_paused",
-    "one_of_each_name",
-    "recorded",
-    "seen",
-    "topics_of",
-]
-
 CONSUMERS_MAX = 10_000
 LOST_TOPIC = "lost a topic"
 """Verb of the audit rows about topics that were deleted and created again."""

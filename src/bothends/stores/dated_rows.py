@@ -20,8 +20,6 @@ from bothends.stores.json_rows import unreadable
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 
-__all__ = ["KINDS", "TimestampedMetaRow", "parsed", "read", "write"]
-
 
 def _array_starting_with(*types: Any) -> type:
     """Returns a msgspec type that accepts JSON arrays whose first elements have these ``types``."""

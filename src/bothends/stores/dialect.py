@@ -14,8 +14,6 @@ from typing import Any, ClassVar
 from bothends.errors import ConfigError
 from bothends.stores.steps import Sql, SqlResult, Steps
 
-__all__ = ["COUNT", "AdminSteps", "Dialect", "SqlBuilder", "dollar_quote", "quoted_schema"]
-
 COUNT = ""
 """A value of ``returning`` that asks for no column, but for ``SqlResult.count``."""
 _SCHEMA = re.compile(r"[^\W\d][\w $-]*")

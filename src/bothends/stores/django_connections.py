@@ -18,21 +18,6 @@ from bothends.stores.executors import fetched
 from bothends.stores.guard import Guard, outside_refusal
 from bothends.stores.steps import Sql, SqlResult, pyformat
 
-__all__ = [
-    "DjangoExecutor",
-    "alias_of",
-    "dialect_of",
-    "forget_session",
-    "in_transaction",
-    "is_behind_pooler",
-    "is_left_open",
-    "lent",
-    "may_fail_on_locks",
-    "own_broker",
-    "typed",
-    "url_of",
-]
-
 _ONLY_DJANGO = frozenset(
     {
         "assume_role",

@@ -17,8 +17,6 @@ from typing import Any
 
 from bothends.stores.django_connections import _lent_class, url_of
 
-__all__ = ["NestedTestTransaction", "borrowed", "is_test_database", "kept_open", "urls_of"]
-
 _SAVEPOINT = "savepoint bothends_handlers"
 
 

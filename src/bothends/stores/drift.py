@@ -12,8 +12,6 @@ from pathlib import Path
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["expected_file", "missing", "present"]
-
 
 def expected_file(admin: AdminSteps) -> Path:
     return Path(__file__).parent / "migrations" / admin.dialect.name / "objects.json"

@@ -18,17 +18,6 @@ if TYPE_CHECKING:
     import psycopg
     import sqlalchemy
 
-__all__ = [
-    "AiosqliteExecutor",
-    "AsyncpgExecutor",
-    "Psycopg2Executor",
-    "PsycopgAsyncExecutor",
-    "PsycopgExecutor",
-    "SqlalchemyExecutor",
-    "SqliteExecutor",
-    "fetched",
-    "like_aiosqlite",
-]
 
 _UNKNOWN = SqlResult([], -1)
 

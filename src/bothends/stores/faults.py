@@ -11,19 +11,6 @@ from collections.abc import Iterator
 from bothends.core.error_texts import attribute_of
 from bothends.errors import PublishError, StoreUnavailable
 
-__all__ = [
-    "StoreFault",
-    "cannot_work",
-    "fault_of",
-    "fault_within",
-    "is_cancelled_twice",
-    "is_full",
-    "is_refusal",
-    "sqlstate_of",
-    "unwrapped",
-    "within",
-]
-
 
 class StoreFault(enum.Enum):
     UNAVAILABLE = "unavailable"

@@ -22,20 +22,6 @@ from bothends.core.partition_shares import share
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Sql, Steps
 
-__all__ = [
-    "DIGESTS",
-    "RENEW",
-    "GroupStateDigest",
-    "GroupRows",
-    "MemberPartitionAssignment",
-    "GroupMemberLoad",
-    "GroupPartitionOffset",
-    "GroupLeaseRenewal",
-    "BrokerTopicInfo",
-    "sqlite_groups",
-    "sqlite_tables",
-]
-
 _COLUMNS = ("in_group", "in_log", "in_number", "at_epoch", "to_position")
 _ROWS = "{rows:v in_group text, in_log text, in_number int, at_epoch bigint, to_position bigint}"
 _SAME = "p.group_name = v.in_group and p.log = v.in_log and p.number = v.in_number"

@@ -32,7 +32,6 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
 
-__all__ = ["NOBODY", "Guard", "ConnectionGuardPhase", "flushes", "guard_of", "outside_refusal", "refusal", "too_late"]
 
 NOBODY = object()
 """The ``user`` of a pooled connection that no runner has borrowed at the moment."""

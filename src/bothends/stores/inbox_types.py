@@ -11,21 +11,6 @@ from msgspec import Struct
 from bothends.errors import Blame, BothendsError
 from bothends.stores.rows import OrderingKey
 
-__all__ = [
-    "HEADS_BYTES_MAX",
-    "LAPSES_MAX",
-    "WAITING_MAX",
-    "InboxAdmission",
-    "ProgressReportReply",
-    "NewInboxEntry",
-    "InboxEntryState",
-    "BlockedKeyLease",
-    "UnfinishedHandlerRun",
-    "ParkedMessageTotals",
-    "RegisteredConsumer",
-    "StartMarkerGone",
-]
-
 WAITING_MAX = 16
 """The most blocked keys that ``InboxAdmission.waiting`` lists."""
 HEADS_BYTES_MAX = 8 * 1024 * 1024

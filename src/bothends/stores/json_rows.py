@@ -10,8 +10,6 @@ import msgspec
 from bothends.core.times import TIME_MAX
 from bothends.errors import ConfigError
 
-__all__ = ["UNREADABLE_ROW_FIX", "EventRetentionFields", "ServiceRetentionFields", "parsed", "unreadable"]
-
 UNREADABLE_ROW_FIX = "find the program that wrote it; then take the row from a backup, or delete it"
 
 _Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]

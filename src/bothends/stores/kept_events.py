@@ -23,31 +23,6 @@ from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "RetainedPageMetadata",
-    "PublishedEventRetention",
-    "TopicManifestState",
-    "NewRetainedEventPage",
-    "attributes_of",
-    "events_of",
-    "first_page",
-    "heads",
-    "held_names",
-    "keep",
-    "keeps",
-    "list_pages",
-    "manifest_rows",
-    "manifests_of",
-    "newest",
-    "note_added",
-    "now_s",
-    "oldest",
-    "put_first",
-    "set_keep",
-    "topics",
-    "unlisted",
-]
-
 _SOURCES_MAX = _TOPICS_MAX = 10_000
 _HEADS_MAX, _READ_BYTES = 500, 8 * 1024 * 1024
 _NEVER, _FIRST_SEQ, _PUT_MAX = 1e12, -(10**12), 100

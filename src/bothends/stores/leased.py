@@ -5,8 +5,6 @@ from __future__ import annotations
 from bothends.stores.contract import Store
 from bothends.stores.steps import Steps
 
-__all__ = ["renew_all"]
-
 _LEASED = (
     ("blocked_keys", "consumer, topic, key, keyed", "lease_until is not null"),
     ("effects", "consumer, source, message_id, name", "state = 'in_progress'"),

@@ -6,8 +6,6 @@ from __future__ import annotations
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["leave", "take_back"]
-
 _COLUMNS = "group_name, log, number, topic, position"
 
 

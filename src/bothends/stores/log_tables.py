@@ -8,16 +8,6 @@ from typing import NamedTuple, Protocol
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 
-__all__ = [
-    "LEAP_MIN",
-    "BrokerAppendResult",
-    "PartitionRecordPage",
-    "BrokerTableRow",
-    "BrokerTables",
-    "TopicEndOffsets",
-    "TopicUnusable",
-]
-
 LEAP_MIN = 1_000_000_000
 """The minimum by which a partition's offsets jump forward after a failover or a restore."""
 

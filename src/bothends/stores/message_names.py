@@ -15,8 +15,6 @@ from bothends.core.message_names import TASK_TYPE, name_from
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.rows import unpack_headers
 
-__all__ = ["is_named", "name_in", "of_task"]
-
 Column = Literal["headers", "attributes"]
 _HEADER = "ce_subject"
 

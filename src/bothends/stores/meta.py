@@ -9,41 +9,6 @@ from __future__ import annotations
 import re
 from typing import Final, Literal, get_args
 
-__all__ = [
-    "ANSWERS",
-    "BEGINS",
-    "BROKER",
-    "CARRIED_OVER",
-    "DATABASE_ID",
-    "DEBEZIUM",
-    "IDENTITY",
-    "KEEP",
-    "LIMIT",
-    "NOTICE",
-    "OLDEST_CODE",
-    "OUTBOX_TABLE",
-    "OUTBOX_TURN",
-    "PUBLISH",
-    "READS",
-    "RECEIPT",
-    "RECOVERED",
-    "RESENDING",
-    "RESTORED",
-    "RETENTION",
-    "RETIRED",
-    "SCHEMA_VERSION",
-    "TROUBLE",
-    "WARNING",
-    "Seen",
-    "beginning",
-    "carried_over_row",
-    "consumer_patterns",
-    "prefix_of",
-    "seen_prefix",
-    "seen_row",
-    "topic_row",
-]
-
 # Single rows
 
 SCHEMA_VERSION: Final = "schema_version"

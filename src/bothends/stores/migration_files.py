@@ -15,8 +15,6 @@ from typing import NamedTuple
 from bothends.errors import ConfigError
 from bothends.stores.dialect import dollar_quote
 
-__all__ = ["Migration", "carry_over", "migrations", "newest", "statements", "with_schema"]
-
 _FOLDER = Path(__file__).parent / "migrations"
 _NAME = re.compile(r"(\d{4})_([a-z0-9_]+)\.up\.sql")
 _OLDEST_CODE = re.compile(r"-- Oldest code: (\d+)\b")

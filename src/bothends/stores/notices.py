@@ -13,8 +13,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives, this_process
 
-__all__ = ["claim", "mark_notified"]
-
 _ROWS_MAX = 1_000
 _NOTIFY_TIMEOUT_S = 120.0
 """Seconds after which a process counts as having failed to notify, even if it is alive or on another machine."""

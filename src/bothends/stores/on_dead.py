@@ -13,18 +13,6 @@ from bothends.errors import HandlerEndedTransaction
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "ON_DEAD",
-    "RESERVED_NAMES",
-    "OnDeadCallbackState",
-    "close",
-    "lock",
-    "read_due",
-    "read_precedents",
-    "withdraw",
-    "write_due",
-]
-
 ON_DEAD = "(on_dead)"
 """The row's name in ``effects``."""
 _DEADLINE = "(deadline)"

@@ -19,21 +19,6 @@ from bothends.stores.message_names import name_in, of_task
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "LINE_PREFIXES",
-    "StoredCircuitBreakers",
-    "delete",
-    "delete_unused_values",
-    "digest_of",
-    "probe_now",
-    "probe_with",
-    "read",
-    "read_failing_keys",
-    "read_leased_keys",
-    "read_unused",
-    "write",
-]
-
 LINE_PREFIXES = ("outage:untried:", "outage:tried:")
 """The prefixes of a circuit's two wait queues: for keys that have not been tried, and for keys that have failed. The circuit's
 name follows."""

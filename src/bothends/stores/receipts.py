@@ -11,17 +11,6 @@ from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "KEPT_S",
-    "Fate",
-    "BrokerWithPublishReceipts",
-    "BrokerPublishReceipt",
-    "StoredPublishReceipt",
-    "remove",
-    "store",
-    "stored",
-]
-
 KEPT_S = 7 * 86_400.0
 _ROWS_MAX = 1_000
 

@@ -19,29 +19,6 @@ from bothends.core.times import plausible_time
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "AWAY_S",
-    "FORGOTTEN",
-    "UnresolvedManifest",
-    "ManifestSourceState",
-    "absent",
-    "after_heartbeats",
-    "checked",
-    "has_open",
-    "lock_of",
-    "open_manifests",
-    "pending",
-    "probed",
-    "receive",
-    "record_probe",
-    "settle",
-    "source_of",
-    "sources",
-    "unsettled_s",
-    "verify_from",
-    "verify_from_now",
-]
-
 FORGOTTEN = 0
 """The number that a stored manifest gets when its producer, after a restore, has reused its number for another manifest."""
 _ROWS_MAX, _CHECKED_MAX = 10_000, 1_000

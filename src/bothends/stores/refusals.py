@@ -14,8 +14,6 @@ from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs, outages
 
-__all__ = ["RENEW_S", "PermanentErrorReporter"]
-
 RENEW_S = 10.0
 """Seconds between two writes of a permanent error's report. ``status`` ignores a report that is not renewed."""
 _log = logs.get("troubles")

@@ -10,8 +10,6 @@ from typing import NamedTuple
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["RequestFailure", "RequestInboxState", "read_failure", "read_state", "record_deadline", "store_reply"]
-
 _ROW = "where consumer = :consumer and source = :source and id = :id"
 _OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = :id"
 

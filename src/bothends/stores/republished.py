@@ -10,8 +10,6 @@ from typing import NamedTuple
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["RedrivableDeadLetter", "lock_dead_letter", "reopen_dead_letter", "was_edited_to"]
-
 _OF_MESSAGE = "where consumer = :consumer and message_id = :id and source = :source"
 
 

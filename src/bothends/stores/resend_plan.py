@@ -7,8 +7,6 @@ import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-__all__ = ["PlannedResendEvent", "ResendPlan"]
-
 
 class PlannedResendEvent(NamedTuple):
     topic: str

@@ -10,8 +10,6 @@ from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["RECENT_S", "DatabaseRestoreRecord", "due_times", "note", "note_if_quiet", "quiet_since", "recorded"]
-
 RECENT_S = 300.0
 """Seconds within which a duplicate counts as a normal repeat after a crash, which every inbox still recognises. A failover
 takes less."""

@@ -6,8 +6,6 @@ from __future__ import annotations
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["is_parked", "reopen_inbox_row"]
-
 _LETTERS = "select 1 from {s}.dead_letters where consumer = :consumer and message_id = :id and source = :source"
 _REOPEN = f"""update {{s}}.inbox set state = 'k' where consumer = :consumer and id = :id and source = :source
                     and state in ('d', 'x') and exists ({_LETTERS} and hash <> :hash and reason <> 'conflict')

@@ -10,17 +10,6 @@ import msgspec
 
 from bothends.message import Headers, Record, RecordPosition
 
-__all__ = [
-    "BlockedKey",
-    "ExternalCallKey",
-    "ExternalCallRow",
-    "OrderingKey",
-    "StoredMessage",
-    "pack_headers",
-    "queue_key",
-    "unpack_headers",
-]
-
 KEY_MAX = 1_000
 """Bytes of a key that is stored in indexes as it is. PostgreSQL accepts index entries of 2,700 bytes. ``add`` refuses longer
 keys."""

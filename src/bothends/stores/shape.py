@@ -18,8 +18,6 @@ from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["Columns", "DetectedSchemaState", "columns_file", "is_own_table", "tables_absent_from_first_release", "shape_of"]
-
 Columns = Mapping[str, frozenset[str]]
 """The names of the columns, by table."""
 

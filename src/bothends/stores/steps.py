@@ -14,25 +14,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
 from functools import lru_cache, partial
 from typing import Any, NamedTuple, Protocol, TypeVar, runtime_checkable
 
-__all__ = [
-    "PrefetchingExecutor",
-    "AsyncSqlExecutor",
-    "Calls",
-    "SqlExecutor",
-    "SqlResult",
-    "StepFunctionRunner",
-    "Sql",
-    "Steps",
-    "begin",
-    "drive",
-    "drive_async",
-    "numbered",
-    "prefixed",
-    "pyformat",
-    "run",
-    "run_async",
-]
-
 C = TypeVar("C")
 T = TypeVar("T")
 

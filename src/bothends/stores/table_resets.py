@@ -8,8 +8,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.shape import columns_file
 from bothends.stores.steps import Steps
 
-__all__ = ["delete_messages"]
-
 _SPARED = frozenset(
     {
         "consumers",

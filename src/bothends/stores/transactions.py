@@ -11,8 +11,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps, run
 
-__all__ = ["in_transaction"]
-
 T = TypeVar("T")
 _TRIES = 8
 

@@ -19,20 +19,6 @@ from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
 
-__all__ = [
-    "OUTBOX",
-    "StoredHealthProblem",
-    "HealthProblem",
-    "backlog_old",
-    "clear",
-    "clear_stops",
-    "note",
-    "note_stop",
-    "noted",
-    "safe_error_text",
-    "unreadable",
-]
-
 OUTBOX = ""
 """The ``place`` under which a relay's problem is stored. For a worker's problem, it is the full name of the consumer."""
 _ROWS_MAX = 2_000

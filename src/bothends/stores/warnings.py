@@ -10,8 +10,6 @@ from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 
-__all__ = ["FOR_EARLIER_RELEASES", "clear", "lasting", "note"]
-
 FOR_EARLIER_RELEASES = "bands_not_read"
 """The kind of a warning that only releases without priority bands show. After a rollback to such a release, nothing else would
 report that the bands are not read."""

@@ -15,20 +15,6 @@ import os
 import threading
 import time
 
-__all__ = [
-    "QUIET_S",
-    "SharedDeadlineMemory",
-    "attach",
-    "beat",
-    "computed_since",
-    "detach",
-    "enter",
-    "leave",
-    "left_s",
-    "new_memory",
-    "postpone",
-]
-
 QUIET_S = 1.0
 """Seconds without a heartbeat from which a process counts as stalled."""
 _LATE_S = 2.0

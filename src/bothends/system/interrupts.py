@@ -15,8 +15,6 @@ from itertools import compress
 from operator import call, is_, methodcaller
 from types import FrameType
 
-__all__ = ["Interrupted", "interrupt", "receive_interrupt"]
-
 _CALLERS = ("bothends.handling.running.middleware.", "bothends.django.task_runs.TaskRun._call")
 """The functions of this package whose callees may be interrupted. The function given to ``ctx.once`` is not among them: a
 payment that is aborted between two of its requests is worse than a late one."""

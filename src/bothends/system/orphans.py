@@ -11,8 +11,6 @@ from functools import cache
 from pathlib import Path
 from subprocess import Popen
 
-__all__ = ["children", "reap_orphans"]
-
 _PR_GET_CHILD_SUBREAPER = 37
 _AT_ONCE_MAX = 1_000
 

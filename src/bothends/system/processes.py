@@ -18,8 +18,6 @@ import time
 from functools import lru_cache
 from pathlib import Path
 
-__all__ = ["boot_clock", "boot_id", "is_stopped", "lives", "resident_mb", "this_process"]
-
 _HOST_MAX = 40
 _ASK_S = 5.0
 

@@ -14,8 +14,6 @@ from typing import IO
 
 from bothends.errors import ConfigError
 
-__all__ = ["MEMBERS_MAX", "GroupMemberNumberLock", "directory"]
-
 MEMBERS_MAX = 256
 """Largest number of members of one group on one host."""
 KEEP_S = 1.0

@@ -8,8 +8,6 @@ from __future__ import annotations
 import sqlite3
 import time
 
-__all__ = ["PAUSE_S", "enter", "is_busy"]
-
 PAUSE_S = 0.005
 
 

@@ -21,8 +21,6 @@ from bothends.config.urls import addresses, parts_of
 from bothends.errors import ConfigError
 from bothends.system.runtime_dir import directory
 
-__all__ = ["RelayWakeUpListener", "database_of", "notify"]
-
 RELAYS_MAX = 16
 """Largest number of relays of one database that are notified."""
 

@@ -18,21 +18,6 @@ from bothends.errors import MissingExtra
 if TYPE_CHECKING:
     from prometheus_client import Metric as Family
 
-__all__ = [
-    "BUCKETS_S",
-    "CONTENT_TYPE",
-    "OF_DATABASES",
-    "OF_PROCESSES",
-    "OTHER",
-    "TASKS_MAX",
-    "TOPICS_MAX",
-    "PrometheusCollector",
-    "Series",
-    "MetricsAccumulator",
-    "Values",
-    "client",
-    "text",
-]
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 BUCKETS_S = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0, 3600.0)

@@ -17,8 +17,6 @@ from bothends.config.urls import mask
 from bothends.errors import PublishError
 from bothends.telemetry import logs
 
-__all__ = ["AGAIN_S", "back", "lasting", "lost"]
-
 AGAIN_S = 60.0
 """Seconds between two lines about one outage."""
 APART_S = 10.0

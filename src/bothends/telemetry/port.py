@@ -16,8 +16,6 @@ from bothends.errors import ConfigError
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE, client
 
-__all__ = ["CLIENTS_MAX", "serving"]
-
 CLIENTS_MAX = 64
 Problems = Callable[[], Sequence[str]]
 _log = logs.get("metrics")

@@ -12,8 +12,6 @@ from typing import Any, NamedTuple
 from bothends.telemetry import logs
 from bothends.telemetry.sentry_redaction import SentryEventRedactor
 
-__all__ = ["SentryScopes", "SentryReporter", "active", "flush", "guarded"]
-
 _log = logs.get("sentry")
 _TAGS = ("consumer", "type", "task")
 _TASK_LOGGERS = ("django_tasks", "django.tasks")

@@ -14,8 +14,6 @@ from typing import Any
 
 from bothends.core.redaction import HIDDEN, SEARCHED_MAX, Redactor
 
-__all__ = ["SentryEventRedactor"]
-
 _DEPTH_MAX = 20
 _CUT_MIN = 30
 """A longer text that ends with three dots counts as cut by Sentry, maybe within a hidden value."""

@@ -14,7 +14,8 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from bothends.codecs.cloudevents import carrier_of
 from bothends.codecs.outbox_rows import OutboxRow
-from bothends.core.consuming import FailureDecision, describe_error, plain, traceback_of
+from bothends.core.consuming import FailureDecision
+from bothends.core.error_texts import describe_error, plain, traceback_of
 from bothends.core.message_names import task_from, task_of
 from bothends.message import Message
 from bothends.telemetry import logs

@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from bothends.message import Message
     from bothends.telemetry.spans import SpanRecorder
 
-__all__ = ["active", "log_fields", "trace_id"]
 
 _TRACEPARENT = re.compile(r"[0-9a-f]{2}-(?!0{32})([0-9a-f]{32})-[0-9a-f]{16}-[0-9a-f]{2}")
 _known: tuple[object, SpanRecorder | None] = (None, None)

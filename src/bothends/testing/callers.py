@@ -16,8 +16,6 @@ from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase
 from bothends.testing.patches import replacing
 
-__all__ = ["RefusingRequestCaller", "HarnessRequestCaller", "asking_through"]
-
 
 @contextmanager
 def asking_through(service: Service, caller: RequestReplyClient) -> Iterator[None]:

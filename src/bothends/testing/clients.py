@@ -21,8 +21,6 @@ from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.native import native_watched
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["PSYCOPG_OPTIONS", "opened_client", "places", "replace_connect", "watched"]
-
 PSYCOPG_OPTIONS = frozenset({"autocommit", "prepare_threshold", "context", "row_factory", "cursor_factory"})
 """The arguments of psycopg's ``connect`` that are not passed on to libpq."""
 _SENDING = ("send", "sendall", "sendmsg", "sendfile")

@@ -13,8 +13,6 @@ from datetime import UTC, datetime
 from bothends.stores import Store
 from bothends.stores.steps import Steps
 
-__all__ = ["VirtualClock", "clock_forward", "earlier", "forget_expired", "retry_now", "seconds_to_next_retry", "table"]
-
 _TIMES: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("outbox", ("deliver_at",)),
     ("delayed", ("deliver_at",)),

@@ -16,8 +16,6 @@ import pycurl
 from bothends.testing.http_messages import Answer, CaseInsensitiveHeaders, head_of, parts_of
 from bothends.testing.stand_ins import CallFailed, CallTimedOut
 
-__all__ = ["Curl"]
-
 _PORTS = {"http": 80, "https": 443}
 _FORMS = {getattr(pycurl, name) for name in ("HTTPPOST", "MIMEPOST") if hasattr(pycurl, name)}
 _VERBS = {pycurl.POST: "POST", pycurl.UPLOAD: "PUT", pycurl.PUT: "PUT", pycurl.NOBODY: "HEAD", pycurl.HTTPGET: "GET"}

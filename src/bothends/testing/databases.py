@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
     from sqlalchemy.orm import Session
 
-__all__ = ["HarnessDatabase", "memory_name", "memory_url"]
 
 T = TypeVar("T")
 

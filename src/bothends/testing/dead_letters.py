@@ -16,8 +16,6 @@ from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
 
-__all__ = ["Dead", "dead_of"]
-
 
 @dataclass(frozen=True, slots=True)
 class Dead:

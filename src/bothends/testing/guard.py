@@ -28,19 +28,6 @@ from bothends.stores.sqlite.connection import location
 from bothends.testing.leftovers import AbortableThreadJob, end_pools
 from bothends.testing.opened import path_of
 
-__all__ = [
-    "GUARDS",
-    "WRITING",
-    "SideEffectKind",
-    "RefusedSideEffect",
-    "SideEffectGuard",
-    "OutsideRefused",
-    "SourceLocation",
-    "is_logging",
-    "is_user_file",
-    "sqlite_file",
-]
-
 _LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")})
 _PACKAGE = str(Path(__file__).parents[1])
 _DEMO = str(Path(_PACKAGE) / "demo")

@@ -9,8 +9,6 @@ from typing import TypeAlias
 
 from bothends.errors import ConfigError
 
-__all__ = ["Answer", "CaseInsensitiveHeaders", "head_of", "parts_of"]
-
 Answer: TypeAlias = tuple[int, bytes] | tuple[int, bytes, Mapping[str, str]]
 """A stand-in's HTTP response: status, body and, optionally, headers."""
 _HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+: [\t -~\xa0-\xff]*", re.ASCII)

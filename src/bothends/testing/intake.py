@@ -30,8 +30,6 @@ from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase
 from bothends.testing.outages import HarnessOutageGate
 
-__all__ = ["TAKE_MAX", "HarnessConsumerDriver"]
-
 TAKE_MAX = 500
 """Largest number of records taken from the broker at once."""
 LEASES_MAX = 100

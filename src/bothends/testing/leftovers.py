@@ -10,8 +10,6 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future, wait
 from typing import Any
 
-__all__ = ["AbortableThreadJob", "end_pools"]
-
 
 def end_pools(threads: Sequence[object]) -> None:
     """Terminates the ``multiprocessing`` pools that own one of these threads. Stopping only the threads is not enough: a pool

@@ -18,8 +18,6 @@ from urllib.parse import urlsplit
 from bothends.testing.guard import SideEffectGuard, SideEffectKind
 from bothends.testing.patches import Put
 
-__all__ = ["native_watched"]
-
 _RECORDED = "put it into a function or an object of its own, and recorded(...) around a stand-in for that"
 _OF_A_LOOP = "create_connection create_unix_connection create_datagram_endpoint sock_connect subprocess_exec subprocess_shell"
 _PORTS = {"http": 80, "https": 443}

@@ -20,7 +20,6 @@ except ImportError:
 else:
     _WINDOWS = False
 
-__all__ = ["open_now", "path_of"]
 
 _SQLITE = b"SQLite format 3\0"
 _STANDARD = 3

@@ -12,8 +12,6 @@ from bothends.handling.transactions.gates import WaitQueueCapacity
 from bothends.handling.transactions.outage_gate import OutageFailure, OutageGate
 from bothends.stores.steps import Steps
 
-__all__ = ["HarnessOutageGate"]
-
 _TRIES_MAX = 30
 _FOLLOWED_MAX_S = 3_600.0
 """The harness gives up on a message that has waited this many seconds for an outage. Under a slow rate limit, ``_TRIES_MAX``

@@ -15,8 +15,6 @@ from operator import delitem, setitem
 from typing import Any
 from weakref import WeakValueDictionary
 
-__all__ = ["Put", "replacing"]
-
 Put = Callable[[Any, str, Any], None]
 """Function that sets an attribute of an owner, or a variable of ``os.environ``, until the block ends."""
 _IMMUTABLE = 1 << 8

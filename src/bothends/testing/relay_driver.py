@@ -13,13 +13,12 @@ from bothends.codecs.cloudevents import unpack_attributes, unpack_headers
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.retry import Retry
 from bothends.message import Record
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
 from bothends.testing.databases import HarnessDatabase
-
-__all__ = ["HarnessRelayDriver", "added_ids", "records_of", "take_events"]
 
 PASS_MAX_S = 30.0
 """The wall-clock timeout in seconds for draining an outbox. With the memory broker it takes much less."""

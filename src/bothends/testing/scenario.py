@@ -31,7 +31,6 @@ from bothends.testing.stage import HarnessEnvironment
 if TYPE_CHECKING:
     from sqlalchemy.orm import Session
 
-__all__ = ["ROUNDS_MAX", "Scenario"]
 
 ROUNDS_MAX = 10_000
 

@@ -12,8 +12,6 @@ from bothends.testing.relay_driver import records_of
 from bothends.testing.snapshots import Snapshot, difference
 from bothends.testing.stage import HarnessEnvironment
 
-__all__ = ["ROUNDS_MAX", "settling"]
-
 ROUNDS_MAX = 200
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""
 _LIMITED_ROUNDS_MAX = 50_000

@@ -9,8 +9,6 @@ from typing import Any, TypeAlias
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["ROWS_MAX", "Snapshot", "difference", "snapshot"]
-
 ROWS_MAX = 100_000
 """Largest number of rows of one table that are compared."""
 

@@ -29,8 +29,6 @@ from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
 from bothends.testing.snapshots import Snapshot
 
-__all__ = ["HarnessEnvironment", "refuse_django"]
-
 _log = logs.get("testing")
 _WAYS_OUT = "A server that runs for this test is named in servers=['host:port']; guard=False allows every action"
 

@@ -18,20 +18,6 @@ from typing import Any, Protocol, TypeVar, cast
 
 from bothends.errors import ConfigError
 
-__all__ = [
-    "KEY_NAMES",
-    "WATCHING",
-    "CallFailed",
-    "CallTimedOut",
-    "RepeatedCallEffect",
-    "RecordedExternalCall",
-    "CallRecordingProxy",
-    "AfterCommitCallKind",
-    "ExternalCallRecorder",
-    "make_call",
-    "recorded",
-]
-
 P = TypeVar("P")
 
 KEY_NAMES = ("idempotency_key", "request_id", "key")

@@ -32,17 +32,6 @@ from bothends.inbox import MustAwaitCoroutine
 from bothends.message import Message
 from bothends.testing.unit_timers import InMemoryTimers, TimerRecordingMixin
 
-__all__ = [
-    "AsyncRecordingBatchContext",
-    "AsyncRecordingContext",
-    "RecordingBatchContext",
-    "RecordingContext",
-    "async_batch_context",
-    "async_context",
-    "batch_context",
-    "context",
-]
-
 D = TypeVar("D", default=Any)
 
 SOURCE = "unit-test"

@@ -9,8 +9,6 @@ from datetime import UTC, datetime, timedelta
 from bothends.codecs.timer_calls import SetTimerArguments
 from bothends.core.timers import TimerSet, due_and_latest
 
-__all__ = ["TimerRecordingMixin", "InMemoryTimers"]
-
 _NEVER = (math.inf, math.inf)
 
 

@@ -14,8 +14,6 @@ from bothends.service.verifiable import manifest_topics
 from bothends.verification import missing_events
 from bothends.versions import chain
 
-__all__ = ["ConfigurationAdvice", "advise"]
-
 _LOSSES = frozenset(
     {
         "asynchronous-standby",

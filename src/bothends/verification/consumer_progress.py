@@ -15,8 +15,6 @@ from typing import NamedTuple, Protocol
 from bothends.brokers.contract import Broker, Lag, Partition, Queues
 from bothends.repairs.topic_records import has_unread
 
-__all__ = ["LogConsumerProgress", "QueueConsumerProgress", "ConsumerProgress"]
-
 _MARKS_MAX = 1_000
 _LEASES = 2
 

@@ -20,8 +20,6 @@ from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 from bothends.verification.consumer_progress import ConsumerProgress
 
-__all__ = ["REPORTED_S", "ManifestInboxComparison"]
-
 REPORTED_S = 12.0
 """Seconds within which workers report the types that they have ignored."""
 _START_S = 2.0

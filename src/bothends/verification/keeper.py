@@ -19,8 +19,6 @@ from bothends.stores.contract import AdminSteps, HeldEventSteps
 from bothends.stores.kept_events import NewRetainedEventPage, PublishedEventRetention
 from bothends.stores.steps import Steps
 
-__all__ = ["PublishedEventArchiver"]
-
 _PAGE_BYTES = 4 * 1024 * 1024
 """The maximum size in bytes of a page with several events, and roughly that of one statement."""
 _PAGES_MAX = 100

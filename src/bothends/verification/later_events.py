@@ -16,8 +16,6 @@ from bothends.stores import kept_events
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["ResendHeaderCompleter"]
-
 EVENTS_MAX = 250_000
 """The maximum number of later events that are remembered for one resend. Beyond that, all its keys count as overtaken."""
 _RESENDS_MAX = 16

@@ -23,8 +23,6 @@ from bothends.verification.consumer_progress import ConsumerProgress, LogConsume
 from bothends.verification.inbox_comparison import ManifestInboxComparison
 from bothends.worker.worker import Worker
 
-__all__ = ["PENDING_MAX", "ManifestReader"]
-
 PENDING_MAX = 5_000
 """The maximum number of manifests that wait in a consumer's database. Further ones wait at the broker."""
 _POLL_MAX = 20

@@ -19,8 +19,6 @@ from bothends.stores.steps import Steps
 from bothends.verification.keeper import PublishedEventArchiver
 from bothends.verification.later_events import ResendHeaderCompleter
 
-__all__ = ["EVERY_S", "ManifestWriter", "epoch_of"]
-
 EVERY_S = 5.0
 _PAGES_MAX, _MANIFESTS_MAX = 2_000, 25
 """The limits for one call of ``write_due``, which must leave the relay time to renew its lease."""

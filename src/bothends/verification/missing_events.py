@@ -29,17 +29,6 @@ from bothends.stores.received_manifests import ManifestSourceState
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 
-__all__ = [
-    "SILENT_S",
-    "MissingEvent",
-    "dismiss",
-    "events",
-    "overview",
-    "problems",
-    "unheard",
-    "verification",
-]
-
 SILENT_S = 600.0
 """Seconds without a manifest, or without a comparison, after which that is a finding."""
 _IDS_SHOWN, _MANIFESTS_MAX, _RECENT_MAX = 10, 100_000, 1_000

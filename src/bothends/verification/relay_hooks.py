@@ -13,8 +13,6 @@ from bothends.verification.keeper import PublishedEventArchiver
 from bothends.verification.later_events import ResendHeaderCompleter
 from bothends.verification.manifest_writer import EVERY_S, ManifestWriter
 
-__all__ = ["VerificationRelayHooks"]
-
 
 class VerificationRelayHooks(RelayHooks):
     def __init__(self, store: Store, pipeline: PublishPipeline) -> None:

@@ -28,8 +28,6 @@ from bothends.system.processes import lives, this_process
 from bothends.verification.resend_rows import is_event, make_copies, make_manifest_copies
 from bothends.verification.resend_selection import ResendSelection, add_unsettled
 
-__all__ = ["RATE", "ResendOptions", "resend"]
-
 RATE = 1_000.0
 _ROWS_MAX, _BYTES_MAX = 500, 4 * 1024 * 1024
 _NAMES_MAX = 20

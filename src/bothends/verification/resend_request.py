@@ -21,8 +21,6 @@ from bothends.stores.steps import run
 from bothends.verification.resend import ResendOptions
 from bothends.verification.resend_selection import ResendCriteria, ResendSelection, select_events
 
-__all__ = ["ResendRequest", "addressees", "find", "report"]
-
 _NAMED_MAX = 10_000
 
 

@@ -22,8 +22,6 @@ from bothends.stores.steps import StepFunctionRunner
 from bothends.verification.manifest_writer import epoch_of
 from bothends.verification.resend_selection import ResendSelection
 
-__all__ = ["make_copies", "is_event", "make_manifest_copies"]
-
 OTHERS_MAX = 100_000
 """The maximum number of a key's later events, besides the selected ones, that probes ask a consumer about."""
 _MANIFESTS = 25

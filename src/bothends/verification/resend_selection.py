@@ -14,8 +14,6 @@ from bothends.stores.kept_events import RetainedPageMetadata
 from bothends.stores.resend_plan import PlannedResendEvent, ResendPlan
 from bothends.stores.steps import StepFunctionRunner
 
-__all__ = ["ResendCriteria", "ResendSelection", "add_unsettled", "select_events"]
-
 _UNSETTLED_MAX = 200_000
 """More rows than a relay has in flight with any settings."""
 

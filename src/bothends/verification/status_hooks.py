@@ -14,8 +14,6 @@ from bothends.service.verifiable import cannot_verify
 from bothends.stores import kept_events
 from bothends.verification import missing_events
 
-__all__ = ["VerificationStatusHooks"]
-
 
 class VerificationStatusHooks(StatusHooks):
     def add_numbers(

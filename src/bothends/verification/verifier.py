@@ -25,8 +25,6 @@ from bothends.verification.inbox_comparison import REPORTED_S
 from bothends.verification.manifest_reader import ManifestReader
 from bothends.worker.worker import Worker
 
-__all__ = ["DeliveryVerifier"]
-
 ROUND_S, QUIET_S = 2.0, 75.0
 """Seconds between two comparisons, and the minimum time to wait on queues before an absent event counts as missing."""
 LOOK_S, LOOK_MAX_S = 2.0, 30.0

@@ -17,8 +17,6 @@ from starlette.requests import Request
 
 from bothends.errors import ConfigError
 
-__all__ = ["SESSION_S", "DashboardAuthenticator", "Login", "User", "cookie_name", "is_same_origin", "tokens_of"]
-
 SESSION_S = 12 * 3600
 _SECRET_MIN = 16
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
 
-from bothends.admin.scheduled import Kind, Page, Scheduled, State  # noqa: F401  (Python 3.14 looks inherited types up here)
+from bothends.admin.scheduled import Page, Scheduled, State  # noqa: F401  (Python 3.14 looks inherited types up here)
 from bothends.admin.status_types import (
     BaseStatus,
     ConsumerStatus,

@@ -31,8 +31,6 @@ from bothends.web.access import User
 from bothends.web.answers import StatusWithTrends
 from bothends.wiring import status_hooks
 
-__all__ = ["DashboardBackend", "DashboardRequestContext", "count_missing"]
-
 T = TypeVar("T")
 QUERY_S = 5.0
 FRESH_S = 2.0

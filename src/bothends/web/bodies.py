@@ -16,8 +16,6 @@ from bothends.handling.transactions.delivery import problem_with
 from bothends.message import Record
 from bothends.repairs.errors import OperatorCommandRefused
 
-__all__ = ["EditedMessageBody", "body_of", "editable", "edited"]
-
 SHOWN_MAX = 100_000
 _HEX_MAX = 2_048
 

@@ -17,20 +17,18 @@ from starlette.responses import RedirectResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from bothends.admin.console import AdminSession
-from bothends.admin.metrics import CONTENT_TYPE
 from bothends.core.command_texts import what_and_fix
 from bothends.errors import Blame, BothendsError, MissingExtra, hint
 from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound, TooSlow
 from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
 from bothends.telemetry import logs
+from bothends.telemetry.metrics import CONTENT_TYPE
 from bothends.web import formats, inputs
 from bothends.web.access import SESSION_S, DashboardAuthenticator, User, cookie_name, is_same_origin
 from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardBackend, DashboardRequestContext
 from bothends.web.resend import ResendTooLarge
 from bothends.web.routes import ROUTES, DashboardRoute, document
-
-__all__ = ["Dashboard"]
 
 _log = logs.get("web")
 _HEADERS = {

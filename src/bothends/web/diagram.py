@@ -7,8 +7,6 @@ from collections.abc import Mapping, Sequence
 from textwrap import wrap
 from typing import Any, NamedTuple
 
-__all__ = ["diagram"]
-
 _LEFT, _RIGHT, _GAP, _LINE = 60, 280, 28, 17
 
 

@@ -27,8 +27,6 @@ from bothends.core.terminal import escape_for_terminal
 from bothends.errors import hint
 from bothends.web.diagram import diagram
 
-__all__ = ["as_csv", "frames", "render", "static_files"]
-
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
 _FRAME = re.compile(r'^[ |]* File "(.*)", line (\d+), in (.*)(?:\n[ |]* {4}(?!File ")(\S.*))?', re.MULTILINE)
 _LIBRARY = re.compile(r"/(site-packages|dist-packages|lib/python3\.\d+)/|^<")

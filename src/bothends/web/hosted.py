@@ -22,8 +22,6 @@ from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import BUSY, QUERY_S, THREADS, DashboardBackend
 from bothends.web.dashboard import Dashboard
 
-__all__ = ["SyncDashboardAdapter"]
-
 T = TypeVar("T")
 
 

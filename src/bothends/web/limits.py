@@ -13,8 +13,6 @@ from bothends.web import inputs
 from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardRequestContext
 
-__all__ = ["Limits", "limits", "reset_limit", "set_limit"]
-
 
 class Limits(TypedDict):
     limits: list[LimitStatus]

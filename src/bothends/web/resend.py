@@ -29,8 +29,6 @@ from bothends.verification.resend_selection import ResendSelection
 from bothends.web import inputs
 from bothends.web.backend import DashboardRequestContext
 
-__all__ = ["ResendTooLarge", "plan", "repair", "send"]
-
 T = TypeVar("T")
 SEARCHED_MAX, SENT_MAX = 50_000, 10_000
 """Largest number of kept events that one request searches, and of events and manifests that it sends."""

@@ -14,8 +14,6 @@ from bothends import __version__
 from bothends.web import acts, answers, inputs, limits, sagas, scheduled, views
 from bothends.web.backend import DashboardRequestContext
 
-__all__ = ["ROUTES", "DashboardRoute", "openapi"]
-
 
 class DashboardRoute(NamedTuple):
     """One endpoint of the dashboard: its path, view function and response format. Viewers and operators may use GET routes, and

@@ -21,8 +21,6 @@ from bothends.web import answers, inputs
 from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import body_of
 
-__all__ = ["SagaInstance", "Sagas", "saga_instance", "sagas"]
-
 PHASES_MAX = 30
 _RANKS = {"unstarted": -1, "finished": 1, "undoing": 2, "aborted": 3}
 

@@ -20,8 +20,6 @@ from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import body_of
 from bothends.web.views import cut_headers
 
-__all__ = ["cancel_scheduled", "run_scheduled", "scheduled", "scheduled_event", "scheduled_form"]
-
 _NAME_MAX = 60
 
 

@@ -23,7 +23,6 @@ try:
 except ImportError as error:
     raise MissingExtra("bothends web", "web") from error
 
-__all__ = ["serve"]
 
 _log = logs.get("web")
 _WATCH_S = 10.0

@@ -8,8 +8,6 @@ threads have been tried.
 
 from __future__ import annotations
 
-__all__ = ["SOON_S", "AdaptiveConcurrency"]
-
 SOON_S = 0.02
 """Seconds for which a message may wait behind others while a thread is free."""
 _CPU_BOUND, _CPU_BOUND_ON_A_LOOP = 0.4, 0.6

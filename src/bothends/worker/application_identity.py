@@ -12,8 +12,6 @@ from typing import Any
 
 from bothends.service import Consumer, name_of
 
-__all__ = ["application_of"]
-
 _LABEL_MAX = 100
 
 

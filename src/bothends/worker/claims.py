@@ -17,8 +17,6 @@ from bothends.stores.steps import Steps
 from bothends.worker.in_flight import InFlightTracker
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["OtherWorkersClaims"]
-
 _READ_EVERY_S = 0.25
 """Seconds between two reads of the markers while a record is held back."""
 _READ_SHARE = 20

@@ -13,8 +13,6 @@ from bothends.core.thread_context import empty_context
 from bothends.worker.database_clock import DatabaseClock
 from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["TimeoutClockThread"]
-
 
 class TimeoutClockThread:
     """A thread that periodically calls the registered checks, such as those for handler timeouts. It runs as long as any check

@@ -26,8 +26,6 @@ from bothends.worker.connection_lender import PooledConnection
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.slot_permit import SlotRunPermit
 
-__all__ = ["ConnectionBorrower", "call_on_loop", "connection_kind_of", "first_need_of"]
-
 _FRESH_S = 0.05
 """Seconds of idleness after which a connection is checked before it is used."""
 _STORE_BACKOFF, _STORE_TRIES = Backoff(0.05, 0.5), 25

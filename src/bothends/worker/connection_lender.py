@@ -27,8 +27,6 @@ from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
 from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["ConnectionLender", "PooledConnection"]
-
 _FIRST_BUDGET = ConnectionBudget(1, 1, 1)
 """The connection budget until the first connection has read the role's limit. Waiting for a refusal instead would take the
 server's last connection first."""

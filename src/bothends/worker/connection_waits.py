@@ -11,8 +11,6 @@ from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["ConnectionWaitMonitor"]
-
 LONG_S = 10.0
 """A warning is stored once handlers have been waiting for connections for this many seconds, even if they took turns."""
 _GAP_S = 2.0

@@ -10,8 +10,6 @@ from datetime import UTC, datetime
 from bothends.handling.transactions.verdict import UnresponsiveSide
 from bothends.system import deadline
 
-__all__ = ["DatabaseClock", "PauseDetector"]
-
 
 class PauseDetector:
     """Detects long pauses of something that should happen regularly. ``beat`` is called regularly; any thread may call

@@ -12,8 +12,6 @@ from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs
 
-__all__ = ["MANY", "DeadlockRateMonitor"]
-
 MANY = 10
 _WITHIN_S = 60.0
 _FIX = "let its handlers lock rows in one order, or give the consumer concurrency=1 in one process"

@@ -12,8 +12,6 @@ from bothends.handling.transactions.crash_suspects import Name
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord
 
-__all__ = ["RETRIES_S", "KeyOrderDispatcher"]
-
 _TURN_S = 0.1
 """Seconds for which one partition's records run while those of other partitions wait."""
 _SHARES_MAX = 16

@@ -6,11 +6,10 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple
 
-from bothends.core.consuming import FailureDecision, describe_error, fingerprint
+from bothends.core.consuming import FailureDecision, fingerprint
+from bothends.core.error_texts import describe_error
 from bothends.core.message_names import task_of
 from bothends.handling.transactions.delivery import Delivery, hide_all, problem_failure
-
-__all__ = ["BatchHandled", "MessageFailed", "failed_of", "failed_together", "failure_of"]
 
 
 class BatchHandled(NamedTuple):

@@ -7,8 +7,6 @@ from collections.abc import Iterable, Iterator
 from bothends.brokers.contract import Partition
 from bothends.message import Record
 
-__all__ = ["BYTES_MAX", "FetchBufferLimits", "size_of"]
-
 BYTES_MAX = 32 * 1024 * 1024
 """The maximum total size of fetched records over all partitions. The last poll may exceed it."""
 _POLL_MAX = 500

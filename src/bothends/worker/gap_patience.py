@@ -10,8 +10,6 @@ from bothends.stores.steps import Steps
 from bothends.telemetry import outages
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["SequenceGapWaitExtender"]
-
 _AHEAD = 0.1
 """Share of the patience that is added in advance, so that few writes are needed, and no wait ends between two of them."""
 _AWAY_S = 5.0

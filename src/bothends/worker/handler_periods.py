@@ -21,8 +21,6 @@ from bothends.stores.steps import StepFunctionRunner, Steps
 from bothends.telemetry import logs
 from bothends.worker.inherited_handlers import MovedHandlerFinder
 
-__all__ = ["HandlerCoverageRecorder", "former_types"]
-
 _TAIL, _PARTITIONS_MAX = 200, 256
 """The number of records before the consumer's position that are read from each partition, and the maximum number of partitions
 for which that is done."""

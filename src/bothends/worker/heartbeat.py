@@ -28,8 +28,6 @@ from bothends.worker.host_state import WorkerHostState
 from bothends.worker.long_calls import LongCallRecorder
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["HeartbeatThread"]
-
 _TICK_S, _OUTAGE_S = 1.0, 0.5
 _log = logs.get("worker")
 

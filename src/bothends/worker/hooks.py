@@ -13,8 +13,6 @@ from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer
 
-__all__ = ["InheritedConsumerSettings", "MakeUpgrade", "ConsumerUpgradeHook"]
-
 
 @dataclass(frozen=True)
 class InheritedConsumerSettings:

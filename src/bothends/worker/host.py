@@ -12,8 +12,6 @@ from bothends.worker.maintenance import ConsumerMaintenance
 from bothends.worker.maintenance_thread import MaintenanceThread
 from bothends.worker.reader import SharedPollThread
 
-__all__ = ["WorkerHost"]
-
 _LEAVE_S, _LEAVE_EACH_S = 1.0, 0.05
 """Seconds that a stopping worker waits for its last report to be written, and the extra seconds for each other worker, because
 they take turns."""

@@ -24,8 +24,6 @@ from bothends.stores.guard import guard_of
 from bothends.stores.steps import Sql, SqlResult, run
 from bothends.telemetry import logs
 
-__all__ = ["ANSWER_S", "CONNECTIONS_MAX", "BackgroundConnectionPool", "ConnectionPriority"]
-
 T = TypeVar("T")
 
 CONNECTIONS_MAX = 3

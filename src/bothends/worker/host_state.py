@@ -16,8 +16,6 @@ from bothends.worker.host_connections import BackgroundConnectionPool, Connectio
 from bothends.worker.in_flight_lock import WorkerHostLock
 from bothends.worker.thread_pool import HandlerThreadPool
 
-__all__ = ["WorkerHostState", "KeyHeldByStuckThread"]
-
 
 class KeyHeldByStuckThread(NamedTuple):
     """A key whose retry must not run anywhere, because a thread of this process is stuck in its last attempt."""

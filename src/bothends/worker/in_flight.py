@@ -40,8 +40,6 @@ from bothends.worker.priority_bands import PriorityDispatcher
 from bothends.worker.queue_prefetch import QueuePrefetch
 from bothends.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 
-__all__ = ["InFlightTracker", "WorkerPhase"]
-
 _LEASES_MAX = 64
 """The maximum number of leased keys, unless there are more slots than that."""
 _AHEAD_SLOTS = 32

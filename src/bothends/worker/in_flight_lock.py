@@ -8,8 +8,6 @@ from collections.abc import Callable
 
 from bothends.worker.in_flight import InFlightTracker
 
-__all__ = ["WorkerHostLock", "InFlightLock"]
-
 
 class WorkerHostLock:
     """The lock that all workers of a host share. It is not reentrant. Code under the lock must not wait, do I/O or run user

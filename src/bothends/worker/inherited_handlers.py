@@ -13,8 +13,6 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.worker.moved_handlers import declared_as
 
-__all__ = ["MovedHandlerFinder"]
-
 
 class MovedHandlerFinder:
     """Determines until when a consumer's handlers may have run in another consumer of the same service. ``others`` are the rows

@@ -26,8 +26,6 @@ from bothends.worker.host_state import KeyHeldByStuckThread
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.work import TimedOutWorkItem, WorkStall
 
-__all__ = ["ABANDONED_MAX", "AbandonedThread", "AbandonedThreadWatcher"]
-
 ABANDONED_MAX = 4
 """A consumer stops taking messages once this many of its abandoned threads are stuck."""
 _GRACE_S = 5.0

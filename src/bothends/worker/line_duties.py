@@ -11,8 +11,6 @@ from bothends.stores.common.lines import band_of_turn
 from bothends.stores.steps import Steps
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["WaitQueueMaintenance"]
-
 PAUSING_KEYS = 1_000
 """Once this many keys are in a wait queue that every message would join, further messages are left with the broker."""
 _WAKE_MIN_S, _WAKE_MAX_S = 0.01, 0.5

@@ -17,8 +17,6 @@ from bothends.stores.groups import GroupMemberLoad
 from bothends.worker.in_flight import WorkerPhase
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["WorkerLoadReporter"]
-
 _LONG_RUN_S = 2.0
 """A run counts as long after this many seconds. A handover takes about a second, so waiting for a shorter run is just as
 good."""

@@ -15,8 +15,6 @@ from bothends.stores.steps import run
 from bothends.telemetry import logs
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["LongCallRecorder"]
-
 _UNSURE_MAX = 10_000
 _log = logs.get("worker")
 

@@ -37,8 +37,6 @@ from bothends.worker.line_duties import WaitQueueMaintenance
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.stall_detector import StallDetector
 
-__all__ = ["ConsumerMaintenance", "poll_interval_s", "process_name"]
-
 T = TypeVar("T")
 
 _BUSY_S, _IDLE_S = 0.05, 0.5

@@ -21,8 +21,6 @@ from bothends.worker.host_state import WorkerHostState
 from bothends.worker.maintenance import ConsumerMaintenance, poll_interval_s, process_name
 from bothends.worker.redrive_executor import execute_redrive_jobs
 
-__all__ = ["MaintenanceThread"]
-
 _APPLICATIONS_S = 10.0
 """Seconds between two checks of the applications whose workers share a consumer."""
 _BUSY_S = 5.0

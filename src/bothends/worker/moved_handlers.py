@@ -13,8 +13,6 @@ from bothends.stores.consumers import StoredConsumer, applications, functions_of
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["check_moves", "declared_as", "handler_names"]
-
 _RECENT_S = 7 * 86_400.0
 """A handler whose function name was not recorded is assumed to be the same handler if it had a message within this many
 seconds."""

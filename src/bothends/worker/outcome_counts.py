@@ -13,8 +13,6 @@ from bothends.stores.consumers import SEEN_MAX
 from bothends.stores.meta import Seen
 from bothends.worker.work import InFlightRecord
 
-__all__ = ["OutcomeCounts"]
-
 _PROCESSED, _PARKED, _DEAD = DeliveryOutcome.PROCESSED.value, DeliveryOutcome.PARKED.value, DeliveryOutcome.DEAD.value
 
 

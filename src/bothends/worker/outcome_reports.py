@@ -18,8 +18,6 @@ from bothends.telemetry import logs, sentry, traces
 from bothends.worker.events import BatchHandled, failed_of, failed_together, failure_of
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["log_discarded_runs", "report_outcomes"]
-
 _FAILED = DeliveryOutcome.PARKED, DeliveryOutcome.DEAD
 _HOLDS_S = 0.5
 """Seconds for which a handler may lock a SQLite file before a warning is logged: a tenth of the time that other writers

@@ -12,8 +12,6 @@ from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.worker.dispatcher import RETRIES_S, KeyOrderDispatcher
 from bothends.worker.work import HandlerWorkItem, InFlightRecord
 
-__all__ = ["PASSES", "PriorityDispatcher"]
-
 PASSES = 9
 """The number of batches of a higher band that may go first before a lower band gets one."""
 _COOLDOWN_MAX_S = 3600.0

@@ -10,8 +10,6 @@ from __future__ import annotations
 import math
 from collections import deque
 
-__all__ = ["ANSWER_S", "SOON_S", "QueuePrefetch"]
-
 SOON_S = 1.0
 """Seconds of work that a worker takes ahead."""
 ANSWER_S = 5.0

@@ -17,8 +17,6 @@ from bothends.core.thread_context import empty_context
 from bothends.message import Record
 from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["SharedPollThread"]
-
 _CHECK_EVERY_S = 0.1
 _ROUND_EVERY = 5
 """At every fifth check, all workers acknowledge and poll, even if they have not asked for a poll."""

@@ -15,8 +15,6 @@ from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
 
-__all__ = ["execute_redrive_jobs"]
-
 _PATIENCE_S = 1.5
 """Seconds without progress after which a job is left alone until it is due again."""
 _JOBS_MAX = 10

@@ -41,8 +41,6 @@ from bothends.worker.renamed_consumers import find_consumer_row
 from bothends.worker.reply_topics import check_reply_topic
 from bothends.worker.stall_detector import note_start
 
-__all__ = ["ConsumerRegistration", "check_configuration", "claim_group", "register"]
-
 _PING_S = 5.0
 _LOCK_S, _FROZEN_S = 1.0, 30.0
 """Seconds that a starting worker waits for a lock, and seconds that it may be frozen while it holds one. The process's other

@@ -9,8 +9,6 @@ from bothends.errors import ConfigError
 from bothends.service import Consumer
 from bothends.stores.consumers import StoredConsumer, by_name
 
-__all__ = ["find_consumer_row"]
-
 
 def find_consumer_row(
     consumer: Consumer,

@@ -12,8 +12,6 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.steps import Steps
 
-__all__ = ["check_reply_topic"]
-
 
 def check_reply_topic(admin: AdminSteps, consumer: Consumer, own: StoredConsumer) -> Steps[None]:
     """Raises ConfigError if a saga has changed its reply topic while it has open instances or a live worker. ``own`` is the

@@ -13,8 +13,6 @@ from bothends.worker.host_state import WorkerHostState
 from bothends.worker.in_flight_lock import InFlightLock
 from bothends.worker.suspect_isolation import CrashSuspectIsolation
 
-__all__ = ["WorkerSharedState"]
-
 
 @dataclass(eq=False, slots=True)
 class WorkerSharedState:

@@ -15,7 +15,7 @@ from collections.abc import Generator, Iterable, Sequence
 from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import describe_error
 from bothends.core.states import DeliveryOutcome
 from bothends.errors import RegistryError, StoreUnavailable
 from bothends.handling.running.async_runner import AsyncHandlerRunner
@@ -37,8 +37,6 @@ from bothends.worker.outcome_reports import log_discarded_runs, report_outcomes
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.slot_permit import SlotRunPermit
 from bothends.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
-
-__all__ = ["HandlerSlot", "SlotSleepRequest", "Waits"]
 
 T = TypeVar("T")
 

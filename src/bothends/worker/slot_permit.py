@@ -21,8 +21,6 @@ from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from bothends.worker.work import HandlerWorkItem
 
-__all__ = ["SlotRunPermit"]
-
 _CHECK_EVERY_S = 0.5
 _HALTED_WAIT_S = 0.3
 """Seconds for which a statement or a connection is still waited for after the stop timeout has expired."""

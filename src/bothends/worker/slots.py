@@ -29,8 +29,6 @@ from bothends.worker.tasks import AsyncioTaskLauncher
 from bothends.worker.thread_pool import HandlerThreadPool
 from bothends.worker.work import TimedOutWorkItem
 
-__all__ = ["HandlerSlotScheduler"]
-
 _CHECK_EVERY_S = 0.25
 """The maximum seconds between two timeout checks while work runs. A deadline that is further off than this when its run begins
 is met exactly."""

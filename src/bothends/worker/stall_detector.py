@@ -20,8 +20,6 @@ from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import outages
 from bothends.worker.shared_state import WorkerSharedState
 
-__all__ = ["StallDetector", "note_start"]
-
 _OUTAGE_S = 15.0
 """Seconds for which a server must be unusable for this worker before that is stored as a problem."""
 _RENEW_S = 10.0

@@ -9,8 +9,6 @@ from typing import NamedTuple
 
 from bothends.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun
 
-__all__ = ["EXCLUSIVE_S", "PROCESS", "ScheduledIsolationEnd", "CrashSuspectIsolation"]
-
 EXCLUSIVE_S = 3.0
 """Seconds for which a crash suspect waits for other runs to end, and for which it then blocks new runs."""
 

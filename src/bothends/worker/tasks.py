@@ -22,8 +22,6 @@ from bothends.worker.in_flight import InFlightTracker
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.slot import HandlerSlot, SlotSleepRequest, Waits
 
-__all__ = ["AsyncioTaskLauncher"]
-
 
 class AsyncioTaskLauncher:
     """Runs the work items of a consumer with coroutine handlers as asyncio tasks, and their blocking steps on a pool thread.

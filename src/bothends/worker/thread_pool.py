@@ -18,8 +18,6 @@ from bothends.core.thread_context import empty_context
 from bothends.system.thread_end import end_thread
 from bothends.worker.in_flight_lock import WorkerHostLock
 
-__all__ = ["IDLE_S", "Job", "HandlerThreadPool"]
-
 IDLE_S = 30.0
 """Seconds without work after which a thread ends."""
 _numbers = itertools.count()

@@ -19,8 +19,6 @@ from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import ExternalCallKey
 
-__all__ = ["DispatchKey", "InFlightRecord", "WorkStall", "TimedOutWorkItem", "HandlerWorkItem"]
-
 DispatchKey = tuple[str, bytes]
 """(topic, key). Messages of a partition that have the same value must run in order."""
 

@@ -62,8 +62,6 @@ from bothends.worker.slots import HandlerSlotScheduler
 from bothends.worker.suspect_isolation import PROCESS, CrashSuspectIsolation
 from bothends.worker.work import DispatchKey
 
-__all__ = ["Worker"]
-
 T = TypeVar("T")
 
 DEFAULT_PARKING_LIMIT = ParkingCapacity()

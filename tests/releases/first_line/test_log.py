@@ -81,4 +81,4 @@ def test_a_member_with_a_lease_is_waited_for_and_left_alone_if_it_lives(log, mon
         else:
             broker.cluster_id()
             assert now_s > 1004
-    assert log.execute("pragma user_version").fetchone() == (1 if renews else embedded.FORMAT,)
+    assert log.execute("pragma user_version").fetchone() == (1 if renews else embedded_formats.FORMAT,)

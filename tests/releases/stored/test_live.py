@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bothends.brokers.embedded import FORMAT
+from bothends.brokers.embedded_formats import FORMAT
 from tests.programs.processes import running
 from tests.releases.listed import RELEASES
 from tests.releases.stored import rows

@@ -13,8 +13,6 @@ from bothends.core.display import shown
 from bothends.core.message_names import TASK_TYPE
 from bothends.message import Record
 
-__all__ = ["TaskArgumentSearch"]
-
 _TOKEN = re.compile(r"[^\W_]+|.", re.DOTALL)
 """A run of letters and digits, or any other character."""
 

@@ -34,8 +34,6 @@ from bothends.stores.operations.key_rows import ConsumerOrderingKey
 from bothends.stores.operations.key_search import EventTable
 from bothends.stores.steps import Steps
 
-__all__ = ["give_up", "mark_versions_handled"]
-
 T = TypeVar("T")
 _LOCK_S, _SILENT_S = 0.25, key_search.DUE_SOON_S / 2
 _MESSAGES_AT_ONCE = 100

@@ -15,8 +15,6 @@ from bothends.core.times import rfc3339
 from bothends.errors import ConfigError, PublishError
 from bothends.stores.kept_events import now_s
 
-__all__ = ["UnerasedDataLocation", "out_of_reach"]
-
 _DAY_S = 86_400.0
 
 

@@ -20,8 +20,6 @@ from bothends.stores.operations import erased_rows
 from bothends.stores.operations.resends import release_lease, try_lease
 from bothends.stores.steps import Steps
 
-__all__ = ["check_possible", "erase"]
-
 
 def check_possible(survey: ErasureSearchResult) -> None:
     """Raises OperatorCommandRefused if a PostgreSQL publication forbids deleting the outbox rows that the erasure must

@@ -61,8 +61,6 @@ from bothends.stores.operations.key_search import (
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["NEWEST", "ErasureKeySearch", "is_gone"]
-
 NEWEST = 1_000_000
 ROWS_MAX = 1_000_000
 _EVENT_TABLES: tuple[EventTable, ...] = ("timers", "outbox", "delayed", "held")

@@ -23,20 +23,6 @@ from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations.key_search import Ref, RowMentioningKey
 from bothends.stores.rows import queue_key
 
-__all__ = [
-    "ConsumerEventView",
-    "StartedConsumer",
-    "ErasableMessageRow",
-    "State",
-    "ErasureSearchResult",
-    "ErasureTarget",
-    "TaskCallMentioningKey",
-    "UnhandledMessageToErase",
-    "chunks",
-    "grouped",
-    "name_of",
-]
-
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
 State = Literal["unpublished", "scheduled", "unread", "parked", "dead", "running", "awaited"]

@@ -18,8 +18,6 @@ from bothends.repairs.topic_records import pages
 from bothends.service import Service
 from bothends.stores.common.parked_messages import Name
 
-__all__ = ["ErasureTopicSearch"]
-
 _GROUP = "bothends-reader"
 
 

@@ -57,8 +57,6 @@ from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 
-__all__ = ["KafkaBroker"]
-
 REQUEST_S = 10.0
 _GROUP_EMPTY_S, _SESSION_S = 12.0, 6.0
 """Seconds to wait for a group to become empty after its last member has left, and the session timeout that this assumes."""

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 
 from bothends.brokers.contract import Outgoing
 
-__all__ = ["AdaptiveBatchSize"]
-
 _DEFAULT_BYTES, _LEAST_BYTES = 1_000_000, 500
 """librdkafka's default ``batch.size``, and the lowest value that it is reduced to."""
 

@@ -14,8 +14,6 @@ from bothends.brokers.contract import Partition
 from bothends.brokers.kafka.subscription import KafkaSubscription
 from bothends.message import Record, RecordPosition
 
-__all__ = ["PerTopicKafkaSubscription"]
-
 
 class PerTopicKafkaSubscription:
     """A ``contract.Subscription`` with one Kafka group member for each topic. An empty poll waits only on the topic ``usual``,

@@ -18,24 +18,6 @@ from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs
 
-__all__ = [
-    "COLLATERAL",
-    "CONSUMER",
-    "LOG",
-    "NO_COORDINATOR",
-    "NO_LEADER",
-    "PRODUCER",
-    "as_publish_errors",
-    "common_settings",
-    "error_of",
-    "free",
-    "open_owners",
-    "publish_error",
-    "refusals_of",
-    "refuse_settings",
-    "retry_on",
-]
-
 T = TypeVar("T")
 
 LOG = logs.get("brokers.kafka")

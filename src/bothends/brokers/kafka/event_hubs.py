@@ -14,19 +14,6 @@ from bothends.config.urls import addresses, mask
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = [
-    "COMMIT_EVERY_S",
-    "DEFAULTS",
-    "RETENTION",
-    "check_group",
-    "count_risks",
-    "truncate_database_name",
-    "is_event_hubs",
-    "refusal",
-    "risks",
-    "throttled",
-]
-
 _HOSTS = (".servicebus.windows.net", ".servicebus.chinacloudapi.cn", ".servicebus.usgovcloudapi.net")
 _REQUEST_BYTES_MAX = 1_046_528
 _SESSION_MS, _REQUEST_MS, _IDLE_MS = 30_000, 60_000, 180_000

@@ -16,8 +16,6 @@ from typing import Any
 from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient
 
-__all__ = ["delete_group"]
-
 _START_S = 20.0
 """Seconds for the child to start, on a busy machine."""
 

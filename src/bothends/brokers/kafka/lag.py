@@ -12,8 +12,6 @@ from bothends.brokers.contract import Lag, Partition
 from bothends.brokers.kafka.client import LOG, refusals_of
 from bothends.brokers.kafka.positions import committed, offsets_at
 
-__all__ = ["READER", "ConsumerLagReader"]
-
 READER = "bothends-reader"
 """A name for clients that need a group's name and belong to none. They need no right on that group."""
 GROUPS_MAX = 32

@@ -16,8 +16,6 @@ from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages
 
-__all__ = ["OAuthTokenProvider", "logged_in", "token_of", "with_token"]
-
 _SHARED_S = 10.0
 """Seconds for which the clients of one broker share a token before the password function is called again."""
 _LIFE_S, _AGAIN_S = 25.0, 5.0

@@ -28,20 +28,6 @@ from bothends.brokers.log.refusing import check_claim
 from bothends.brokers.time_limit import time_left
 from bothends.errors import ConfigError
 
-__all__ = [
-    "METADATA_BYTES_MAX",
-    "OffsetCommitMetadata",
-    "GroupOffsetStore",
-    "CommittedOffset",
-    "TopicRecreationDetector",
-    "committed",
-    "decode",
-    "encode",
-    "first_offsets",
-    "ids_of",
-    "offsets_at",
-]
-
 METADATA_BYTES_MAX = 4096
 """Bytes that a broker accepts by default (``offset.metadata.max.bytes``)."""
 _REQUEST_S = 5.0

@@ -31,8 +31,6 @@ from bothends.brokers.log.refusing import not_sent
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
 
-__all__ = ["KafkaPublisher"]
-
 PUSH_S, PUSH_MAX = 0.001, 256
 """The longest flush in seconds, and the number of unreported records above which ``poll`` does not flush."""
 _ABANDON_S = 0.9

@@ -21,8 +21,6 @@ from bothends.brokers.kafka.login import token_of
 from bothends.brokers.time_limit import time_left
 from bothends.message import Record, RecordPosition, position_of
 
-__all__ = ["raw_headers", "record_of", "records_of"]
-
 _FETCH_S = 5.0
 _HEADERS_MAX = 10_000
 _CONSUMER = 1

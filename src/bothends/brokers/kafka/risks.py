@@ -8,8 +8,6 @@ from bothends.brokers.log.refusing import size_risk
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 
-__all__ = ["topic_risks", "window_of"]
-
 _WINDOW = ("retention.ms", "segment.ms", "cleanup.policy")
 _EVENT_BYTES = 910_000
 """The largest event that ``add`` allows, with its envelope."""

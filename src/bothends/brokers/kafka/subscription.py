@@ -40,8 +40,6 @@ from bothends.errors import Blame, BothendsError, ConfigError, PositionLost, Pub
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import outages
 
-__all__ = ["KafkaSubscription"]
-
 _CLOSE_S = 5.0
 _ANSWER_S = 5.0
 _ASK_S, _ASK_EVERY_S = 0.2, 1.0

@@ -9,8 +9,6 @@ from contextlib import contextmanager
 
 from bothends.core.thread_context import empty_context
 
-__all__ = ["IdlePollWaker"]
-
 _ASK_EVERY_S = 0.1
 
 

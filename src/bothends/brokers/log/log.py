@@ -20,26 +20,6 @@ from bothends.brokers.notes import NoteId
 from bothends.errors import PublishError
 from bothends.message import Record, RecordPosition
 
-__all__ = [
-    "LEASE_S",
-    "PARTITIONS_MAX",
-    "Partitions",
-    "Seconds",
-    "PartitionAssignment",
-    "PartitionClaim",
-    "ConsumerGroupStore",
-    "Log",
-    "LooksUpMany",
-    "ConsumerGroupMember",
-    "GroupCoordinator",
-    "Records",
-    "TopicMetadata",
-    "Wakes",
-    "first_offsets",
-    "since",
-    "topics_of",
-]
-
 LEASE_S = 4.0
 """A member that has sent no heartbeat for this many seconds loses its partitions."""
 _NEIGHBOURS = 1_000

@@ -21,8 +21,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores.groups import BrokerTopicInfo
 from bothends.telemetry import outages
 
-__all__ = ["LOOK_AGAIN_S", "TopicMetadataWatcher"]
-
 LOOK_AGAIN_S = 0.1
 """Seconds before a retry after a failure, and between heartbeats while a member waits for partitions that others still hold."""
 

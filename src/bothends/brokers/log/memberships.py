@@ -27,8 +27,6 @@ from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartit
 from bothends.stores.steps import Steps
 from bothends.telemetry import outages
 
-__all__ = ["GroupMembershipManager"]
-
 _CLOSE_S = 0.5
 _EPOCHS = 1 << 40
 """Added to a member's epochs for each failover. It is larger than any epoch that a partition reaches."""

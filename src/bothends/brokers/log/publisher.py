@@ -12,8 +12,6 @@ from bothends.brokers.log.log import Records
 from bothends.brokers.log.refusing import PublishFailureLogger, not_sent
 from bothends.errors import Blame, PublishError
 
-__all__ = ["LogPublisher"]
-
 _QUEUED_MAX = 100_000
 _LOOK_AGAIN_S = 0.05
 _TOGETHER = 2_000

@@ -7,8 +7,6 @@ from collections.abc import Callable
 
 from bothends.brokers.contract import Partition
 
-__all__ = ["CaughtUpPartitions"]
-
 
 class CaughtUpPartitions:
     """Tracks which partitions one subscription has read to their end. A thread that learns of an append removes the partition

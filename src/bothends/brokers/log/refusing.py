@@ -12,18 +12,6 @@ from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs
 
-__all__ = [
-    "RECORD_BYTES_MAX",
-    "PublishFailureLogger",
-    "check_claim",
-    "is_fatal_for_member",
-    "fenced",
-    "not_sent",
-    "refusals",
-    "refused_topics",
-    "size_risk",
-]
-
 RECORD_BYTES_MAX = 1_048_576
 """Bytes of key, value and headers of one record. Larger records are refused, as Kafka does by default."""
 _TOLD_AFTER_S = 15.0

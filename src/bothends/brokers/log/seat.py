@@ -21,8 +21,6 @@ from bothends.brokers.time_limit import time_left
 from bothends.errors import StoreUnavailable
 from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupStateDigest
 
-__all__ = ["GroupMembership"]
-
 _STORED_S = 1.0
 """Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
 _LEAVE_S = 4.0

@@ -18,8 +18,6 @@ from bothends.brokers.log.quiet import CaughtUpPartitions
 from bothends.brokers.time_limit import poll_limit
 from bothends.message import Record
 
-__all__ = ["RecordPage", "ReadPosition", "SupportsSharedPolling", "SharedPoller"]
-
 _RECORDS_MAX = 2_000
 """Records that one request asks for. Partitions without a known backlog share half of them, and backlogs get the rest."""
 _PLACES_MAX = 200

@@ -25,8 +25,6 @@ from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import logs, outages
 
-__all__ = ["STORE_EVERY_S", "LogSubscription", "OffsetSubscription"]
-
 _log = logs.get("brokers")
 
 STORE_EVERY_S = 0.5

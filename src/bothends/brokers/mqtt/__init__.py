@@ -28,8 +28,6 @@ from bothends.errors import ConfigError
 from bothends.events import queue_of
 from bothends.stores import Store
 
-__all__ = ["MqttBroker"]
-
 _PROBE, _PROBE_MAX = 1_100, 1_000_000
 """The default and the largest number of messages that test a session's queue limit. The usual limit is 1,000."""
 _LEASE_S = 15

@@ -5,8 +5,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["IncomingMqttMessage", "arrival_of"]
-
 _EXPIRY, _CONTENT_TYPE, _SUBSCRIPTION, _USER = 0x02, 0x03, 0x0B, 0x26
 _FIXED = {0x01: 1, _EXPIRY: 4, 0x23: 2}
 """Bytes of the properties that are numbers: payload format, expiry and topic alias."""

@@ -24,18 +24,6 @@ from bothends.brokers.mqtt.arrival import IncomingMqttMessage, arrival_of
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = [
-    "ANSWER_S",
-    "FOR_EVER",
-    "NOT_AUTHORIZED",
-    "WINDOW",
-    "MqttConnectionSettings",
-    "MqttConnection",
-    "OutgoingMqttMessage",
-    "properties_of",
-    "wait_for_any",
-]
-
 ANSWER_S = 3.0
 WINDOW = 500
 """Unacknowledged messages of one connection, in each direction."""

@@ -21,8 +21,6 @@ from bothends.errors import Blame, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
-__all__ = ["EncodedMqttMessage", "encode", "record_of"]
-
 _KEY, _TIME, _TOMBSTONE = "bothends-key", "bothends-time", "bothends-tombstone"
 _KEY_64, _HEADER_64 = "bothends-key-base64", "bothends-header-base64"
 _TEXT_MAX = 65_535

@@ -25,8 +25,6 @@ from bothends.brokers.notes import NoteId, read_note
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.errors import PublishError
 
-__all__ = ["IDENTITY", "PARTITIONS_MAX", "RetainedMetadata", "RetainedMetadataStore", "level", "queue_note", "topic_note"]
-
 IDENTITY = "bothends/broker"
 PARTITIONS_MAX = 256
 LATE_S = 0.5

@@ -12,8 +12,6 @@ from bothends.brokers.queue.contract import QueueDelivery, QueueLost
 from bothends.errors import PublishError
 from bothends.telemetry import logs
 
-__all__ = ["MqttSessionReader"]
-
 _ARRIVED_MAX = 10 * WINDOW
 """No more messages are read while this many wait here. Only messages with QoS 0 can exceed the receive window."""
 _log = logs.get("brokers")

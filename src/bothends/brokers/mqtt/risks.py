@@ -19,8 +19,6 @@ from bothends.brokers.mqtt.notes import IDENTITY, RetainedMetadataStore
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 
-__all__ = ["changed_names", "queue_limit", "server_risks"]
-
 _PROBE_KEEP_S = 600
 _NEVER_S = 10 * 365 * 86_400
 """Servers write "never" as a very long time."""

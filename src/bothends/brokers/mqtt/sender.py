@@ -13,8 +13,6 @@ from bothends.brokers.mqtt.notes import RetainedMetadataStore, topic_note
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["MqttSender"]
-
 _NOTE_S = 2.0
 """Seconds for which a topic's metadata is cached, on the connection that has read it."""
 _NO_SUBSCRIBER = 0x10

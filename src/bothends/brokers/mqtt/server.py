@@ -22,8 +22,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["MqttAdmin", "session_of"]
-
 _DOUBTED_READS = 4
 """How many more times a missing broker identity is read if topics exist, before a new one is made. A new identity stops every
 relay."""

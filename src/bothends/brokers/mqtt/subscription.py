@@ -25,8 +25,6 @@ from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["MqttSubscription"]
-
 _AGAIN_S = 0.5
 _log = logs.get("brokers")
 

@@ -12,8 +12,6 @@ from bothends.brokers.pubsub.server import KEEP_S, PubSubAdmin
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.contract import SendBatchSettings
 
-__all__ = ["PubSubBroker"]
-
 
 class PubSubBroker(QueueBroker):
     """Implements ``contract.Broker`` for Google Pub/Sub."""

@@ -28,8 +28,6 @@ from bothends.config.urls import mask, parts_of
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 
-__all__ = ["CALL_S", "GLOBAL", "PubSubClient", "PubSubSettings"]
-
 GLOBAL = "pubsub.googleapis.com"
 CALL_S = 5.0
 _PROJECT = r"[a-z0-9][a-z0-9.:-]{0,99}"

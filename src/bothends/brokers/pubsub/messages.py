@@ -23,8 +23,6 @@ from bothends.codecs.cloudevents import STRUCTURED
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
-__all__ = ["REQUEST_BYTES", "encode", "record_of"]
-
 REQUEST_BYTES = 9_990_000
 """Bytes that the messages of one request may have, out of Pub/Sub's 10 MB."""
 _TEXT_BYTES = 1_024

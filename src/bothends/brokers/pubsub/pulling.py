@@ -14,8 +14,6 @@ from bothends.brokers.queue.contract import QueueDelivery, Ticket
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["ID", "PubSubQueue"]
-
 ID = "bothends-id"
 """The label that tells a subscription from an earlier one of its name."""
 _SHORT_WAIT_S = 2.0

@@ -10,8 +10,6 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from bothends.core.risks import ConfigurationRisk
 
-__all__ = ["exports", "subscription_risks", "topic_risks"]
-
 _BIGTABLE_CONFIG = 27
 """The protobuf field number of a subscription's ``bigtable_config``, which older SDKs do not know."""
 _REGIONAL = re.compile(r"([a-z0-9-]+)-pubsub\.googleapis\.com:\d+|pubsub\.([a-z0-9-]+)\.rep\.googleapis\.com:\d+")

@@ -12,8 +12,6 @@ from bothends.brokers.log.refusing import not_sent
 from bothends.brokers.pubsub.client import CALL_S, PubSubClient
 from bothends.errors import Blame, PublishError
 
-__all__ = ["PubSubSender"]
-
 _SLOWEST_BYTES_S = 500_000
 """The upload rate that a request's timeout allows for: half of what Pub/Sub accepts for one ordering key."""
 

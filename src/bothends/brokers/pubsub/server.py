@@ -18,8 +18,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["KEEP_S", "PubSubAdmin"]
-
 KEEP_S = 31 * 86_400
 _EMULATOR_KEEP_S = 7 * 86_400
 _OWNER = tuple(f"bothends-owner-{number}" for number in range(8))

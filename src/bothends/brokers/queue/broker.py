@@ -32,8 +32,6 @@ from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 
-__all__ = ["QueueBroker", "ConsumerQueueManager"]
-
 
 class ConsumerQueueManager:
     """Creates, inspects and subscribes to consumers' queues. Implements ``contract.Queues``. Any thread may use it: the threads

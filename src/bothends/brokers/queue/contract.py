@@ -20,24 +20,6 @@ from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
 from bothends.message import Record
 
-__all__ = [
-    "EncodedMessage",
-    "ConsumerQueueId",
-    "Queue",
-    "QueueLost",
-    "Reader",
-    "SupportsMessageRelease",
-    "Sender",
-    "SendBatchSettings",
-    "Server",
-    "StoppableQueueReader",
-    "QueueDelivery",
-    "QueueReceiveSettings",
-    "Ticket",
-    "digest_of",
-    "offset_of",
-]
-
 Ticket = Hashable
 """Names one delivery of a message to its broker, such as a receipt handle."""
 

@@ -22,8 +22,6 @@ from bothends.core.backoff import Backoff
 from bothends.errors import PublishError
 from bothends.telemetry import logs
 
-__all__ = ["AHEAD_MAX", "AHEAD_MIN", "LeasedQueueReader"]
-
 T = TypeVar("T")
 
 AHEAD_MIN, AHEAD_MAX = 100, 2_000

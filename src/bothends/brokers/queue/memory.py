@@ -33,8 +33,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
-__all__ = ["MemoryQueue", "MemoryQueueBroker", "MemoryQueueServer"]
-
 _WAIT_S = 0.05
 
 

@@ -24,8 +24,6 @@ from bothends.brokers.queue.contract import SendBatchSettings, Sender
 from bothends.core.backoff import Backoff
 from bothends.errors import Blame, PublishError
 
-__all__ = ["QueuePublisher"]
-
 _QUEUED_MAX = 100_000
 _AGAIN = Backoff(0.05, 2.0)
 

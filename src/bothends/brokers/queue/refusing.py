@@ -12,8 +12,6 @@ from bothends.errors import ConfigError
 from bothends.events import queue_of
 from bothends.foreign import ForeignJson
 
-__all__ = ["DELIVERIES_MIN", "check_consumer", "check_order", "has_low_limit"]
-
 DELIVERIES_MIN = 100
 """The lowest delivery limit for an ordered consumer: each kill of a worker counts for all messages that it had taken."""
 

@@ -22,8 +22,6 @@ from bothends.events import QUEUE_DELETED, queue_of
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import logs, outages
 
-__all__ = ["QueueSubscription", "QueueReaderFactory"]
-
 _AGAIN_S, _AGAIN_MAX_S = 0.5, 10.0
 """Seconds until a queue that cannot be opened is tried again: at first, and at most. Requests are billed."""
 _TICK_S = 0.05

@@ -30,8 +30,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
-__all__ = ["RabbitBroker"]
-
 _HEARTBEAT_S = 15
 
 

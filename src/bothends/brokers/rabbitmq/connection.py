@@ -32,8 +32,6 @@ from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["ANSWER_S", "RabbitClusterConnector", "RabbitConnection", "unavailable"]
-
 T = TypeVar("T")
 
 ANSWER_S = 3.0

@@ -16,8 +16,6 @@ from bothends.brokers.notes import identity_in
 from bothends.brokers.rabbitmq.connection import RabbitConnection
 from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, unless_denied
 
-__all__ = ["GROUP", "has_had", "identity_of"]
-
 GROUP = "bothends-group."
 _NOTE = f"{GROUP}.broker"
 

@@ -18,19 +18,6 @@ from bothends.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUE
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
-__all__ = [
-    "ATTRIBUTES",
-    "COMMANDS",
-    "KEY",
-    "OFFSET",
-    "PARTITION",
-    "STAMP",
-    "YEAR_10000_MS",
-    "message_of",
-    "record_of",
-    "stream",
-]
-
 PARTITION = "bothends-partition"
 """Header with the number of the partition. Messages of other producers do not have it, and go to partition 0."""
 OFFSET, STAMP = "x-stream-offset", "timestamp_in_ms"

@@ -8,8 +8,6 @@ import pika
 from pika import data
 from pika.spec import BasicProperties
 
-__all__ = ["DeepHeaderTolerantConnection"]
-
 _PROPERTIES_AT = 19
 """Bytes of a header frame before the properties: type, channel, size, class, weight and the size of the body."""
 

@@ -24,8 +24,6 @@ from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
-__all__ = ["PublisherConfirmChannel"]
-
 _log = logs.get("brokers")
 _AT_ONCE = 200
 """Messages that are written before the loop reads from the server again."""

@@ -26,8 +26,6 @@ from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 
-__all__ = ["RabbitQueues"]
-
 PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""
 _LATE_S = 2.0

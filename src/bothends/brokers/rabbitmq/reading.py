@@ -14,14 +14,12 @@ from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.rabbitmq.connection import ANSWER_S, RabbitConnection, unavailable
-from bothends.brokers.rabbitmq.messages import record_of
-from bothends.brokers.rabbitmq.topics import refusal_of, stream
+from bothends.brokers.rabbitmq.messages import record_of, stream
+from bothends.brokers.rabbitmq.topics import refusal_of
 from bothends.brokers.rabbitmq.wire import usual_fields
 from bothends.brokers.time_limit import time_left
 from bothends.errors import PositionLost
 from bothends.message import Record, RecordPosition
-
-__all__ = ["MessageArrivalCounter", "RabbitChannelReceiver", "RabbitStreamReader", "ends_of"]
 
 AHEAD = 400
 """Messages of one stream that the server may send before they are read. At most this many wait here."""

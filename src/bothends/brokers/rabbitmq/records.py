@@ -32,8 +32,6 @@ from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
 
-__all__ = ["RabbitRecordLog"]
-
 _DECLARE_S = 30.0
 _PING = f"{GROUP}.ping"
 """An exchange that leads to no queue."""

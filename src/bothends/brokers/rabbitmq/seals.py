@@ -20,8 +20,6 @@ from pika.exceptions import ChannelClosedByBroker
 
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 
-__all__ = ["ExchangeDeletionDetector", "seal_of"]
-
 _LOCKED = 405
 _PUBLISHERS_MAX = 1_000
 

@@ -10,8 +10,6 @@ from pika.channel import Channel
 
 from bothends.brokers.rabbitmq.nesting import DeepHeaderTolerantConnection
 
-__all__ = ["Shortcut", "FastDeliveryPikaConnection"]
-
 Shortcut = Callable[[int, bytes, bytes], bool]
 """A callback that gets a delivery's tag, its encoded properties and its body. It returns False to leave that delivery to
 pika."""

@@ -31,16 +31,6 @@ from bothends.brokers.rabbitmq.seals import seal_of
 from bothends.brokers.time_limit import is_polling, time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = [
-    "RabbitMetadataStore",
-    "StreamRetentionSettings",
-    "RabbitTopicManager",
-    "decoded",
-    "refusal_of",
-    "stream",
-    "unless_denied",
-]
-
 T = TypeVar("T")
 
 _DENIED, _NOT_FOUND, _LOCKED, _OTHERWISE = 403, 404, 405, 406

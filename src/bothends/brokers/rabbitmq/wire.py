@@ -18,8 +18,6 @@ from bothends.codecs.requests import REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.message import Headers
 
-__all__ = ["EncodedAmqpMessage", "frames_of", "usual_fields"]
-
 _SHORT_MAX = 255
 """The length of a short string is one byte."""
 _LENGTHS = [length.to_bytes(4) for length in range(_SHORT_MAX + 1)]

@@ -12,8 +12,6 @@ import redis
 
 from bothends.brokers.redis import client
 
-__all__ = ["InterruptibleBlockingCommand"]
-
 _Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
 
 

@@ -16,8 +16,6 @@ from bothends.brokers.time_limit import time_left
 from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
 
-__all__ = ["ANSWER_S", "connect", "errors", "fields_of"]
-
 ANSWER_S = 2.0
 """Seconds after which a server that has not answered counts as unreachable. This is shorter than any lease."""
 _KEYS = "~bothends:* and ~TOPIC:* for each topic"

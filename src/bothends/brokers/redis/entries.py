@@ -11,8 +11,6 @@ from collections.abc import Sequence
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.message import Headers, Record, RecordPosition, position_of
 
-__all__ = ["FOREIGN", "added_ms", "entry_of", "has_offset", "id_of", "offset_of", "own_records", "record_of", "stream_of"]
-
 FOREIGN, _TIMED = 1 << 49, 1 << 50
 """The first offsets of the second and the third range."""
 _COUNTED_BITS, _TIMED_BITS = 20, 21

@@ -28,8 +28,6 @@ from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record
 from bothends.telemetry import logs
 
-__all__ = ["RedisRecordLog"]
-
 _log = logs.get("brokers")
 
 _TOPIC, _OWNERS, _ID, _PROBE = "bothends:topic:", "bothends:groups", "bothends:id", "bothends:probe"

@@ -15,8 +15,6 @@ import redis
 from bothends.brokers.redis.client import fields_of
 from bothends.brokers.redis.entries import FOREIGN, id_of, offset_of
 
-__all__ = ["RedisStreamInfo", "RedisStreamTrimmer"]
-
 _TRIMMED = "bothends:trimmed"
 """The hash that has each stream's trim offset under the stream's name, and that offset with the count of removed entries under
 ``_counted(stream)``. An offset without a count is trusted: a trim is under way, or an earlier release wrote it."""

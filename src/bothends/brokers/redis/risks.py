@@ -11,8 +11,6 @@ from redis.exceptions import NoPermissionError
 from bothends.brokers.redis.client import fields_of
 from bothends.core.risks import ConfigurationRisk
 
-__all__ = ["errors_of", "info_of", "server_ms", "warnings_of"]
-
 
 def info_of(client: Any) -> dict[str, str]:
     """Returns the fields of the server's INFO. If that command is withheld (it is in ``@dangerous``), returns only the version

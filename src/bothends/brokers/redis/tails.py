@@ -10,8 +10,6 @@ from bothends.brokers.contract import Partition
 from bothends.brokers.redis.entries import id_of, stream_of
 from bothends.message import Record
 
-__all__ = ["StreamChangeDetector"]
-
 _STREAMS_MAX, _RECORD_BYTES_MAX = 128, 8 * 1024
 """These limits keep the answer near 1 MB. Streams beyond them never count as unchanged."""
 

@@ -18,8 +18,6 @@ from bothends.brokers.servicebus.namespace import translated
 from bothends.core.backoff import Backoff
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = ["CHANGE_S", "create", "delete"]
-
 CHANGE_S = 60.0
 """Seconds for the answer to a change, as in Microsoft's own clients. No further try begins after this time."""
 _TRIES_MAX = 10

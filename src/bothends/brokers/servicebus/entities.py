@@ -18,8 +18,6 @@ from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 from bothends.events import queue_of
 
-__all__ = ["ServiceBusAdmin"]
-
 T = TypeVar("T")
 
 _DELIVERIES_MAX = 2**31 - 1

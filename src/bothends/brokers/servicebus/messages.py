@@ -25,8 +25,6 @@ from bothends.brokers.servicebus.sdk import ANSWER_S, allow_slow_writes, open_wi
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
-__all__ = ["ServiceBusBatchSender", "encode", "record_of"]
-
 _PREFIX = "bothends-"
 _LAYOUT, _KEY, _TOMBSTONE = "bothends-layout", "bothends-key", "bothends-tombstone"
 _BASE64, _ESCAPED = "bothends-base64-", "bothends-own-"

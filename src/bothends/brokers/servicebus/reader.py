@@ -25,8 +25,6 @@ from bothends.core.backoff import Backoff
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 
-__all__ = ["ServiceBusSessionReader", "ServiceBusQueueInfo"]
-
 _AHEAD = 50
 """Unsettled messages of one receiver. The SDK may hold as many more of a session."""
 _ARRIVED_BYTES = 16 * 1024 * 1024

@@ -10,8 +10,6 @@ from azure.servicebus.management import TrueRuleFilter
 
 from bothends.core.risks import ConfigurationRisk
 
-__all__ = ["DUPLICATE_WINDOW", "FOREVER", "disorder_of", "queue_risks", "topic_risks"]
-
 FOREVER = timedelta(days=10_000_000)
 """The service writes "never" as 10,675,199 days."""
 DUPLICATE_WINDOW = timedelta(minutes=10)

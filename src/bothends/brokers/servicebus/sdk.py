@@ -15,8 +15,6 @@ from typing import Any
 import certifi
 from azure.servicebus import ServiceBusReceivedMessage, ServiceBusReceiver, ServiceBusSender
 
-__all__ = ["ANSWER_S", "allow_slow_writes", "ignore_lock_time", "keep_to_one_thread", "open_within", "tls_context"]
-
 ANSWER_S = 5.0
 """Seconds that a client thread waits for an answer."""
 _NEVER = datetime.max.replace(tzinfo=UTC)

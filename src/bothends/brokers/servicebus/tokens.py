@@ -14,8 +14,6 @@ from typing import Any
 from azure.core.credentials import AccessToken, TokenCredential
 from azure.core.exceptions import AzureError, ClientAuthenticationError
 
-__all__ = ["CachingTokenCredential"]
-
 _BEFORE_S = 300.0
 """Seconds before a token's end from which a new one is asked for. Until then, credentials that keep one return the same."""
 _AGAIN_S, _AFTER_FAILURE_S = 30.0, 5.0

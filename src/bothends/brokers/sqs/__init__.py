@@ -17,8 +17,6 @@ from bothends.brokers.sqs.options import options_of
 from bothends.brokers.sqs.server import SqsAdmin
 from bothends.brokers.sqs.traffic import BATCH_MAX, SnsSender
 
-__all__ = ["SqsBroker"]
-
 
 class SqsBroker(QueueBroker):
     """Implements ``contract.Broker`` for Amazon SNS and SQS. The module's text describes the URL."""

@@ -21,8 +21,6 @@ from bothends.brokers.sqs.options import SqsUrlOptions
 from bothends.brokers.time_limit import time_left
 from bothends.errors import Blame, ConfigError, PublishError
 
-__all__ = ["PATIENT_S", "AwsClientFactory", "AwsClientCache", "error_of", "unavailable"]
-
 QUICK_S, PATIENT_S = 2.0, 10.0
 """Seconds to wait for an answer: on the poll thread, and elsewhere."""
 _CONNECT_S = 2.0

@@ -12,8 +12,6 @@ from bothends.brokers.contract import Resource
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.events import queue_of
 
-__all__ = ["KEEP_S", "RAW", "TOPIC", "group_prefix", "queue_attributes", "queue_name", "resources", "statement", "topic_name"]
-
 KEEP_S = 14 * 86_400
 TOPIC = {"FifoTopic": "true", "FifoThroughputScope": "MessageGroup"}
 RAW = {"RawMessageDelivery": "true"}

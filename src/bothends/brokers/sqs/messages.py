@@ -20,8 +20,6 @@ from bothends.brokers.queue.contract import EncodedMessage, digest_of, offset_of
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 
-__all__ = ["BYTES_MAX", "encode", "record_of"]
-
 BYTES_MAX = 262_144
 """The most bytes of bodies and attributes, both in one message and in one request."""
 _PACKED = "bothends"

@@ -12,8 +12,6 @@ from urllib.parse import parse_qsl, unquote
 from bothends.config.urls import mask, parts_of
 from bothends.errors import ConfigError
 
-__all__ = ["SqsUrlOptions", "options_of"]
-
 _FORMS = {
     "region": (r"[a-z0-9]+(-[a-z0-9]+)+", "a name like eu-west-1"),
     "account": (r"[0-9]{12}", "twelve digits"),

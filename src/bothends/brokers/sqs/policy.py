@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterable, Mapping
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
-__all__ = ["QueuePolicyVerdict", "judge", "with_statement"]
-
 _SNS = "sns.amazonaws.com"
 _ARN_COLONS = 5
 

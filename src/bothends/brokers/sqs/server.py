@@ -25,8 +25,6 @@ from bothends.errors import Blame, ConfigError, PublishError
 from bothends.events import queue_of
 from bothends.telemetry import logs
 
-__all__ = ["SqsAdmin"]
-
 _TOPIC, _OWNER, _OWNER_NAME = "bothends-topic", "bothends-database-id", "bothends-database"
 _UNFINISHED = "bothends-unfinished"
 """Marks a new queue until it is subscribed. A worker that finds it waits, as for a missing queue."""

@@ -13,8 +13,6 @@ from bothends.brokers.sqs.layout import topic_name
 from bothends.brokers.sqs.messages import record_of
 from bothends.errors import Blame, PublishError
 
-__all__ = ["BATCH_MAX", "SnsSender", "SqsQueue"]
-
 BATCH_MAX = 10
 _ANSWER_S = 4.0
 """Seconds to wait for SQS, beyond a long poll. A renewal that hangs can be repeated within the default lease."""

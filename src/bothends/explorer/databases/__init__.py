@@ -18,8 +18,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps
 from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["ScratchDatabase", "abandon_scratch", "is_postgresql", "opened", "own_url"]
-
 T = TypeVar("T")
 
 

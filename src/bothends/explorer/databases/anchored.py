@@ -12,8 +12,6 @@ from bothends.service import Service
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 
-__all__ = ["BaseScratchDatabase"]
-
 T = TypeVar("T")
 
 

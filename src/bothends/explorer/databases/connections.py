@@ -19,14 +19,6 @@ from bothends.explorer.world.statements import kind_of, writes
 from bothends.stores.steps import Sql, SqlResult
 from bothends.testing.guard import SideEffectGuard
 
-__all__ = [
-    "SETTING_UP",
-    "BaseFaultInjectingConnection",
-    "AsyncFaultInjectingConnection",
-    "FaultInjectingConnection",
-    "SimulationContext",
-]
-
 SETTING_UP = ContextVar("setting_up", default=False)
 """True while a pool sets up a new connection. No fault is injected at those statements: they change nothing, and the pool holds
 a lock during the first of them, at which a second call would wait."""

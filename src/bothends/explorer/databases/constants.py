@@ -13,8 +13,6 @@ from typing import NamedTuple
 
 from bothends.explorer.databases.unstable_values import date_in, json_in
 
-__all__ = ["MASKED", "ColumnConstantFinder", "ColumnValuePart", "with_constants"]
-
 MASKED = "‹varies›"
 _FRACTION = re.compile(r"-?\d+\.\d{3,}(e[-+]\d+)?")
 _KEYS = "keys"

@@ -10,8 +10,6 @@ from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
 
-__all__ = ["redrive_dead"]
-
 LETTERS_MAX = 1_000
 _ACTOR = AuditActor("crash explorer", "what the disturbance has caused is over")
 

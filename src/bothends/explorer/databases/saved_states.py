@@ -31,22 +31,6 @@ from bothends.testing.stand_ins import RecordedExternalCall, RepeatedCallEffect
 if TYPE_CHECKING:
     from bothends.explorer.world.brokers import FaultInjectingBroker
 
-__all__ = [
-    "MASKED",
-    "ROWS_MAX",
-    "TableDifference",
-    "VaryingColumnMasks",
-    "SavedRunState",
-    "Row",
-    "add_published_events",
-    "keys_of_once",
-    "letters",
-    "masks_of",
-    "outside_calls",
-    "quoted",
-    "strings_in_events",
-    "texts",
-]
 
 ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""

@@ -10,8 +10,6 @@ from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
 from bothends.stores.faults import StoreFault, fault_of
 
-__all__ = ["UserDatabaseSnapshot", "TooManyRows", "check_size"]
-
 
 class TooManyRows(ConfigError):
     """Raised if a table has more than ``ROWS_MAX`` rows, which is too many to copy and compare."""

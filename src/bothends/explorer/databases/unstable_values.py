@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterator
 from datetime import date, timedelta
 from typing import NamedTuple, TypeVar
 
-__all__ = ["ColumnValuesAfterRun", "change", "date_in", "is_steady", "json_in"]
-
 T = TypeVar("T", date, int)
 _DATE = re.compile(r"(?:'|datetime\.date(?:time)?\()(\d{4})(?:-|, )(\d\d?)(?:-|, )(\d\d?)(?!\d)")
 _CALENDAR = timedelta(days=3)

@@ -12,15 +12,14 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from types import FrameType
 
-from bothends.explorer.databases.saved_states import MASKED, Row, SavedRunState, TableDifference
+from bothends.explorer.databases.constants import MASKED
+from bothends.explorer.databases.saved_states import Row, SavedRunState, TableDifference
 from bothends.explorer.files.overlay import FileSystemOverlay
 from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
 from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.report_values import shown
 from bothends.testing.guard import SideEffectGuard, is_logging, is_user_file
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
-
-__all__ = ["FILES", "KEEPS", "FileChangeTracker", "only_files_are_doubled"]
 
 FILES = "changed files"
 """The name of the table that lists the changed files in a saved state."""

@@ -27,8 +27,6 @@ from bothends.explorer.world.recorder import RunRecording
 from bothends.testing.guard import SideEffectGuard
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["SimulatedFileSystem"]
-
 _READING: dict[Plain, str] = {
     OverlayFileOperations.inspect: "stat lstat access statvfs getxattr listxattr",
     OverlayFileOperations.readlink: "readlink",

@@ -12,8 +12,6 @@ from bothends.explorer.world.recorder import RunRecording
 with suppress(ImportError):  # Windows has none
     import fcntl
 
-__all__ = ["SimulatedFileLocks"]
-
 
 class SimulatedFileLocks:
     """Tracks the ``flock`` locks that the checked code takes in one run."""

@@ -14,8 +14,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from bothends.explorer.files.overlay import BYTES_MAX
 from bothends.testing.opened import path_of
 
-__all__ = ["diverted", "flush_open_files"]
-
 _BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 

@@ -18,8 +18,6 @@ from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, Fil
 from bothends.testing.guard import WRITING, SideEffectGuard, SideEffectKind, is_logging
 from bothends.testing.opened import path_of
 
-__all__ = ["OverlayFileOperations", "Plain"]
-
 Plain: TypeAlias = Callable[..., Any]
 Named: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]
 _FOLDERS_MAX = 100

@@ -16,8 +16,6 @@ from collections.abc import Iterator
 
 from bothends.explorer.files.scratch_folders import scratch_folder
 
-__all__ = ["BYTES_MAX", "ENTRIES_MAX", "SPECIAL", "FileSystemOverlay", "OverlayTooLarge"]
-
 BYTES_MAX = 200_000_000
 ENTRIES_MAX = 10_000
 """The most that one run copies of the user's files and folders."""

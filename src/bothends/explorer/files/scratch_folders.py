@@ -9,8 +9,6 @@ from weakref import WeakSet
 
 from bothends.testing.guard import GUARDS
 
-__all__ = ["abandon_folders", "scratch_folder"]
-
 _MADE: WeakSet[TemporaryDirectory[str]] = WeakSet()
 _LOCK = threading.RLock()
 

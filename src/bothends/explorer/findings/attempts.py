@@ -17,8 +17,6 @@ from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, RunRecording
 from bothends.explorer.world.statements import tables_in
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["RecordedMessageAttempts", "RecordedCommit", "attempts_at", "commits_in", "subject_named", "subjects_of"]
-
 _GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _KEYWORDS = {"set", "of", "nowait", "skip"}
 """SQL keywords that follow UPDATE in an upsert or a locking clause, and are not table names."""

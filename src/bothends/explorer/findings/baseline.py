@@ -21,8 +21,6 @@ from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpR
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.simulations import Simulation
 
-__all__ = ["AcceptedHarmsBaseline", "BaselineOptions", "BaselineAcceptRequest"]
-
 _ALL = "all"
 _DEPTH_MAX = 8
 _ID = re.compile(r"/(?!v\d+(?:/|$))[^/]*\d[^/]*")

@@ -18,8 +18,6 @@ from typing import NoReturn
 from bothends.errors import ConfigError
 from bothends.explorer.findings.harms import INVARIANT, is_harm
 
-__all__ = ["REASON_MIN", "BaselineFileEntry", "is_reason", "read_baseline", "update_baseline"]
-
 REASON_MIN = 10
 """Fewest characters of a reason. "TODO" and "intended" tell a reviewer nothing."""
 _BYTES_MAX = 4_000_000

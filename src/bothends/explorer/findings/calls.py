@@ -11,8 +11,6 @@ from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.statements import describe_statement, tables_in, writes
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall
 
-__all__ = ["between_commits", "effect_of", "is_effect", "same_keys", "too_early"]
-
 
 def is_effect(b: FaultBoundary) -> bool:
     """Returns whether the recorded step ``b`` is a database write by the user's code, or an outside call that changes

@@ -7,7 +7,8 @@ import re
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
-from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, TableDifference, VaryingColumnMasks
+from bothends.explorer.databases.constants import MASKED
+from bothends.explorer.databases.saved_states import DEAD, KEY, NO_KEY, TableDifference, VaryingColumnMasks
 from bothends.explorer.databases.unstable_values import date_in
 from bothends.explorer.files.changes import only_files_are_doubled
 from bothends.explorer.findings.attempts import RecordedMessageAttempts, attempts_at, commits_in, subject_named, subjects_of
@@ -20,8 +21,6 @@ from bothends.explorer.world.meetings import MessageRacePlan
 from bothends.explorer.world.recorder import RunRecording
 from bothends.service import Consumer
 from bothends.testing.stand_ins import AfterCommitCallKind
-
-__all__ = ["FindingCause", "FailedRunEvidence", "cause_of", "of_attempts", "of_fault", "of_outside", "remembers"]
 
 
 class FindingCause(enum.Enum):

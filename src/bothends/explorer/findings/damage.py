@@ -24,8 +24,6 @@ from bothends.explorer.world.boundaries import BoundaryKind, Fault, Plan
 from bothends.explorer.world.meetings import COPY, MessageRacePlan
 from bothends.explorer.world.recorder import RunRecording
 
-__all__ = ["RunDamageAssessor", "FailedRunDamage", "RepeatedCallRun", "narrowed"]
-
 _BY_FAULT = {
     Fault.CRASH_BEFORE: HarmTrigger.CRASH,
     Fault.CRASH_AFTER: HarmTrigger.CRASH,

@@ -10,8 +10,6 @@ from bothends.explorer.findings.baseline_file import BaselineFileEntry
 from bothends.explorer.findings.reports import Finding, Report, as_text
 from bothends.explorer.findings.stories import FindingStoryLine, relative
 
-__all__ = ["as_dict", "as_junit"]
-
 
 def as_dict(name: str, reports: Sequence[Report]) -> dict[str, Any]:
     """Returns the content of ``check --json``."""

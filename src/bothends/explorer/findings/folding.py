@@ -8,8 +8,6 @@ from itertools import groupby
 from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary, Plan
 from bothends.explorer.world.statements import describe_statement, is_housekeeping, may_write, tables_in
 
-__all__ = ["folded_reads"]
-
 _FOLD_FROM = 4
 _TABLES_MAX = 5
 

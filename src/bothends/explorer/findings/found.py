@@ -20,8 +20,6 @@ from bothends.explorer.world.statements import describe_statement
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import SourceLocation
 
-__all__ = ["OF_CALLS", "FindingCandidate"]
-
 OF_CALLS = (
     FindingCause.CALL_WITHOUT_KEY,
     FindingCause.CALL_WITH_NEW_KEY,

@@ -12,10 +12,10 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
+from bothends.explorer.databases.constants import MASKED
 from bothends.explorer.databases.saved_states import (
     DEAD,
     ERRORS,
-    MASKED,
     WAITING,
     Row,
     SavedRunState,
@@ -24,8 +24,6 @@ from bothends.explorer.databases.saved_states import (
 )
 from bothends.explorer.world.report_values import shown
 from bothends.telemetry.logs import one_line
-
-__all__ = ["INVARIANT", "WORK", "HarmTrigger", "HarmClassifier", "ObservedHarm", "HarmKind", "is_harm"]
 
 WORK, INVARIANT = "the work", "the invariant"
 """The names of what is harmed if that is not a table, a call or an event."""

@@ -21,8 +21,6 @@ from bothends.explorer.findings.reports import UNCHECKED, Finding
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.world.meetings import MessageRacePlan
 
-__all__ = ["FINDINGS_MAX", "FindingCollector"]
-
 FINDINGS_MAX = 20
 
 

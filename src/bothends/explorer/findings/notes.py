@@ -19,8 +19,6 @@ from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["closing_notes", "not_tried", "notes"]
-
 NAMES_MAX = 10
 
 

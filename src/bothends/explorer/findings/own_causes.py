@@ -20,8 +20,6 @@ from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.statements import describe_statement
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["standalone_cause_of", "without_faults"]
-
 _GETS = (BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _OUTSIDE = ("call ", FILES)
 """Prefixes of the saved tables whose effects no rollback undoes: outside calls and files."""

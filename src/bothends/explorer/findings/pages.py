@@ -9,8 +9,6 @@ from html import escape
 from bothends.explorer.findings.reports import Finding, Report, baseline_lines, guard_line, reference_of, summary
 from bothends.explorer.findings.stories import FindingStoryLine, relative
 
-__all__ = ["as_page"]
-
 _CODE = re.compile("`([^`]+)`")
 
 _STYLE = """

@@ -20,8 +20,6 @@ from bothends.explorer.world.lines import Place
 from bothends.explorer.world.meetings import COPY
 from bothends.explorer.world.recorder import RunRecording
 
-__all__ = ["HarmLocationCounter"]
-
 
 @dataclass(slots=True)
 class _HarmedRows:

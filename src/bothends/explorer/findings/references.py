@@ -17,8 +17,6 @@ from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import Fault, Plan
 from bothends.explorer.world.meetings import ConsumerMessagePair, FixedDeliveryOrderPlan, kind_of_message
 
-__all__ = ["ReferenceRunComparer"]
-
 
 @dataclass(slots=True)
 class ReferenceRunComparer:

@@ -8,8 +8,6 @@ from dataclasses import dataclass, field
 from bothends.explorer.simulations import SimulatedRunResult
 from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SideEffectKind
 
-__all__ = ["GuardRefusalTracker", "RunRefusedByGuard", "LongLivedThreadEnded"]
-
 _ATTEMPTS_MAX = 100
 
 

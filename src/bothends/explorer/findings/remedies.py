@@ -14,8 +14,6 @@ from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.service import Consumer
 from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["choose_remedy", "remedy_for"]
-
 _CALL = "<call>"
 """The placeholder in a remedy's text for the name of the outside call concerned."""
 

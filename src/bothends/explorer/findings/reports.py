@@ -13,8 +13,6 @@ from bothends.explorer.world.boundaries import Fault, FaultBoundary
 from bothends.telemetry.logs import one_line
 from bothends.testing.guard import SourceLocation
 
-__all__ = ["UNCHECKED", "Finding", "Report", "as_text", "guard_line", "baseline_lines", "reference_of", "summary", "total"]
-
 UNCHECKED = frozenset(
     {
         FindingCause.FAILS,

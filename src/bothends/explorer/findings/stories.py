@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from pathlib import Path
 
-from bothends.explorer.databases.saved_states import MASKED, Row, TableDifference
+from bothends.explorer.databases.constants import MASKED
+from bothends.explorer.databases.saved_states import Row, TableDifference
 from bothends.explorer.findings.folding import folded_reads
 from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
 from bothends.explorer.world.meetings import AFTERWARDS, MessageRacePlan
@@ -15,8 +16,6 @@ from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
 from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import describe_statement, is_housekeeping
 from bothends.testing.guard import SourceLocation
-
-__all__ = ["LINES_MAX", "FindingStoryLine", "describe", "line_at", "relative", "story_of"]
 
 LINES_MAX = 60
 _ROWS_MAX = 5

@@ -16,15 +16,6 @@ from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.threads import THREAD_ENDS
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
 
-__all__ = [
-    "RemedyTrait",
-    "first_differing_call",
-    "traits_of_call",
-    "traits_of_rows",
-    "traits_of_simulation",
-    "traits_of_threads",
-]
-
 _SQLALCHEMY = ("sqlalchemy", "sqlmodel", "flask_sqlalchemy")
 
 

@@ -12,8 +12,6 @@ from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import BoundaryKind, Fault, Plan
 from bothends.explorer.world.meetings import MemoryResetPlan
 
-__all__ = ["DiagnosticRuns"]
-
 _GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _UNSET = re.compile(r"\b(Attribute|Name|Type|Key|Runtime)Error\b")
 """Matches the errors that code raises if it misses something that was set when its process started."""

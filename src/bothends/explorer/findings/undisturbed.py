@@ -22,8 +22,6 @@ from bothends.explorer.world.recorder import RunRecording
 from bothends.testing.guard import SideEffectKind
 from bothends.testing.stand_ins import AfterCommitCallKind
 
-__all__ = ["failures", "refused", "wrong_calls"]
-
 _REFUSED = {
     SideEffectKind.CALL: FindingCause.REAL_CALL,
     SideEffectKind.WRITE: FindingCause.REAL_WRITE,

@@ -11,8 +11,6 @@ from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
 from bothends.explorer.world.invariants import InvariantViolation
 
-__all__ = ["RunVerdict", "judge", "processed", "wrongly_accepted"]
-
 UNKNOWN = repr("outcome_unknown")
 
 

@@ -15,8 +15,6 @@ from bothends.explorer.functions.callables import is_users_function
 from bothends.explorer.functions.django_requests import django_application, has_django
 from bothends.testing.guard import is_user_file
 
-__all__ = ["application_of", "is_view", "parts_of", "protocol_of"]
-
 _PARTS_MAX = 200_000
 """Largest number of objects that are looked at behind one application."""
 _CANDIDATES_MAX = 20

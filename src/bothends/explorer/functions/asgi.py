@@ -12,8 +12,6 @@ from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.startup import without_programs
 from bothends.explorer.functions.web import WebAppCaller
 
-__all__ = ["AsgiCaller"]
-
 _VERSION = {"version": "3.0", "spec_version": "2.4"}
 _PARKED = object()
 

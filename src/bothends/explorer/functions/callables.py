@@ -13,20 +13,6 @@ from typing import Any
 from bothends.errors import ConfigError
 from bothends.testing.guard import is_user_file
 
-__all__ = [
-    "body_of",
-    "class_of",
-    "command_of",
-    "functions_in",
-    "is_command",
-    "is_from",
-    "is_model",
-    "is_task",
-    "is_users_function",
-    "method_of",
-    "plain_function",
-]
-
 _QUEUEING = ("call_local", "defer", "delay", "enqueue", "kiq", "send")
 """Attributes by which a task differs from other decorated functions."""
 _CLASS = "__bothends_class__"

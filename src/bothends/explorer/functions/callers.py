@@ -17,8 +17,6 @@ from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpR
 from bothends.explorer.functions.subscribers import FastStreamSubscriberCaller
 from bothends.explorer.functions.wsgi import WsgiCaller
 
-__all__ = ["caller_of", "is_code"]
-
 _RUN_AGAIN = "after a crash or an error the check runs the task again; see whether your backend does"
 
 

@@ -10,8 +10,6 @@ from typing import Any
 
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["admitting", "django_application", "has_django"]
-
 
 def has_django() -> bool:
     return "django.apps" in sys.modules and bool(sys.modules["django.apps"].apps.ready)

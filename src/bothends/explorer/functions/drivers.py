@@ -5,8 +5,6 @@ from __future__ import annotations
 import inspect
 from typing import Any
 
-__all__ = ["with_psycopg"]
-
 
 def with_psycopg(engine: Any) -> Any:
     """Returns a SQLAlchemy engine like ``engine`` that uses psycopg. It keeps the engine's JSON functions, and those of its

@@ -9,8 +9,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-__all__ = ["FunctionEntryWatcher"]
-
 
 class FunctionEntryWatcher:
     """Detects with a profile hook whether a function, or any method that a class defines, is ever called. It costs nothing once

@@ -19,8 +19,6 @@ from bothends.explorer.functions.django_requests import has_django
 from bothends.testing.guard import is_user_file
 from bothends.testing.patches import replacing
 
-__all__ = ["CallArgumentExpression"]
-
 _USUAL = {"Decimal": "decimal", "UUID": "uuid", **dict.fromkeys(("date", "datetime", "timedelta", "UTC"), "datetime")}
 """Names that a ``--call`` may use without an import, with the module of each."""
 _NO_ROW = frozenset({"ObjectDoesNotExist", "NoResultFound", "NotFound", "LookupError"})

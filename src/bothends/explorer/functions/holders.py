@@ -27,8 +27,6 @@ from bothends.explorer.functions.moved import ScratchConnectionProxy
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["UserConnectionRedirector"]
-
 _UNSEEN = ("psycopg2._psycopg", "MySQLdb._mysql", "pyodbc", "oracledb", "cx_Oracle")
 """Drivers that connect in C, where the guard cannot refuse them."""
 _QUEUES = ("celery", "huey", "rq", "dramatiq")

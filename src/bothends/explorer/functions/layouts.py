@@ -22,8 +22,6 @@ from bothends.errors import BothendsError, ConfigError
 from bothends.explorer.functions.django_requests import has_django
 from bothends.testing.guard import is_user_file
 
-__all__ = ["explaining", "module_named"]
-
 _SETTINGS = "DJANGO_SETTINGS_MODULE"
 _SETTINGS_IN_TEXT = re.compile(rf"""{_SETTINGS}["']\s*(?:,|\]\s*=)\s*["']([\w.]+)""")
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-__all__ = ["ScratchConnectionProxy"]
-
 
 class ScratchConnectionProxy:
     """Replaces a connection or session of the user's, and forwards everything to ``twin()``: its counterpart on the scratch

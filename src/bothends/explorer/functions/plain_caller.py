@@ -25,8 +25,6 @@ from bothends.explorer.functions.moved import ScratchConnectionProxy
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.loops.code import Rejected, StandaloneUserCode, UnreachedCodeReason
 
-__all__ = ["FunctionCaller"]
-
 _DRIVERS = ("sqlalchemy.", "sqlite3", "psycopg", "aiosqlite")
 _ITEMS_MAX = 10_000
 """Items that are read of a returned generator, which may have no end."""

@@ -37,8 +37,6 @@ from bothends.service import Service
 from bothends.testing.guard import SideEffectKind, SourceLocation, is_user_file
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-__all__ = ["CheckedProject"]
-
 _NAMES_MAX = 10
 
 

@@ -16,8 +16,6 @@ from urllib.parse import parse_qsl, quote
 from bothends.errors import ConfigError
 from bothends.explorer.functions.expressions import CallArgumentExpression
 
-__all__ = ["SampleCallArguments", "SampleHttpRequest", "parsed", "sample_of"]
-
 _NAME, _VALUE = r"[A-Za-z][\w-]*", r"(?:(?:Bearer|Basic|Token|JWT|Api-?Key) )?\S+"
 _REQUEST = re.compile(rf"\s*(GET|POST|PUT|PATCH|DELETE)\s+(/\S*)((?:\s+{_NAME}: ?{_VALUE})*)\s*(.*)", re.DOTALL)
 _HEADER = re.compile(rf"({_NAME}): ?({_VALUE})")

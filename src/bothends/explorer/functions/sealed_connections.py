@@ -21,8 +21,6 @@ from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused
 from bothends.testing.patches import replacing
 
-__all__ = ["PreexistingConnectionBlocker"]
-
 _ASKED = ("database_list", "foreign_keys")
 """The pragmas that the check itself reads."""
 _METHODS = {

@@ -17,8 +17,6 @@ from bothends.testing.http import FakeHttpServer
 from bothends.testing.http_messages import Answer, parts_of
 from bothends.testing.patches import replacing
 
-__all__ = ["FakeHttpServers", "given_answers"]
-
 _MARK = "bothends_stand_in"
 _ABSENT = re.compile("err|fail|declin|next|more|cursor|page_?token|^detail$", re.IGNORECASE)
 """Matches the fields that a successful response without further pages does not have."""

@@ -18,8 +18,6 @@ from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import sqlite_file
 from bothends.testing.patches import replacing
 
-__all__ = ["UserDatabaseFinder", "has_class"]
-
 
 def has_class(value: object, module: str, name: str) -> bool:
     """Returns whether ``value`` is an instance of ``module.name``, without importing that module or evaluating a lazy

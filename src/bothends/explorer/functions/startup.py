@@ -9,8 +9,6 @@ from contextlib import contextmanager
 
 from bothends.testing.patches import replacing
 
-__all__ = ["without_programs"]
-
 _Command = str | os.PathLike[str] | Sequence[str | os.PathLike[str]]
 
 

@@ -18,8 +18,6 @@ from bothends.errors import ConfigError
 from bothends.explorer.functions.plain_caller import FunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments
 
-__all__ = ["FastStreamSubscriberCaller"]
-
 
 class FastStreamSubscriberCaller(FunctionCaller):
     """Delivers sample messages to a FastStream subscriber, as its broker would."""

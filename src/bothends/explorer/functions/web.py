@@ -23,8 +23,6 @@ from bothends.explorer.loops.code import Rejected, UnreachedCodeReason
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import SourceLocation, is_user_file
 
-__all__ = ["CapturedHttpResponse", "WebAppCaller"]
-
 _SHOWN_MAX = 200
 _ANNOUNCERS = ("django.core.signals", "flask.signals")
 """Modules of frameworks that answer an error with status 500, and send it as ``got_request_exception``."""

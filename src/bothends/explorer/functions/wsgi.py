@@ -12,8 +12,6 @@ from urllib.parse import unquote_to_bytes
 from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.web import WebAppCaller
 
-__all__ = ["WsgiCaller"]
-
 
 class WsgiCaller(WebAppCaller):
     def __init__(self, code: Any, samples: list[object], app: Any) -> None:

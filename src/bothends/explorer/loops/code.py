@@ -24,8 +24,6 @@ from bothends.explorer.world.recorder import EndlessRun
 from bothends.explorer.world.workers import DELIVERING_S, defined_at
 from bothends.testing.guard import SourceLocation
 
-__all__ = ["PRODUCED", "FunctionCallRunner", "UnreachedCodeReason", "StandaloneUserCode", "StandaloneCodeRunner", "Rejected"]
-
 DELIVERIES_MAX = 15
 """Deliveries of one message after which the code counts as stuck."""
 PRODUCED = "event from a Producer"

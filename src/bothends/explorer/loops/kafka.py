@@ -24,8 +24,6 @@ from bothends.testing.clients import opened_client
 from bothends.testing.guard import SideEffectGuard, SideEffectKind
 from bothends.testing.patches import replacing
 
-__all__ = ["standing_in"]
-
 _INSTEAD = "move the work for one message into a function, and check that one with calls="
 
 

@@ -17,8 +17,6 @@ from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
 from bothends.testing.guard import is_user_file
 from bothends.testing.patches import replacing
 
-__all__ = ["SimulatedKafkaRecord", "ConsumerLoopRunner"]
-
 EMPTY_POLLS = 5
 """Polls without a message before the loop is ended. A loop that collects messages needs some to finish its batch."""
 EMPTY_S = 60.0

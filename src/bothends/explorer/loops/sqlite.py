@@ -20,8 +20,6 @@ from bothends.stores.sqlite.connection import location
 from bothends.testing.guard import sqlite_file
 from bothends.testing.patches import replacing
 
-__all__ = ["SqliteConnectionRedirector", "files_of"]
-
 _END_S = 1.0
 
 

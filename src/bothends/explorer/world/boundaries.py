@@ -9,8 +9,6 @@ from dataclasses import dataclass, field
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["FAULTS", "RELAY", "WORKER", "FaultBoundary", "Crash", "Fault", "BoundaryKind", "Plan"]
-
 RELAY, WORKER = "relay", "worker"
 """The two simulated processes. All consumers run in the worker."""
 

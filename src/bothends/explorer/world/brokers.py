@@ -14,8 +14,6 @@ from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from bothends.explorer.world.recorder import RunRecording
 from bothends.message import Record, RecordPosition
 
-__all__ = ["FaultInjectingBroker", "FaultInjectingBrokerLog", "name_of"]
-
 PAGE = 1_000
 
 

@@ -29,8 +29,6 @@ from bothends.explorer.world.sleeps import AsyncSleepSimulator
 from bothends.telemetry import outages
 from bothends.testing.guard import is_user_file
 
-__all__ = ["EPOCH_S", "SimulatedClock", "ClockAdvancingSelector", "installed", "install_sqlite_clock"]
-
 EPOCH_S = 1_893_456_000.0
 """The start time of each run: 2030-01-01T00:00:00Z."""
 _BOOT_S = 1_000_000.0

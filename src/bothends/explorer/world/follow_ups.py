@@ -14,8 +14,6 @@ from bothends.explorer.world.meetings import AFTERWARDS, TASK, ConsumerMessagePa
 from bothends.explorer.world.outside import OutsideCallRecorder
 from bothends.explorer.world.recorder import EndlessRun, RunRecording
 
-__all__ = ["FollowUpTaskTracker", "due_s", "early_follow_ups"]
-
 _GENERATIONS_MAX = 15
 _BACK_OFF_FROM = 3
 """The number of rounds of follow-up tasks after which each round waits twice as long, so that a lock with a time limit

@@ -9,8 +9,6 @@ from typing import Any, Protocol
 
 from bothends.service import Service
 
-__all__ = ["FrameworkAdapter", "framework_of"]
-
 
 class FrameworkAdapter(Protocol):
     """The interface through which the checker handles the database connections of a framework such as Django."""

@@ -9,8 +9,6 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-__all__ = ["ending_at_once"]
-
 _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 

@@ -15,8 +15,6 @@ from typing import Any
 
 from bothends.testing.guard import SourceLocation
 
-__all__ = ["InvariantViolation", "violation_of"]
-
 _VALUES_MAX = 6
 _SHOWN = reprlib.Repr()
 _SHOWN.maxstring = _SHOWN.maxother = 80

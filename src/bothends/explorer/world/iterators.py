@@ -15,8 +15,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import BuiltinMethodType, CodeType, FunctionType, GeneratorType, MethodWrapperType
 from typing import Any
 
-__all__ = ["PerProcessValue", "IteratorRestorer", "present"]
-
 _MODULES = ("builtins", "itertools")
 
 

@@ -13,8 +13,6 @@ from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import RunRecording
 from bothends.service import Consumer, Service
 
-__all__ = ["SimulatedJobSchedule", "job_of"]
-
 
 def job_of(services: Sequence[Service], given: object) -> Consumer | None:
     """Returns the scheduled job of ``services`` whose function is ``given``, or None."""

@@ -21,8 +21,6 @@ from bothends.testing.guard import is_user_file
 from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
 
-__all__ = ["ask_platform", "standing_in"]
-
 
 def ask_platform() -> None:
     """Calls ``platform.processor()`` before the guard starts. It runs a program and caches the answer, which SDKs put into

@@ -12,8 +12,6 @@ from typing import Any
 
 from bothends.testing.guard import SourceLocation
 
-__all__ = ["Place", "users_line", "users_place"]
-
 Place = tuple[SourceLocation, ...]
 """A line of the user's code, followed by the user's lines that called it. One helper with two callers makes two places."""
 

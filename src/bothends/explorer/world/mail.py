@@ -14,8 +14,6 @@ from typing import Any
 from bothends.testing.patches import Put
 from bothends.testing.stand_ins import RecordedExternalCall, make_call
 
-__all__ = ["answer_smtp", "send_django_mail_by_smtp"]
-
 _ADDRESS = re.compile(rb"<(.*?)>")
 _END = b"\r\n.\r\n"
 _REPLIES = {

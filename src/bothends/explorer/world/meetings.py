@@ -14,20 +14,6 @@ from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundar
 from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.statements import writes
 
-__all__ = [
-    "AFTERWARDS",
-    "TASK",
-    "COPY",
-    "GETS",
-    "MemoryResetPlan",
-    "ConsumerMessagePair",
-    "FixedDeliveryOrderPlan",
-    "MessageRacePlan",
-    "early_tasks",
-    "kind_of_message",
-    "meetings",
-]
-
 COPY = "a copy of "
 """The prefix in the name of a duplicate that races with its original message."""
 TASK, AFTERWARDS = "its task", "afterwards"

@@ -38,8 +38,6 @@ from bothends.service import Consumer, Handler, Service
 from bothends.testing.guard import is_user_file
 from bothends.testing.stand_ins import CallRecordingProxy
 
-__all__ = ["OBJECTS_MAX", "ProcessMemorySnapshot", "modules_of"]
-
 OBJECTS_MAX = 100_000
 """Largest number of recorded objects. Those further away from the modules are not restored."""
 _PLAIN = (SimpleNamespace, queue.Queue, asyncio.Queue, threading.local, RawConfigParser, SectionProxy)

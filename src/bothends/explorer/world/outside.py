@@ -11,8 +11,6 @@ from bothends.explorer.world.recorder import RunRecording
 from bothends.explorer.world.report_values import shown
 from bothends.testing.stand_ins import CallFailed, CallTimedOut, RecordedExternalCall, RepeatedCallEffect
 
-__all__ = ["OutsideCallRecorder"]
-
 _TOO_LATE = "the answer did not come in time (made by the crash explorer)"
 
 

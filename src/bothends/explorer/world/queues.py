@@ -25,8 +25,6 @@ from bothends.explorer.world.recorder import EndlessRun, RunRecording
 from bothends.testing.patches import Put
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
 
-__all__ = ["as_arguments", "stand_in_for_queues"]
-
 _RETRIES_MAX = 20
 _ERROR_CHARS_MAX = 200
 _SOON_S = 60.0

@@ -12,8 +12,6 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from types import CodeType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-__all__ = ["StandInDataFinder"]
-
 _LOADS = frozenset({"LOAD_GLOBAL", "LOAD_NAME"})
 _OBJECTS_MAX = 10_000
 

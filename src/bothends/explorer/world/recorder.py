@@ -15,8 +15,6 @@ from bothends.explorer.world.turns import ConcurrentMessageThread
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["BOUNDARIES_MAX", "ENDS_AN_ATTEMPT", "RecordedDeadLetter", "RunTimelineEvent", "RunRecording", "EndlessRun"]
-
 T = TypeVar("T")
 
 BOUNDARIES_MAX = 20_000

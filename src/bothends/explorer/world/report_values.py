@@ -6,8 +6,6 @@ import re
 
 from bothends.telemetry.logs import one_line
 
-__all__ = ["shown"]
-
 _HIDDEN = "***"
 _SHOWN_MAX = 200
 _NAMES = r"passw|secret|token|credential|authorization|(?:api|access|private)[_-]?key|card_?number|cv[cv]"

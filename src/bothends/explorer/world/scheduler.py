@@ -25,8 +25,6 @@ from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import EndlessRun, RunRecording
 from bothends.testing.guard import is_user_file
 
-__all__ = ["ScheduledThread", "DeterministicThreadScheduler", "WaitTimeoutKind", "frames_from"]
-
 TURN_S = 1.0
 """Real seconds after which a thread that neither waits nor ends has to share its turn."""
 LAST_TURN_S = 5.0

@@ -10,8 +10,6 @@ from typing import Any
 
 from bothends.testing.guard import is_user_file
 
-__all__ = ["AsyncSleepSimulator"]
-
 _PATIENCE_S = 1.0
 """Real seconds after which a sleep ends although another task still works."""
 _TIMEOUT_ROUNDS = 3

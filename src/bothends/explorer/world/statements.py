@@ -7,17 +7,6 @@ from functools import lru_cache
 
 from bothends.explorer.world.boundaries import BoundaryKind
 
-__all__ = [
-    "is_formatting",
-    "is_housekeeping",
-    "kind_of",
-    "may_write",
-    "describe_statement",
-    "tables_in",
-    "touches_timer",
-    "writes",
-]
-
 _KINDS = {
     "begin": BoundaryKind.BEGIN,
     "commit": BoundaryKind.COMMIT,

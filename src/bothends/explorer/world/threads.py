@@ -36,8 +36,6 @@ from bothends.testing.guard import SideEffectGuard, SideEffectKind, SourceLocati
 from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.patches import replacing
 
-__all__ = ["THREAD_ENDS", "scheduling"]
-
 THREAD_ENDS = "a thread ends with "
 """The prefix of the timeline line for an error that leaves a thread, or a job of a pool."""
 _STANDARD = sysconfig.get_path("stdlib")

@@ -14,8 +14,6 @@ from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import Crash
 
-__all__ = ["ConcurrentMessageThread", "InFlightSqlStatement"]
-
 MEETING_S = 5.0
 """Real seconds that one turn of the second message may take. It takes longer if it waits for a lock outside of the database."""
 _LOOK_S = 0.002

@@ -42,7 +42,8 @@ from bothends.handling.transactions.delivery import Delivery, read
 from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.outage_gate import OutageGate
 from bothends.message import Record
-from bothends.relay import Relay, RelaySettings
+from bothends.relay import Relay
+from bothends.relay.settings import RelaySettings
 from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection
@@ -51,8 +52,6 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor, Steps, run
 from bothends.testing.guard import SideEffectGuard, SourceLocation
-
-__all__ = ["SimulatedConsumer", "SimulatedRelay", "defined_at", "is_outage"]
 
 T = TypeVar("T")
 

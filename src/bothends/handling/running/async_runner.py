@@ -31,8 +31,6 @@ from bothends.stores.connection import AsyncConnection, DriverTransactionState
 from bothends.stores.guard import Guard
 from bothends.stores.steps import AsyncSqlExecutor, Calls, Sql, SqlExecutor, Steps, drive_async, run_async
 
-__all__ = ["AsyncHandlerRunner"]
-
 
 async def _call_and_await(call: Callable[[], Any]) -> Any:
     result = call()

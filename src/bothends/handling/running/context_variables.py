@@ -14,8 +14,6 @@ from bothends.service import name_of
 from bothends.telemetry import sentry
 from bothends.telemetry.sentry_redaction import SentryEventRedactor
 
-__all__ = ["create_run_context", "report_dead"]
-
 
 def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context:
     """Returns a ``contextvars`` context for one run, so that the next message does not see what this one sets.

@@ -12,8 +12,6 @@ from typing import Any
 
 from bothends.contexts import RUNNING
 
-__all__ = ["JUDGE", "is_setting", "is_write", "listen", "warn", "watch"]
-
 _WRITE = re.compile(
     r"(?:[\s(]|--[^\n]*\n|/\*(?>.*?\*/))*+"
     r"(?:insert|update|delete|merge|replace|truncate|create|alter|drop|call|with\b.*?[()]\s*+(?:insert|update|delete|merge))\b",

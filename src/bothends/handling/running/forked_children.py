@@ -6,8 +6,6 @@ import os
 import sys
 import traceback
 
-__all__ = ["end_if_forked"]
-
 
 def end_if_forked(process: int) -> None:
     """Exits the current process if it is a child that a handler has forked and not ended. ``process`` is the worker's process

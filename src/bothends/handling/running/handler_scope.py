@@ -16,7 +16,8 @@ from bothends.asking.run_requests import ASKING, BLOCKS, HandlerRunRequests
 from bothends.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.codecs.timer_calls import SetTimerArguments
 from bothends.contexts import RUNNING, BatchCausationTracker, not_allowed, second_reply
-from bothends.core.consuming import OutcomeUnknown, describe_error
+from bothends.core.consuming import OutcomeUnknown
+from bothends.core.error_texts import describe_error
 from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
 from bothends.handling.running.once import OnceCallExecutor, RunIsVoid
 from bothends.handling.running.permit import HandlerRunPermit
@@ -35,8 +36,6 @@ from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Calls, Sql, SqlExecutor, Steps
 from bothends.telemetry import traces
 from bothends.timers import Timers, cancel_on, set_on
-
-__all__ = ["BatchHandlerScope", "EffectsHandlerScope", "HandlerScope"]
 
 
 class HandlerRunnerProtocol(Protocol):

@@ -18,8 +18,6 @@ from bothends.system.interrupts import receive_interrupt
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["check_middleware", "wrap_in_middleware"]
-
 
 def check_middleware(config: ConsumerConfig) -> None:
     """Raises ConfigError if a middleware is a coroutine function and the handlers are not."""

@@ -23,8 +23,6 @@ from bothends.contexts import PURE_CALL, RUNNING, AsyncBatchContext, AsyncContex
 from bothends.errors import NotAwaited
 from bothends.stores.executors import like_aiosqlite
 
-__all__ = ["AwaitTrackingContext", "close_unawaited", "note_unfinished", "watch", "watch_dropped"]
-
 T = TypeVar("T")
 
 _AWAITED = (

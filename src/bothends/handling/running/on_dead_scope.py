@@ -9,8 +9,6 @@ from bothends.errors import EffectNotAllowed
 from bothends.handling.running.handler_scope import HandlerScope
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["OnDeadScope"]
-
 
 class OnDeadScope(HandlerScope):
     """Implements the ``ctx`` of an ``on_dead`` function, which runs in the transaction that stores the dead letter."""

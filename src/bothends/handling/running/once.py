@@ -20,8 +20,9 @@ from typing import Any, Literal
 
 from bothends.codecs import erased
 from bothends.codecs.json import Codec, codec_for
-from bothends.core.consuming import OutcomeUnknown, describe_error
+from bothends.core.consuming import OutcomeUnknown
 from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move, pause_s
+from bothends.core.error_texts import describe_error
 from bothends.core.unavailability import is_not_sent
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
 from bothends.events import NotDone
@@ -30,8 +31,6 @@ from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
 from bothends.stores.rows import ExternalCallKey, ExternalCallRow
 from bothends.stores.steps import Sql, Steps
-
-__all__ = ["KEY_MAX", "NAME_MAX", "RESULT_MAX", "OnceCallExecutor", "RunIsVoid", "effect_key"]
 
 NAME_MAX = 100
 KEY_MAX = 255

@@ -14,8 +14,6 @@ from typing import Any, TypeAlias
 from bothends.errors import ConfigError
 from bothends.stores.guard import Guard
 
-__all__ = ["Done", "OrmAdapter"]
-
 Done: TypeAlias = Awaitable[None] | None
 """The result of a method that may wait: a coroutine if the handlers are coroutines, else None."""
 

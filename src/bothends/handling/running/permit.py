@@ -13,8 +13,6 @@ from bothends.stores.guard import Guard
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["HandlerRunPermit"]
-
 
 class HandlerRunPermit:
     """Tells a runner whether it may begin a handler and commit. This base class allows everything, as the test kit and the

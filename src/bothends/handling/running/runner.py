@@ -26,8 +26,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.guard import Guard
 from bothends.stores.steps import Calls, Sql, SqlExecutor, Steps, drive, run
 
-__all__ = ["SyncHandlerRunner"]
-
 
 class SyncHandlerRunner(HandlerRunnerBase[Connection]):
     """Runs synchronous handlers. One thread must make all calls, ``close`` included."""

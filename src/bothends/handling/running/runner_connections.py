@@ -26,8 +26,6 @@ from bothends.stores.connection import AsyncConnection, Connection, DriverTransa
 from bothends.stores.guard import NOBODY, ConnectionGuardPhase, Guard, guard_of
 from bothends.stores.steps import Calls, SqlExecutor, Steps
 
-__all__ = ["OrmAttachedConnection", "ConnectionBorrowerProtocol", "ConnectionOwner", "LendableConnection"]
-
 K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
 
 

@@ -52,8 +52,6 @@ from bothends.stores.guard import ConnectionGuardPhase, Guard
 from bothends.stores.steps import Calls, Sql, Steps
 from bothends.telemetry import logs, traces
 
-__all__ = ["HandlerRunnerBase"]
-
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 

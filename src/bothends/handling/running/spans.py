@@ -14,7 +14,6 @@ from bothends.stores.steps import Calls
 if TYPE_CHECKING:
     from bothends.telemetry.spans import SpanRecorder
 
-__all__ = ["trace_outcomes", "traced_call", "traced_once"]
 
 _OPERATIONS = {DeliveryOutcome.PARKED: "park", DeliveryOutcome.DEAD: "dead_letter", DeliveryOutcome.CONFLICT: "dead_letter"}
 

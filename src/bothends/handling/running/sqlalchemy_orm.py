@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
     from bothends.service import Consumer
 
-__all__ = ["check_factory", "listen", "orm_kind", "orm_of"]
 
 _LIBRARY_PACKAGES = ("bothends", "sqlalchemy", "contextlib")
 _FLUSHES_MAX = 100

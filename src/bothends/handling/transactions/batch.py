@@ -16,7 +16,8 @@ from __future__ import annotations
 from collections.abc import Container, Mapping, Sequence
 from itertools import dropwhile
 
-from bothends.core.consuming import FailureDecision, describe_error, fingerprint_of_reason
+from bothends.core.consuming import FailureDecision, fingerprint_of_reason
+from bothends.core.error_texts import describe_error
 from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.errors import Undecodable
 from bothends.events import queue_of
@@ -43,8 +44,6 @@ from bothends.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.answered import answered
 from bothends.stores.inbox_types import InboxEntryState, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey
-
-__all__ = ["NewMessageBatch"]
 
 
 class NewMessageBatch(HandlerTransaction):

@@ -13,8 +13,6 @@ from collections.abc import Callable, Container, Iterable, Sequence
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 
-__all__ = ["BatchSizer"]
-
 _WEIGHT = 0.2
 """The weight of the newest message in the average time per message. A call with five or more messages therefore replaces the
 average: a batch handler's call takes hardly longer with more messages, and its transactions should soon get as many as fit."""

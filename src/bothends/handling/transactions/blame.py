@@ -7,7 +7,8 @@ from collections.abc import Sequence
 from functools import partial
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import decide_crash, decide_failure, describe_error
+from bothends.core.consuming import decide_crash, decide_failure
+from bothends.core.error_texts import describe_error
 from bothends.errors import Permanent, StoreUnavailable
 from bothends.handling.transactions.commands import (
     Commands,
@@ -26,8 +27,6 @@ from bothends.handling.transactions.verdict import (
 )
 from bothends.stores.connection import PipelineGivenUp
 from bothends.telemetry import logs, sentry
-
-__all__ = ["FailureAttribution"]
 
 CONTENDED_SHARE = 2
 """A batch that has run into a lock is divided by this number, repeatedly, down to single messages."""

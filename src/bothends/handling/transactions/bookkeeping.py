@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from bothends.core.consuming import describe_error
+from bothends.core.error_texts import describe_error
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.commands import (
     Commands,
@@ -14,8 +14,6 @@ from bothends.handling.transactions.verdict import (
     Contended,
 )
 from bothends.stores.faults import StoreFault, fault_of
-
-__all__ = ["execute_bookkeeping"]
 
 
 def execute_bookkeeping(steps: Commands[Any]) -> Commands[Any]:

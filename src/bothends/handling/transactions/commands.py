@@ -20,27 +20,6 @@ if TYPE_CHECKING:
     from bothends.codecs.outbox_rows import OutboxRow
     from bothends.handling.transactions.delivery import Delivery
 
-__all__ = [
-    "ThreadAbandoned",
-    "BeginTransactionCommand",
-    "Command",
-    "Commands",
-    "CommitCommand",
-    "ControlCommand",
-    "RequestExclusiveRun",
-    "ExtraConnectionFailed",
-    "CallHandlerCommand",
-    "HandlerResult",
-    "ExpireExclusiveRun",
-    "NotBegun",
-    "SleepCommand",
-    "Released",
-    "SendPipelinedWrites",
-    "Superseded",
-    "ExclusiveRunAnswer",
-    "begin_with",
-    "commit_with",
-]
 
 T = TypeVar("T")
 

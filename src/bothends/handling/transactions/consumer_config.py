@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from bothends.stores.inbox_types import UnfinishedHandlerRun
     from bothends.stores.steps import Steps
 
-__all__ = ["ConsumerConfig"]
 
 _NO_RETRY = Retry(attempts=1)
 

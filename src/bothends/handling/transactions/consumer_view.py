@@ -12,8 +12,6 @@ from bothends.service import Consumer, Handler
 from bothends.stores import Store
 from bothends.stores.contract import OutboxSteps
 
-__all__ = ["ConsumerConfigView"]
-
 
 class ConsumerConfigView(Protocol):
     """The read-only part of ``ConsumerConfig`` that gates and replies use."""

@@ -18,8 +18,6 @@ from dataclasses import dataclass, field
 
 from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun
 
-__all__ = ["CROWD_MIN", "CrashSuspect", "CrashSuspects", "Name", "names_of"]
-
 Name = tuple[str, str]
 CROWD_MIN = 33
 """Suspects are treated as a crowd from this many start markers on. A batch has only one marker, and its messages are quick

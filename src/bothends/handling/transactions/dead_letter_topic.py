@@ -31,7 +31,6 @@ from bothends.telemetry import logs
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["HEADERS", "build_dead_letter_copy", "read_redrive_number", "redrive_republished"]
 
 REASON, ATTEMPTS, ERROR, ORIGIN, REDRIVE, KEY = HEADERS = (
     "bothends-reason",

@@ -16,9 +16,9 @@ from bothends.codecs.outbox_rows import sequence_of
 from bothends.codecs.resent import ResentEventHeader, find, hidden
 from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run
 from bothends.core.circuit import HandlerCircuitBreaker
-from bothends.core.consuming import FailureDecision, OutcomeUnknown, describe_error, fingerprint_of_reason
+from bothends.core.consuming import FailureDecision, OutcomeUnknown, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
-from bothends.core.error_texts import quote_error, text_of
+from bothends.core.error_texts import describe_error, quote_error, text_of
 from bothends.core.limits import AppliedLimit
 from bothends.core.message_names import cause_of_task, task_of
 from bothends.core.on_dead import OnDeadReport
@@ -35,20 +35,6 @@ from bothends.telemetry import traces
 if TYPE_CHECKING:
     from bothends.service import Consumer, Handler
     from bothends.telemetry.sentry import SentryScopes
-
-__all__ = [
-    "DecodeResult",
-    "Delivery",
-    "PendingOnDeadCall",
-    "WaitQueuePlacement",
-    "hide_all",
-    "log_fields",
-    "problem_with",
-    "read",
-    "read_envelope",
-    "read_stored",
-    "with_body",
-]
 
 
 class DecodeResult(enum.Enum):

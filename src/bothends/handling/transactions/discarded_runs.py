@@ -8,8 +8,6 @@ from typing import NamedTuple
 from bothends.errors import StoreUnavailable
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["DEADLOCK", "DiscardedRunGroup", "DiscardedRunCollector"]
-
 DEADLOCK = "its transaction has lost a deadlock"
 
 

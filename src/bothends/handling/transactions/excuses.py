@@ -9,8 +9,6 @@ from __future__ import annotations
 from bothends.handling.transactions.crash_suspects import Name
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["UnchargedFailures"]
-
 _REMEMBERED_MAX = 10_000
 LOST_CONNECTIONS_MAX = 5
 """The number of runs of one attempt that may lose a connection that they opened themselves, without using a retry. The database

@@ -22,8 +22,6 @@ from bothends.handling.transactions.skipped_runs import needs_run
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["AdmissionGate", "WaitQueueCapacity", "GateCheck", "GatePermissionExpired", "wait_behind"]
-
 
 class WaitQueueCapacity(NamedTuple):
     """How many keys at the front of a wait queue may be woken now, and after how many seconds there may be capacity for

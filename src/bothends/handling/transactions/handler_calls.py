@@ -35,8 +35,6 @@ from bothends.handling.transactions.verdict import (
     verdict_at_end,
 )
 
-__all__ = ["HandlerCaller", "compute_deadline_s", "may_call_user_code"]
-
 T = TypeVar("T")
 W = TypeVar("W", bound=PendingWrites)
 

@@ -21,8 +21,6 @@ from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
 
-__all__ = ["plan", "schedule_in_force"]
-
 _JOB_RUNS_KEY = OrderingKey(JOB.topic, False, JOB.key.encode())
 """All runs of a job wait under this key, so its lease lets one worker at a time run them."""
 _log = logs.get("worker")

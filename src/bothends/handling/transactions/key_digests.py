@@ -7,8 +7,6 @@ from bothends.core.key_digests import key_digest
 from bothends.handling.transactions import dead_letter_topic
 from bothends.handling.transactions.delivery import Delivery
 
-__all__ = ["digest_keys"]
-
 
 def digest_keys(delivery: Delivery) -> bytes:
     """Returns the concatenated digests of all keys and topics under which ``bothends erase`` would find the record itself. A

@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 
-from bothends.core.consuming import FailureDecision, describe_error, fingerprint_of_reason
+from bothends.core.consuming import FailureDecision, fingerprint_of_reason
+from bothends.core.error_texts import describe_error
 from bothends.core.states import BlockedKeyState, DeliveryOutcome, InboxState
 from bothends.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
@@ -27,8 +28,6 @@ from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
 from bothends.stores.rows import StoredMessage
-
-__all__ = ["RETRIED_MAX", "ParkedKeyRetry"]
 
 RETRIED_MAX = 1_000
 """The maximum number of messages of one key that run before other keys get their turn."""

@@ -16,13 +16,11 @@ from bothends.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.gates import WaitQueueCapacity
 from bothends.handling.transactions.limit_uses import find_applicable_limits
-from bothends.handling.transactions.line_waker import WOKEN_MAX
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits, pacing_limits
 from bothends.stores.common.limits import RateLimitCounters, read_overrides, read_slots
+from bothends.stores.common.lines import WOKEN_MAX
 from bothends.stores.steps import Steps
-
-__all__ = ["POLL_S", "LimitCounters", "LimitSlotGrant"]
 
 POLL_S = 0.05
 _WAKE_AHEAD_S, _GRACE_S = 0.04, 0.08

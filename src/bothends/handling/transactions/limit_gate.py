@@ -24,8 +24,6 @@ from bothends.service.limits import declared_limits
 from bothends.stores.common.lines import turn_of
 from bothends.stores.steps import Steps
 
-__all__ = ["LimitGate", "limit_gates"]
-
 _PATIENCE_S = 5.0
 """The maximum seconds that a thread waits for a slot of a limit that paces the whole consumer."""
 _MARKED_S = 0.2

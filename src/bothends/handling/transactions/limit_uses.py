@@ -15,8 +15,6 @@ from bothends.service import Consumer
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["cut_before", "find_circuit_use", "find_applicable_limits", "separate_known_outcomes"]
-
 _NO_VALUE = AppliedLimit.of_value("", text_of_value(None), is_secret=False)
 _log = logs.get("worker")
 

@@ -10,8 +10,6 @@ from bothends.handling.transactions.gates import WaitQueueCapacity
 from bothends.stores.common.lines import WOKEN_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["WAIT_QUEUES_MAX", "WOKEN_MAX", "WaitQueueWaker", "WokenKeys"]
-
 WAIT_QUEUES_MAX = 200
 """The number of wait queues that one call examines. The next call continues after them."""
 _AGAIN_S = 0.05

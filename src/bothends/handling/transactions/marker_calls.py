@@ -15,8 +15,6 @@ from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.rows import queue_key
 
-__all__ = ["RunningHandlerCall", "call_of"]
-
 
 class RunningHandlerCall(NamedTuple):
     """A handler call that is running under a start marker with several messages. ``run`` is the marker's id. The times are

@@ -18,16 +18,6 @@ from bothends.stores.answered import ConsumerEventCoverage
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "LATE",
-    "UNPROVEN",
-    "find_reason_to_refuse",
-    "mark_former_types",
-    "mark_recovered",
-    "mark_skipped_copies",
-    "record_probes",
-]
-
 LATE, UNPROVEN = "late", "maybe_handled"
 """Reasons of dead letters."""
 _LATE_FIX = 'redrive it if it may run after them; consumer(late="run") always lets it'

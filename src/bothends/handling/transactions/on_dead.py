@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from bothends.core.consuming import FailureDecision, HandlerStuck, HandlerTimeout, describe_error, traceback_of
+from bothends.core.consuming import FailureDecision, HandlerStuck, HandlerTimeout
+from bothends.core.error_texts import describe_error, traceback_of
 from bothends.core.on_dead import RETRIED_REASONS, OnDeadReport, find_doubt, has_committed, history_with_report
 from bothends.core.states import DeliveryOutcome
 from bothends.errors import HandlerEndedTransaction, StoreUnavailable
@@ -37,7 +38,6 @@ from bothends.telemetry import sentry
 if TYPE_CHECKING:
     from bothends.handling.transactions.consumer_config import ConsumerConfig
 
-__all__ = ["CRASHES_MAX", "note_unanswered_commit", "plan_on_dead", "resume_on_dead"]
 
 CRASHES_MAX = 5
 """The number of process crashes after which an ``on_dead`` function is given up, if the consumer has

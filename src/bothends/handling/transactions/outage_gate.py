@@ -14,7 +14,8 @@ from typing import NamedTuple, TypeVar
 
 from bothends.core import circuit as rules
 from bothends.core.circuit import CircuitState, HandlerCircuitBreaker, OutageFailedRun, circuit_name, split_circuit_name
-from bothends.core.consuming import FailureDecision, describe_error
+from bothends.core.consuming import FailureDecision
+from bothends.core.error_texts import describe_error
 from bothends.core.message_names import message_name
 from bothends.core.retry import Retry
 from bothends.core.states import BlockedKeyState, DeliveryOutcome
@@ -32,8 +33,6 @@ from bothends.stores.outage_rows import StoredCircuitBreakers, digest_of
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
-
-__all__ = ["OutageFailure", "OutageGate"]
 
 T = TypeVar("T")
 

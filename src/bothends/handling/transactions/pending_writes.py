@@ -23,8 +23,6 @@ from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["PendingWrites", "add_emitted"]
-
 _log = logs.get("worker")
 
 

@@ -31,8 +31,6 @@ from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["EXPIRED", "ReplyRow", "has_deadline", "has_missed_deadline", "send_replies", "store_replies", "waiting_commands"]
-
 _log = logs.get("worker")
 _NO_REPLY = failure("no_reply", "the command was carried out, but its handler gave no answer: call ctx.reply before it returns")
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")

@@ -14,8 +14,6 @@ from bothends.handling.transactions.delivery import Delivery
 from bothends.stores.reused_ids import is_parked, reopen_inbox_row
 from bothends.stores.steps import Steps
 
-__all__ = ["find_reused_ids"]
-
 
 def find_reused_ids(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps[set[Delivery]]:
     """Returns the messages whose inbox row belongs to a different message with the same id that is still parked. For the other

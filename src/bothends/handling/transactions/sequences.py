@@ -18,8 +18,6 @@ from bothends.stores.common.sequences import VersionedEntityKey, may_be_parked
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["OutOfSequenceDecision", "find_out_of_sequence", "record_versions"]
-
 _GAP = "sequence_gap"
 
 

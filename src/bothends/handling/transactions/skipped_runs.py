@@ -23,8 +23,6 @@ from bothends.stores.common.begun import WaitingMessage, count_runs, record_with
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["count_step_runs", "needs_run", "skip_needless_runs", "skip_run"]
-
 _log = logs.get("worker")
 
 

@@ -26,8 +26,6 @@ from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.marker_calls import call_of
 from bothends.stores.inbox_types import LAPSES_MAX
 
-__all__ = ["BatchStartMarker", "StartMarker"]
-
 _LAPSES_TRIES = 100
 """The number of tries to store a suspect's lapses while another writer has locked the SQLite file. If all fail, its next crash
 is counted from zero."""

@@ -50,8 +50,6 @@ from bothends.stores.connection import CommitRefused
 from bothends.stores.faults import sqlstate_of, within
 from bothends.stores.inbox_types import StartMarkerGone
 
-__all__ = ["BATCH_LOCK_TIMEOUT_MS", "HandlerTransaction"]
-
 BATCH_LOCK_TIMEOUT_MS = 20
 """Milliseconds for which a statement of a batch waits for a lock. Then the batch is rolled back, which frees its own
 locks, and goes on in smaller parts."""

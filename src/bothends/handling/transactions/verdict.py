@@ -15,7 +15,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TypeVar
 
-from bothends.core.consuming import HandlerStuck, HandlerTimeout, SwallowedError, describe_error
+from bothends.core.consuming import HandlerStuck, HandlerTimeout, SwallowedError
+from bothends.core.error_texts import describe_error
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
 from bothends.handling.transactions.commands import ExtraConnectionFailed, HandlerResult, Released, Superseded
 from bothends.handling.transactions.delivery import Delivery
@@ -30,22 +31,6 @@ from bothends.stores.faults import (
     sqlstate_of,
     within,
 )
-
-__all__ = [
-    "TRANSACTION_ENDED",
-    "Contended",
-    "HandlerFailed",
-    "PipelineFailed",
-    "UnresponsiveSide",
-    "UnattributedFailure",
-    "with_cause",
-    "is_cut_off",
-    "may_be_excused",
-    "verdict",
-    "verdict_after_effects",
-    "verdict_at_commit",
-    "verdict_at_end",
-]
 
 E = TypeVar("E", bound=BaseException)
 

@@ -15,8 +15,6 @@ from bothends.message import Record
 from bothends.registry import ConfluentRegistryClient
 from bothends.telemetry import logs
 
-__all__ = ["fetch_schemas", "without_schema"]
-
 _POLL_S = 0.01
 _log = logs.get("worker")
 

@@ -11,8 +11,6 @@ from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder, WalEventPag
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
-__all__ = ["WalReader"]
-
 STORE_BUSY_S = 0.25
 """Seconds between two updates of the stored position while events come."""
 STORE_IDLE_S = 5.0

@@ -43,8 +43,6 @@ from bothends.stores.steps import StepFunctionRunner
 from bothends.system.wakeup import RelayWakeUpListener
 from bothends.telemetry import logs
 
-__all__ = ["UnusedReplicationSlotWatch", "WalSource"]
-
 T = TypeVar("T")
 _log = logs.get("relay")
 

@@ -12,8 +12,6 @@ from bothends.errors import ConfigError, Permanent
 from bothends.events import EventType
 from bothends.versions import check_upcasters
 
-__all__ = ["NOTICES", "AbortRequested", "SagaDefinition", "SagaSampleMessages", "StepFailed", "SagaStepDeclaration", "TimedOut"]
-
 KEY_BYTES_MAX = 1_000
 
 

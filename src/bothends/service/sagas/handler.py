@@ -28,8 +28,6 @@ from bothends.stores.common import sagas
 from bothends.stores.common.sagas import SagaRow
 from bothends.telemetry import logs
 
-__all__ = ["TIMELINE_MAX", "SagaDeadlineMessage", "handle", "record_change", "request_of"]
-
 TIMELINE_MAX = 200
 MakeRow = Callable[[object, dict[str, Any]], OutboxRow]
 _log = logs.get("worker")

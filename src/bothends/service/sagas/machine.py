@@ -20,8 +20,6 @@ from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.unstored import UnstoredSagaStateDetector
 from bothends.service.sagas.values import pack_state, pack_value, unpack
 
-__all__ = ["CARRIED_OUT", "NOT_CARRIED_OUT", "SagaReplySignal", "SagaDeadlineSignal", "SagaEventSignal", "Signal", "advance"]
-
 EARLY_MAX = 100
 CARRIED_OUT = FailureReply("no_reply", "it was carried out, and has no answer")
 NOT_CARRIED_OUT = FailureReply("discarded", "it was not carried out, and never will be")

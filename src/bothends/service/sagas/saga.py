@@ -17,8 +17,6 @@ from bothends.service.sagas.handler import SagaDeadlineMessage, handle
 from bothends.service.sagas.saga_context import SagaContext
 from bothends.service.sagas.values import pack_state
 
-__all__ = ["Saga", "define"]
-
 S = TypeVar("S", default=Any)
 C = TypeVar("C")
 F = TypeVar("F", bound=Callable[[Any, SagaContext[Any]], None])

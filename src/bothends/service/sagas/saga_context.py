@@ -17,8 +17,6 @@ from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedO
 from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import pack_outgoing
 
-__all__ = ["SagaStateChange", "OutgoingSagaMessage", "SagaContext"]
-
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
 _NEVER = timedelta(days=36_500)

@@ -9,8 +9,6 @@ from operator import attrgetter
 
 from bothends.core.sagas import SagaStepState, digest_of
 
-__all__ = ["SagaStepIndex"]
-
 
 class SagaStepIndex:
     """An index of one saga instance's steps by name and status. It is built when the instance is read, and serves all its

@@ -10,8 +10,6 @@ from bothends.errors import Undecodable
 from bothends.events import EventType
 from bothends.service.sagas.values import unpack_state
 
-__all__ = ["UnstoredSagaStateDetector"]
-
 _FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
 
 

@@ -16,8 +16,6 @@ from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.events import EventType, describe
 from bothends.message import Message
 
-__all__ = ["find_unknown_fields", "list_readings", "pack_outgoing", "pack_state", "pack_value", "unpack", "unpack_state"]
-
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 

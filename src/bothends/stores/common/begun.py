@@ -11,8 +11,6 @@ from bothends.stores import Store
 from bothends.stores.on_dead import RESERVED_NAMES
 from bothends.stores.steps import Steps
 
-__all__ = ["WaitingMessage", "count_runs", "record_withdrawals", "select_not_begun", "uncount_runs"]
-
 Name = tuple[str, str]
 
 

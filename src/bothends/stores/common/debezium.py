@@ -9,8 +9,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 
-__all__ = ["LATE_S", "debezium_status"]
-
 LATE_S = 120.0
 """Seconds of lag after which Debezium is reported as late: twice the default interval at which Kafka Connect confirms what it
 has published."""

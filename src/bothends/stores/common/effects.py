@@ -9,8 +9,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import ExternalCallKey, ExternalCallRow
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["ExternalCallSteps"]
-
 _ROW = "consumer = :consumer and message_id = :message_id and source = :source and name = :name"
 
 

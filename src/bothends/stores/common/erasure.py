@@ -6,8 +6,6 @@ from collections.abc import Sequence
 
 from bothends.stores.steps import Steps
 
-__all__ = ["ErasureSteps"]
-
 
 class ErasureSteps:
     """The database-specific step functions for erasing a key's data. The defaults suit a database whose relays delete outbox

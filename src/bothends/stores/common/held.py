@@ -11,8 +11,6 @@ from bothends.core.relay_rules import BLOCKED, BODY_MAX, TOO_LARGE, HeldEventsSu
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["FIELDS", "FenceableStatement", "HeldEventSteps", "columns_of", "delayed_rows", "flag_of", "held_rows", "holding"]
-
 FIELDS = "id, source, type, topic, key, body, content_type, time, version, attributes, headers"
 """Columns that are copied from the outbox to ``held`` and ``delayed``."""
 

@@ -17,15 +17,6 @@ from bothends.stores.meta import Seen
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "ConnectionFactory",
-    "HostSteps",
-    "PendingHourlyCounts",
-    "ConsumerStatePollResult",
-    "PolledConsumerState",
-    "ConsumerProgressReport",
-]
-
 
 class ConnectionFactory(Protocol):
     """A function that returns a database connection: ``Store.connect``, or one that lends an existing connection instead."""

@@ -26,8 +26,6 @@ from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps
 from bothends.system.processes import lives
 
-__all__ = ["InboxSteps"]
-
 _OPEN_RUNS_MAX = 10_000
 
 

@@ -14,8 +14,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["OTHERS_MAX", "RelayLeaseSteps", "RelayLeaseRenewalResult", "broker_stamp"]
-
 OTHERS_MAX = 256
 _OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}"
 

@@ -15,8 +15,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["RateLimitSteps", "RateLimitCounters", "read_overrides", "read_slots", "remove_override", "store_override"]
-
 _OVERRIDES_MAX = 10_000
 _SWEPT_MAX = 20_000
 

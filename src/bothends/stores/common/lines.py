@@ -13,18 +13,6 @@ from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "ASLEEP_S",
-    "IN_LINE",
-    "NAMED_LINES",
-    "WOKEN_MAX",
-    "WaitQueueHeadPositions",
-    "WaitQueueSteps",
-    "band_of_turn",
-    "select_end",
-    "turn_of",
-]
-
 ASLEEP_S = 86_400.0
 """Seconds after which a key in a wait queue is due although nobody has woken it, so that workers of a release without wait
 queues run it too."""

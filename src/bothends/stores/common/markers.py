@@ -11,8 +11,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = ["ExistingInboxRow", "StandaloneInboxKey", "StandaloneInboxSteps"]
-
 _TRIES = 4
 _log = logs.get("inbox")
 

@@ -10,8 +10,6 @@ from bothends.codecs.cloudevents import pack_attributes, pack_headers
 from bothends.codecs.outbox_rows import OutboxRow
 from bothends.errors import DuplicateEventId
 
-__all__ = ["columns", "duplicate"]
-
 
 def columns(row: OutboxRow) -> dict[str, Any]:
     """Returns an outbox row as SQL parameters, named like the fields of ``OutboxRow``, with attributes and headers packed."""

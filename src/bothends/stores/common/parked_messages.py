@@ -11,8 +11,6 @@ from bothends.stores.inbox_types import HEADS_BYTES_MAX, BlockedKeyLease, Parked
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["KEY", "LETTER", "MESSAGE", "PARKED", "Name", "ParkedMessageSteps", "key_values", "message_values"]
-
 Name = tuple[str, str]
 """(source, id) of a message."""
 KEY = "consumer = :consumer and topic = :topic and keyed = :keyed and key = :key"

@@ -13,8 +13,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["ASK", "add_request", "ask_again", "ended_requests", "record_call", "record_reply"]
-
 ASK = "(ask) "
 """The prefix of the name under which a handler's request is stored in ``effects``; the request's id follows it."""
 _STATES = {"no_reply": "completed", "expired": "refused", "dropped": "refused", "discarded": "refused"}

@@ -12,8 +12,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives
 
-__all__ = ["MARKERS_MAX", "HandlerRunInProgress", "RunningCallNote", "RunningSteps", "has_slow_run"]
-
 MARKERS_MAX = 10_000
 _BEGUN = """
     select r.id, r.consumer, r.worker, r.messages, r.call, {age:r.opened}, {at:r.opened},

@@ -15,20 +15,6 @@ from bothends.stores.rows import OrderingKey, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
-__all__ = [
-    "COLUMNS",
-    "SagaRecord",
-    "SagaRow",
-    "find_due",
-    "lock_by_ids",
-    "lock_due",
-    "lock_or_add",
-    "postpone",
-    "read_parked",
-    "row_of",
-    "save",
-]
-
 COLUMNS = "consumer, key, id, record, format, started, {unix} - started"
 _log = logs.get("worker")
 _FORMAT = 1

@@ -12,16 +12,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "JOB",
-    "VersionedEntityKey",
-    "PeriodicJobState",
-    "EntityVersionSteps",
-    "after_absence",
-    "may_be_parked",
-    "wait_longer",
-]
-
 
 class VersionedEntityKey(NamedTuple):
     """An entity whose events carry version numbers: one key of one topic. A long key must be shortened by ``queue_key``."""

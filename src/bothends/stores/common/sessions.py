@@ -8,8 +8,6 @@ from typing import NewType
 from bothends.core.liveness import FrozenSessionDetector, SessionHeartbeat
 from bothends.stores.steps import Steps
 
-__all__ = ["HEARTBEATS_MAX", "Session", "SessionSteps"]
-
 Session = NewType("Session", str)
 """Names one connection on which handlers run. No other connection ever has the same name."""
 

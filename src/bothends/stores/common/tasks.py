@@ -18,26 +18,6 @@ from bothends.stores.common.running import HandlerRunInProgress
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Sql, Steps, prefixed
 
-__all__ = [
-    "OVERDUE_S",
-    "TaskCallRow",
-    "TaskCallProgress",
-    "add",
-    "begin",
-    "cancel",
-    "cancelled",
-    "check_due",
-    "copy_progress",
-    "end",
-    "is_parked_and_not_begun",
-    "make_due",
-    "progress_of",
-    "read",
-    "row",
-    "unsettled",
-    "waiting_equal",
-]
-
 OVERDUE_S = 3_600.0
 """Seconds past its due time after which a call that no worker has received may be lost, so equal calls are no longer merged
 into it."""

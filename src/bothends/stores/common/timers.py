@@ -13,19 +13,6 @@ from bothends.stores.common.outbox import columns
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "BYTES_MAX",
-    "DUE",
-    "FIRED",
-    "NAMED",
-    "PROBE",
-    "TimerName",
-    "TimerSteps",
-    "WaitingTimer",
-    "due_in_s",
-    "has_fired_time",
-]
-
 BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies and headers in one batch; its last timer may go beyond."""
 DUE = "due_at > {ago:back_s} and due_at <= {now}"

@@ -9,8 +9,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import listed, named
 from bothends.stores.steps import Steps
 
-__all__ = ["ConsumerPauseRecord", "add", "audit_rows", "last_pause", "of_target"]
-
 
 class ConsumerPauseRecord(TypedDict):
     by: str

@@ -16,22 +16,6 @@ from bothends.stores.operations.letter_selection import DeadLetterSelection, con
 from bothends.stores.operations.queries import listed
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "DeadLetterCauseKey",
-    "DeadLetterCauseCount",
-    "DeadLetterCauseExample",
-    "OpenDeadLetterCause",
-    "DeadLetterTotals",
-    "end_hold",
-    "example_of",
-    "largest",
-    "names_in",
-    "of_consumer",
-    "save_hold",
-    "trends",
-    "unix_now",
-]
-
 _CAUSE = "consumer = :consumer and fingerprint = :fingerprint"
 
 

@@ -12,26 +12,6 @@ from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.operations.queries import counted
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "BlockedKeyCount",
-    "ConsumerState",
-    "ConsumerHourlyCounts",
-    "IdleConsumer",
-    "ProcessedMessageStats",
-    "blocked_keys",
-    "due",
-    "first_parked",
-    "hours",
-    "idle",
-    "last_processed_id",
-    "parked",
-    "recently_processed",
-    "redriving",
-    "started_age_s",
-    "states",
-    "topics_ever_read",
-]
-
 
 class ConsumerState(NamedTuple):
     """A consumer's names, topics and pause state, with the seconds since its last heartbeat and its first start."""

@@ -11,8 +11,6 @@ from bothends.stores.operations.queries import counted
 from bothends.stores.operations.saga_rows import count_open
 from bothends.stores.steps import Steps
 
-__all__ = ["ListedConsumer", "count_rows_by_kind", "change_identity", "every", "mark_forgotten", "set_paused"]
-
 
 class ListedConsumer(NamedTuple):
     """One consumer, as shown in the operators' list of consumers."""

@@ -5,8 +5,6 @@ from __future__ import annotations
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["are_wrong", "by_reason", "recount_script"]
-
 
 def by_reason(texts: SqlBuilder, consumer: int) -> Steps[dict[str, int]]:
     """Counts a consumer's open dead letters by reason. All dead letters of one cause are counted under the reason of its oldest

@@ -18,36 +18,6 @@ from bothends.stores.operations.queries import listed
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "DeadLetterBody",
-    "DeadLetterContents",
-    "DeadLetter",
-    "DeadLetterEnvelope",
-    "MessageWithSameId",
-    "add_skipped",
-    "body_of",
-    "close",
-    "consumers_of",
-    "contents_of",
-    "envelope_of",
-    "find",
-    "headers_unless_started",
-    "holding",
-    "inbox_matches",
-    "is_old_copy",
-    "lock",
-    "lock_progress",
-    "mark_discarded",
-    "mark_redriven",
-    "mark_skipped",
-    "find_message_with_same_id",
-    "page",
-    "record_of",
-    "reopen_skipped",
-    "replace_body",
-    "this_moment",
-]
-
 _MAY_HOLD = f"{KEY} and state = 'open' and reason not in ('conflict', 'skipped')"
 _OLD_COPY = ("late", "maybe_handled")
 _IDS_AT_ONCE = 500

@@ -14,8 +14,6 @@ from bothends.stores.operations.queries import listed
 from bothends.stores.rows import OrderingKey, StoredMessage
 from bothends.stores.steps import Steps
 
-__all__ = ["IS_LEASED", "LEASE_MAX_S", "PAGE_MAX", "delete", "extent", "lock_idle_keys", "not_begun", "page"]
-
 PAGE_MAX = 500
 LEASE_MAX_S = 3_600.0
 """Seconds beyond which a lease cannot end. One that ends later was written before the clock was set back."""

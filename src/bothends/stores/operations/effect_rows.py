@@ -10,8 +10,6 @@ from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.queries import named
 from bothends.stores.steps import Steps
 
-__all__ = ["OF_MESSAGE", "ExternalCallState", "decide", "details", "states"]
-
 OF_MESSAGE = "consumer = :consumer and message_id = :id and source = :source"
 """The SQL condition for the external calls, or the dead letters, of one message. Its parameters are the fields of an
 ``InboxKey``."""

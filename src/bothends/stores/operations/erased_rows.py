@@ -25,23 +25,6 @@ from bothends.stores.operations.key_search import AT_REST, DUE_SOON_S, EventTabl
 from bothends.stores.rows import pack_headers
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "add_discarded",
-    "count_results",
-    "delete_events",
-    "delete_timer",
-    "erase_dead_letters",
-    "erase_kept",
-    "erase_mention",
-    "erase_results",
-    "erase_task",
-    "fail_not_begun",
-    "is_beyond_relays",
-    "lock_parked",
-    "lock_unless_leased",
-    "waiting_requests",
-]
-
 _ID, _TYPE = 3, 5
 """The indexes of the id and the type in a kept event's row."""
 _OF_CONSUMERS = "consumer {any:consumers}"

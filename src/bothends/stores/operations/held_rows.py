@@ -10,19 +10,6 @@ from bothends.stores.message_names import is_named, name_in, of_task
 from bothends.stores.operations.queries import listed
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "HeldEvent",
-    "HeldEventState",
-    "Request",
-    "dead",
-    "heads",
-    "heads_of_key",
-    "lock",
-    "lock_dead",
-    "replace_body",
-    "save_request",
-]
-
 Request = Literal["retry", "skip", "discard"]
 _NAMED_MAX = 10_000
 

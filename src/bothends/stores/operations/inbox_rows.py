@@ -7,8 +7,6 @@ from typing import NamedTuple
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["INBOX", "InboxKey", "is_processed", "mark_dead", "mark_discarded", "mark_parked", "result_of"]
-
 INBOX = "consumer = :consumer and id = :id and source = :source"
 """Selects the inbox row of one message. Its parameters are the fields of an ``InboxKey``."""
 

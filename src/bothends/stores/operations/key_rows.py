@@ -13,29 +13,6 @@ from bothends.stores.operations.queries import counted, named
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "FirstParkedMessage",
-    "ListedBlockedKey",
-    "ConsumerOrderingKey",
-    "WaitingKeyStatus",
-    "block",
-    "count_parked",
-    "delete_parked",
-    "end_lease",
-    "find",
-    "resume_key",
-    "head_record",
-    "is_held",
-    "is_held_once_locked",
-    "lock_head",
-    "longest_waiting",
-    "park_letter",
-    "parked",
-    "record_from",
-    "replace_body",
-    "void_markers",
-]
-
 
 class ConsumerOrderingKey(NamedTuple):
     """Identifies one ordering key of one consumer, whose parked messages run in order. The fields are the parameters of

@@ -29,38 +29,6 @@ from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "AT_REST",
-    "DUE_SOON_S",
-    "DigestTable",
-    "ErasableEventRow",
-    "EventTable",
-    "RowMentioningKey",
-    "ParkedOrDeadMessageRow",
-    "ReceivedTable",
-    "Ref",
-    "ErasureTableScan",
-    "ErasureSearchCriteria",
-    "audit_rows",
-    "audit_scan",
-    "candidates",
-    "digest_scan",
-    "event_rows",
-    "event_scan",
-    "kept_rows",
-    "kept_scan",
-    "lane_owners",
-    "marked_calls",
-    "received_rows",
-    "received_scan",
-    "resent_key_scan",
-    "saga_instances",
-    "saga_scan",
-    "task_calls",
-    "task_scan",
-    "waiting_for_debezium",
-]
-
 Ref = tuple[Any, ...]
 """The primary key of a row."""
 EventTable = Literal["timers", "outbox", "delayed", "held"]

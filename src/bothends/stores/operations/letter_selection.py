@@ -9,8 +9,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import is_named
 from bothends.stores.operations.queries import listed
 
-__all__ = ["DeadLetterCutoff", "DeadLetterSelection", "conditions"]
-
 _STATES = ("open", "redriven", "done", "discarded")
 _FINGERPRINT_DIGITS = 16
 

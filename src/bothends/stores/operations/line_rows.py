@@ -10,8 +10,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.steps import Steps
 
-__all__ = ["LISTED_MAX", "WaitQueueSummary", "count_waiting", "list_lines"]
-
 LISTED_MAX = 1_000
 _FROM_QUEUED_KEYS = f"from {{s}}.blocked_keys k where {IN_LINE} and line = named.name"
 _LINES = f"""

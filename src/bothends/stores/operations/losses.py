@@ -9,8 +9,6 @@ from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
-__all__ = ["LOST_S", "LostSlotOrTopic", "of_slots", "of_topics"]
-
 LOST_S = 7 * 86_400.0
 """Seconds for which a loss is reported."""
 

@@ -11,18 +11,6 @@ from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.received_manifests import FORGOTTEN
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "DismissedManifest",
-    "MissingEventTotals",
-    "close_gaps",
-    "delete_missing",
-    "id_and_group",
-    "incomplete_manifests",
-    "now_s",
-    "recent_sources",
-    "totals",
-]
-
 _OPEN = "from {s}.manifests where consumer = :consumer and origin {any:origins}"
 
 

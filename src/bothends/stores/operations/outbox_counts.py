@@ -9,22 +9,6 @@ from bothends.stores.operations.queries import counted
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "HeldEventCount",
-    "RelayStatus",
-    "ReplicationSlotStatus",
-    "UnpublishedEventCount",
-    "backlog",
-    "delayed",
-    "has_live_relay",
-    "held",
-    "live_relays",
-    "recent_progress",
-    "recent_times",
-    "slots",
-    "waiting",
-]
-
 
 class UnpublishedEventCount(NamedTuple):
     """The number of unpublished events of one topic in the outbox, and the time of the oldest."""

@@ -18,8 +18,6 @@ from bothends.stores.operations.saga_rows import find_consumers
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
-__all__ = ["SAMPLE", "FutureWorkKind", "find_owed"]
-
 SAMPLE = 400
 """Rows of each table, and instances of each saga, that a partial search reads. It is also the size of a page of instances."""
 _NOT_CANCELLED = (

@@ -15,33 +15,6 @@ from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "CONSUMER_TABLES",
-    "InboxRowAges",
-    "delete_audit_rows",
-    "delete_dead_letters",
-    "delete_dropped",
-    "delete_effects",
-    "delete_expired_inbox_rows",
-    "delete_given_ids",
-    "delete_holds",
-    "delete_inbox_rows",
-    "delete_kept_pages",
-    "delete_probes",
-    "delete_redrive_jobs",
-    "delete_requests",
-    "delete_rows_of",
-    "delete_sagas",
-    "delete_task_results",
-    "delete_trends",
-    "inbox_ages",
-    "last_activity_s",
-    "last_deletions",
-    "note_purged",
-    "oldest_processed_s",
-    "unsettled_topics",
-]
-
 _KEYS = {
     "inbox": "consumer, id, source",
     "blocked_keys": "consumer, topic, key, keyed",

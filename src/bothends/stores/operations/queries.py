@@ -9,8 +9,6 @@ from bothends.core.capped_counts import at_least
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import SqlResult, Steps
 
-__all__ = ["COUNT_MAX", "SCAN_MAX", "counted", "listed", "named"]
-
 COUNT_MAX = 10_000
 SCAN_MAX = 200_000
 """Counts stop at ``COUNT_MAX``, so that they are quick with a large backlog. Scans of the outbox, and counts of parked messages

@@ -11,31 +11,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.letter_selection import DeadLetterSelection, conditions
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "COUNTS",
-    "DeadLetterToRedrive",
-    "Fate",
-    "RedriveJob",
-    "LockedRedriveJob",
-    "add",
-    "add_letters",
-    "begin",
-    "cancel",
-    "consumers_of",
-    "delete_sent",
-    "delete_unsent",
-    "due",
-    "fates",
-    "find",
-    "lock",
-    "newest",
-    "next_unsent",
-    "number_of",
-    "save_progress",
-    "settle_unsent",
-    "take_over",
-]
-
 COUNTS = ("waiting", "done", "failed_again", "skipped", "refused")
 """The counters of a redrive job. Each dead letter that the job has dealt with is in exactly one of them."""
 _FIELDS = (

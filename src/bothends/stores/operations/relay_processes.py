@@ -5,8 +5,6 @@ from __future__ import annotations
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["relay_processes"]
-
 
 def relay_processes(admin: AdminSteps) -> Steps[list[str]]:
     """Returns the processes of at most 1,000 relays whose lease has not run out."""

@@ -8,8 +8,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["RequestRow", "count_unanswered", "latest_requests"]
-
 
 class RequestRow(NamedTuple):
     """A request and its reply, as shown to operators. Times are RFC 3339."""

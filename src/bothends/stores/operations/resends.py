@@ -7,8 +7,6 @@ from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives, this_process
 
-__all__ = ["LEASE_S", "has_resend_after", "latest_audit", "release_lease", "try_lease"]
-
 LEASE_S = 30.0
 """Seconds for which a resend command keeps its exclusive lease without renewing it."""
 

@@ -12,8 +12,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.meta import BEGINS, RETENTION, beginning
 from bothends.stores.steps import Steps
 
-__all__ = ["ServiceRetentionPeriods", "save", "stored"]
-
 _SERVICES_MAX = 10_000
 
 

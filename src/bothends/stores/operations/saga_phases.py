@@ -11,8 +11,6 @@ from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.saga_rows import Selection
 from bothends.stores.steps import Steps
 
-__all__ = ["ListedSagaInstance", "count_phases", "list_instances", "sample_paths"]
-
 SAMPLE_MAX = 100
 _SAMPLED_BYTES_MAX = 100_000
 _ALL = "{s}.sagas where consumer = :consumer"

@@ -16,20 +16,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, counted
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "Selection",
-    "count_due",
-    "count_open",
-    "count_troubles",
-    "delete",
-    "delete_steps",
-    "find",
-    "find_by_id",
-    "find_consumers",
-    "find_open",
-    "page",
-]
-
 Selection = Literal["open", "stuck", "all"]
 _CONDITIONS = {"open": "closed is null", "stuck": "closed is null and alarm_at <= {unix}", "all": "true"}
 

@@ -17,8 +17,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.scheduled_rows import LAST_S, ScheduledEventRow
 from bothends.stores.steps import Steps
 
-__all__ = ["ScheduledEventAuditEntry", "Withdrawn", "acts_on", "delete_withdrawn", "is_in_outbox", "put_back", "withdraw"]
-
 _NEVER_S = 253_370_764_800.0
 """The year 9999. Not infinity, with which the statements of earlier releases cannot compute."""
 _NAMES = FIELDS.split(", ")

@@ -15,25 +15,6 @@ from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "LAST_S",
-    "NOT_WITHDRAWN",
-    "SEARCH_MAX",
-    "ScheduledEventContent",
-    "ScheduledEventRow",
-    "Kind",
-    "ScheduledEventCursor",
-    "Table",
-    "ScheduledEventSearchCriteria",
-    "content_of",
-    "has_unsearched_events",
-    "now_s",
-    "page",
-    "search_end",
-    "with_id",
-    "with_timer_name",
-]
-
 Kind = Literal["delayed", "timer"]
 Table = Literal["outbox", "delayed", "timers"]
 

@@ -9,8 +9,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.inbox_types import LAPSES_MAX
 from bothends.stores.steps import Steps
 
-__all__ = ["HandlerStartMarker", "crashed_with", "exclusive", "is_crashing", "opened_within"]
-
 _CRASHING = "r.crashes + r.lapses > case when r.alone then 0 else 1 end"
 """The SQL condition for a start marker whose messages have seen at least two process deaths. A marker counts the deaths after
 the first one, and that of a run that no longer runs by itself counts one more in advance."""

@@ -10,8 +10,6 @@ from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
-__all__ = ["RowKind", "count_contents", "count_lost_contents"]
-
 RowKind = Literal[
     "unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept", "timers"
 ]

@@ -8,8 +8,6 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import counted
 from bothends.stores.steps import Steps
 
-__all__ = ["TimerCounts", "count_timers"]
-
 
 class TimerCounts(NamedTuple):
     waiting: int

@@ -15,28 +15,6 @@ from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
-__all__ = [
-    "OutboxEventTrace",
-    "TracedEventContent",
-    "ContentTable",
-    "DeadLetterTrace",
-    "ExternalCallTrace",
-    "InboxTrace",
-    "EventFoundByKey",
-    "OutboxTable",
-    "ParkedMessageTrace",
-    "added_events",
-    "content_of",
-    "dead_letter_rows",
-    "effect_rows",
-    "inbox_rows",
-    "key_at_consumer",
-    "key_in_all_tables",
-    "key_in_latest_rows",
-    "parked_rows",
-    "received_sources",
-]
-
 OutboxTable = Literal["outbox", "held", "delayed", "timers"]
 ContentTable = Literal["outbox", "held", "delayed", "timers", "parked", "dead_letters"]
 

@@ -8,8 +8,6 @@ from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
 
-__all__ = ["count_by_topic"]
-
 
 def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
     """Counts the events in the outbox by topic, each up to 10,000: unpublished, held and delayed ones, and timers.

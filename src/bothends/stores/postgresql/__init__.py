@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from bothends.stores.log_tables import BrokerTables
     from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
-__all__ = ["PostgresqlStore"]
-
 
 class PostgresqlStore(Store):
     """Opens one PostgreSQL database by URL."""

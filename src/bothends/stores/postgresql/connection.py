@@ -40,29 +40,13 @@ try:
     from psycopg.pq import ConnStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 
-    from bothends.stores.postgresql.round_trips import PipelinedStatementSender, result_of
+    from bothends.stores.postgresql.round_trips import PipelinedStatementSender
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
     _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
     raise MissingExtra(
         "PostgreSQL", "postgresql", how=_WITHOUT_WHEEL if "t" in getattr(sys, "abiflags", "") else None
     ) from error
 
-__all__ = [
-    "BEGIN",
-    "COMMIT",
-    "CONNECT_TIMEOUT_S",
-    "UNANSWERED",
-    "PostgresqlAsyncConnection",
-    "PostgresqlConnection",
-    "as_text",
-    "connect",
-    "connect_async",
-    "dsn",
-    "ending_with_client",
-    "limited",
-    "login",
-    "result_of",
-]
 
 CONNECT_TIMEOUT_S = 5
 UNANSWERED = {"keepalives_idle": 1, "keepalives_interval": 1, "keepalives_count": 3, "tcp_user_timeout": 3_000}

@@ -7,8 +7,6 @@ import math
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["connection_limit"]
-
 # A superuser is bound by max_connections alone. reserved_connections exists from version 16 on.
 _LIMITS = Sql("""
     select case when r.rolsuper then -1 else r.rolconnlimit end, case when r.rolsuper then -1 else d.datconnlimit end,

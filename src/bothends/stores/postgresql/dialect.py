@@ -13,8 +13,6 @@ from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql, SqlResult, Steps
 
-__all__ = ["POSTGRESQL", "PostgresqlAdminSteps", "booleans", "byteas", "apply_corrections", "texts", "wrong_settings"]
-
 POSTGRESQL = Dialect(
     name="postgresql",
     many_writers=True,

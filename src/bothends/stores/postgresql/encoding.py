@@ -15,8 +15,6 @@ from typing import Any
 
 from bothends.stores.steps import Sql, SqlResult
 
-__all__ = ["codec_of", "fitted", "restored"]
-
 _NOT_ASCII = re.compile(r"[^\x00-\x7f]")
 _ESCAPED = re.compile(r"\x7f((?:10|[1-9a-f])[0-9a-f]{4}|[1-9a-f][0-9a-f]{2,3}|[89a-f][0-9a-f]);")
 

@@ -11,8 +11,6 @@ from bothends.stores.postgresql.moved_outbox import missing_identities
 from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlErasure"]
-
 
 class PostgresqlErasure(ErasureSteps):
     def __init__(self, texts: PostgresqlAdminSteps) -> None:

@@ -7,8 +7,6 @@ from typing import Any
 from bothends.stores.groups import DIGESTS, RENEW, GroupRows
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlConsumerGroups"]
-
 
 class PostgresqlConsumerGroups(GroupRows):
     _server = "extract(epoch from pg_postmaster_start_time())::text"

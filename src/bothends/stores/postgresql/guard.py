@@ -30,8 +30,6 @@ from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionSt
 if TYPE_CHECKING:
     from bothends.stores.postgresql.pipeline import HandlerWritePipeline
 
-__all__ = ["GuardedAsyncPsycopgConnection", "GuardedPsycopgConnection"]
-
 
 _STATES: dict[int, DriverTransactionState] = {
     TransactionStatus.IDLE: DriverTransactionState.ENDED,

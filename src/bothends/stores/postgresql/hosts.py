@@ -18,8 +18,6 @@ from bothends.stores.received_manifests import ManifestSourceState
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlMultiConsumerSteps"]
-
 _REPORT = """
     update {s}.consumers c set processed = c.processed + r.processed, seen_at = case when r.joined then {now} else c.seen_at end
     from (select consumer, sum(processed) as processed, bool_or(joined) as joined

@@ -9,8 +9,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["TABLE_OID", "DatabaseTimelineIdentity", "identity", "is_moved", "is_promotion"]
-
 TABLE_OID = "'{s}.outbox'::regclass::oid::text"
 """The SQL for the value of ``meta.OUTBOX_TABLE``. It changes with ``pg_restore --clean``, under the same identity."""
 

@@ -34,8 +34,6 @@ from bothends.stores.postgresql.sessions import LIVE_WORKERS
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["WORKER_LIVES", "PostgresqlInbox"]
-
 WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) else exists (
     select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database()
     and a.backend_start <= r.opened) end"""

@@ -7,8 +7,6 @@ from collections.abc import Collection
 from bothends.stores.common.limits import RateLimitCounters, RateLimitSteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlRateLimits"]
-
 # If a worker freezes in this transaction, the server ends it after five seconds and frees the locks. The commit does not wait
 # for the disk: a server crash may lose the last slots, but they will have expired by the time it is back.
 _SHORT_TRANSACTION_SETTINGS = Sql(

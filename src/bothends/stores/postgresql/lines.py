@@ -10,8 +10,6 @@ from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlWaitQueues"]
-
 _JOIN = """
     insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn)
     select :consumer, n.topic, n.keyed, n.key, 'waiting', {in:asleep_s}, n.line, n.band + (

@@ -12,9 +12,8 @@ from psycopg.pq import DiagnosticField, ExecStatus, Format
 
 from bothends.config.urls import parts_of
 from bothends.stores.connection import is_pooled
-from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect, result_of
-
-__all__ = ["OF_A_TOPIC", "BinaryQueryParameter", "BrokerDatabaseConnection", "Value"]
+from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect
+from bothends.stores.postgresql.round_trips import result_of
 
 _CONNECT_S = 3
 OF_A_TOPIC = ("BE001", "BE002")

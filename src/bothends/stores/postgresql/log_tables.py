@@ -24,8 +24,6 @@ from bothends.stores.log_tables import (
 from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.log_connection import OF_A_TOPIC, BinaryQueryParameter, BrokerDatabaseConnection, Value
 
-__all__ = ["FORMAT", "PostgresqlBrokerTables"]
-
 FORMAT = 1
 ANSWER_S = 5.0
 _DELETE_S = 600.0

@@ -13,8 +13,6 @@ import re
 from bothends.stores.migration_files import with_schema
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["lock_tables"]
-
 _ALTERED = re.compile(r"^(?:alter table|drop trigger \w+ on) \{s\}\.(\w+)", re.MULTILINE)
 _INDEXED = re.compile(r"^create (?:unique )?index\b[^;]*?\son \{s\}\.(\w+)", re.MULTILINE)
 _SET_TIMEOUT = "select set_config('statement_timeout', :limit, true)"

@@ -19,8 +19,6 @@ from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
 
-__all__ = ["last_copied", "missing_identities", "repair"]
-
 _AHEAD = "(select pg_snapshot_xmax(pg_current_snapshot())::text::bigint + 1000000000)"
 _WRITER = f"({_AHEAD} - (({_AHEAD} - o.xmin::text::bigint) & 4294967295))"
 """``xmin`` of the row ``o`` in 64 bits."""

@@ -18,8 +18,6 @@ from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionSt
 from bothends.stores.postgresql.round_trips import PipelinedStatementSender
 from bothends.stores.steps import Sql
 
-__all__ = ["noting", "recording"]
-
 _OURS = (psycopg.RawCursor, psycopg.AsyncRawCursor)
 _MERGING = (psycopg.ClientCursor, psycopg.AsyncClientCursor)
 """The cursor classes that merge the parameters into the SQL text."""

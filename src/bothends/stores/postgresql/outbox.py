@@ -13,8 +13,6 @@ from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlOutbox", "lock_keys", "statements"]
-
 ROWS_MAX = 500
 """Rows that one statement adds at most."""
 _IF_NEW = " on conflict do nothing"

@@ -26,8 +26,6 @@ from bothends.stores.connection import PipelineGivenUp
 from bothends.stores.postgresql.pooler import pooler_of
 from bothends.telemetry import logs
 
-__all__ = ["BYTES_MAX", "WRITES_MAX", "HandlerWritePipeline", "PipelinedWriteCursor"]
-
 WRITES_MAX, BYTES_MAX = 1_000, 1024 * 1024
 """The most writes that may be queued, and the most bytes of their parameters. The queue is sent when the next write would
 exceed a limit."""

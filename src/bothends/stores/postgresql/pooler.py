@@ -20,16 +20,6 @@ from bothends.errors import ConfigError
 from bothends.stores.dialect import dollar_quote
 from bothends.stores.steps import Sql
 
-__all__ = [
-    "AS_NEW",
-    "KEPT_FOR_CLIENTS",
-    "RESET_ALL",
-    "BoundSqlStatement",
-    "PooledSessionState",
-    "has_fake_backend_pid",
-    "pooler_of",
-]
-
 RESET_ALL = Sql("reset all", rows=False)
 AS_NEW = (
     Sql("reset session authorization", rows=False),

@@ -24,8 +24,6 @@ from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlOutboxRea
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlRelaySteps"]
-
 CLOCK_MARGIN_S = 1.0
 """Seconds by which a lease may end later than the database's clock allows. Beyond that, the clock was set back."""
 _PAGE = 500

@@ -14,12 +14,11 @@ from psycopg.pq import ExecStatus, Format
 from psycopg.types.string import ByteaBinaryLoader
 
 from bothends.stores.connection import Connection
-from bothends.stores.postgresql.connection import as_text, result_of
+from bothends.stores.postgresql.connection import as_text
 from bothends.stores.postgresql.encoding import codec_of, fitted
 from bothends.stores.postgresql.pooler import pooler_of
+from bothends.stores.postgresql.round_trips import result_of
 from bothends.stores.steps import Sql, SqlResult, numbered
-
-__all__ = ["RelayDatabaseConnection", "RelaySqlExecutor"]
 
 
 class RelayDatabaseConnection(psycopg.Connection[Any]):

@@ -27,10 +27,7 @@ from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateRowRanges
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
 from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
-from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.steps import Sql, Steps
-
-__all__ = ["CHILD_ROWS", "FENCE", "ME", "PostgresqlOutboxReader"]
 
 ME = "me as materialized (select id from {s}.relays where id = :me for key share)"
 """A common table expression that begins a fenced statement: it locks the relay's own registration. ``me`` is empty if that has

@@ -8,8 +8,6 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["objects", "risks"]
-
 # reset_val is the value before this session changed it.
 _SETTINGS = """select name, reset_val from pg_settings where name in (
     'fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names', 'default_transaction_isolation',

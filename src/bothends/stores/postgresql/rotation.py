@@ -16,8 +16,6 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.identity import is_moved
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["CHILD_ROWS", "CURSORS", "TURN_S", "free", "free_beside_relays"]
-
 CHILD_ROWS = 1_048_576
 """How many sequence numbers go to one child table of the outbox, before the next of the three is used."""
 TURN_S = 7 * 86_400.0

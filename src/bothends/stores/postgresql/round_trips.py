@@ -22,8 +22,6 @@ from bothends.stores.postgresql.encoding import codec_of, fitted, restored
 from bothends.stores.postgresql.pooler import BoundSqlStatement
 from bothends.stores.steps import Sql, SqlResult, numbered
 
-__all__ = ["PipelinedStatementSender", "result_of"]
-
 _GOOD = (int(ExecStatus.TUPLES_OK), int(ExecStatus.COMMAND_OK))
 _READABLE, _SYNC = int(Wait.R), int(ExecStatus.PIPELINE_SYNC)
 _AUTO = (PyFormat.AUTO,)

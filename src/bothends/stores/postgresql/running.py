@@ -10,8 +10,6 @@ from bothends.stores.postgresql.dialect import texts
 from bothends.stores.postgresql.inbox import WORKER_LIVES
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["PostgresqlRunningHandlers"]
-
 _MAY_BE_CONNECTED = """
     not r.by_sessions and r.backend_pid in (select pid from pg_stat_activity where backend_start is null)"""
 """SQL for whether the start marker ``r`` of a worker of 0.2.0 or earlier names a connection whose start time this role may not

@@ -5,8 +5,6 @@ from __future__ import annotations
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["catch_up"]
-
 _MARGIN = 10_000
 """A margin for numbers that others may take while a sequence is being set. Without it, setting the sequence could move it
 back."""

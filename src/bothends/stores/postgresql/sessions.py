@@ -22,8 +22,6 @@ from bothends.stores.postgresql.pooler import pooler_of
 from bothends.stores.steps import Sql, Steps
 from bothends.system.processes import this_process
 
-__all__ = ["LIVE_WORKERS", "PostgresqlSessionHeartbeats"]
-
 _NOT_ALLOWED = "42501"
 _NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"
 """SQL for the name of the session ``a`` of pg_stat_activity. Null if this role may not see its start time."""

@@ -10,8 +10,6 @@ from bothends.stores.common.held import FIELDS
 from bothends.stores.common.timers import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 from bothends.stores.steps import Steps
 
-__all__ = ["PostgresqlTimers"]
-
 _SCAN_MAX = 10 * BATCH_MAX
 """Most due timers among which a batch is chosen, while the keys of ``strict`` ones are locked."""
 _CANCELS_MAX = 1_000

@@ -17,16 +17,6 @@ from bothends.stores.sqlite.turns import SqliteWriteLockThrottle, turns_of
 from bothends.stores.steps import Sql, SqlResult
 from bothends.system import sqlite_wal as wal
 
-__all__ = [
-    "BUSY_TIMEOUT_MS",
-    "SqliteAsyncConnection",
-    "SqliteConnection",
-    "connect",
-    "connect_async",
-    "connect_groups",
-    "location",
-]
-
 BUSY_TIMEOUT_MS = 5_000
 
 

@@ -9,8 +9,6 @@ from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.steps import Sql
 from bothends.system.processes import boot_clock, boot_id
 
-__all__ = ["NOW", "SQLITE", "SqliteAdminSteps"]
-
 SQLITE = Dialect(
     name="sqlite",
     many_writers=False,

@@ -5,8 +5,6 @@ from __future__ import annotations
 from bothends.stores.common.erasure import ErasureSteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["SqliteErasure"]
-
 
 class SqliteErasure(ErasureSteps):
     def overwrite_deleted(self) -> Steps[None]:

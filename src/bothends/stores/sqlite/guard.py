@@ -16,8 +16,6 @@ from bothends.stores.executors import SqliteExecutor
 from bothends.stores.guard import ConnectionGuardPhase, Guard, refusal
 from bothends.stores.steps import run
 
-__all__ = ["GuardedSqliteConnection"]
-
 _INTERRUPTED_S = 1.0
 """Seconds to wait for the end of a statement that was interrupted. Python code within it may be stuck."""
 _INTERRUPT_EVERY_S = 0.05

@@ -9,8 +9,6 @@ from bothends.stores.common.hosts import HostSteps
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
-__all__ = ["SqliteMultiConsumerSteps"]
-
 
 class SqliteMultiConsumerSteps(HostSteps):
     def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:

@@ -26,8 +26,6 @@ from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
 from bothends.stores.sqlite.dialect import NOW
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["SqliteInbox"]
-
 T = TypeVar("T")
 
 _CHUNK = 500

@@ -13,8 +13,6 @@ from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.sqlite.dialect import NOW
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["ROWS_MAX", "SqliteOutbox"]
-
 ROWS_MAX = 100
 """Rows that one statement adds at most."""
 _IF_NEW = " on conflict do nothing"

@@ -32,8 +32,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.sqlite.dialect import NOW, SQLITE
 from bothends.stores.steps import Sql, SqlResult, Steps
 
-__all__ = ["SqliteHeldEvents", "SqliteRelayLeases", "SqliteRelaySteps", "SqliteOutboxReader", "fenced"]
-
 _PATIENCE_S = 5.0
 _PAUSE_S = 0.001
 _PROGRESS_ROWS = 10_000

@@ -16,8 +16,6 @@ from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.stores.common.running import HandlerRunInProgress, RunningCallNote, RunningSteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["SqliteRunningHandlers"]
-
 _SUFFIX = "-running"
 
 

@@ -9,8 +9,6 @@ from bothends.stores.common.sessions import Session, SessionSteps
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Steps
 
-__all__ = ["SqliteSessionTerminator"]
-
 
 class SqliteSessionTerminator(SessionSteps):
     """Lets a worker abort its own stuck handlers' SQLite connections. There are no heartbeats, because another process cannot

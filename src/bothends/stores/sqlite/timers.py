@@ -12,8 +12,6 @@ from bothends.stores.common.held import FIELDS
 from bothends.stores.common.timers import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["SqliteTimers"]
-
 _ADD = (
     f"insert into {{s}}.outbox (key_lane, {FIELDS}) select chosen.lane, {FIRED} "
     "from {rows:chosen place int, lane int} cross join {s}.timers t where t.rowid = chosen.place "

@@ -16,8 +16,6 @@ from weakref import WeakValueDictionary
 
 from bothends.stores.guard import Guard
 
-__all__ = ["GAP_S", "HELD_MAX_S", "SqliteWriteLockThrottle", "turns_of"]
-
 GAP_S = 0.12
 HELD_MAX_S = 2.0
 """Seconds for which transactions may hold the lock between two gaps. A writer that waits for Python's usual 5 s sees two

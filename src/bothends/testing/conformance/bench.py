@@ -34,21 +34,6 @@ from bothends.stores.steps import Sql, SqlExecutor, Steps, run
 from bothends.testing.clock import clock_forward, earlier, table
 from bothends.testing.conformance.members import WITHIN_S, until
 
-__all__ = [
-    "KEY",
-    "LEASE_S",
-    "OTHER",
-    "RELAY_LEASE_S",
-    "StoreConformanceBase",
-    "ManualRelay",
-    "StoreTestConnection",
-    "added",
-    "concerns",
-    "hash_of",
-    "message",
-    "waiting",
-]
-
 T = TypeVar("T")
 Test = TypeVar("Test", bound=Callable[..., None])
 

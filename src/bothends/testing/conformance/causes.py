@@ -16,8 +16,6 @@ from bothends.testing.clock import table
 from bothends.testing.conformance.bench import KEY, StoreConformanceBase, StoreTestConnection, concerns, message
 from bothends.testing.conformance.operators import ACTOR, NAME
 
-__all__ = ["DeadLetterCauseConformance"]
-
 
 def _die(work: StoreTestConnection, consumer: int, cause: str, *ids: str, **more: Any) -> Steps[None]:
     return work.store.inbox.dead_letter(consumer, "team", [message(id, reason="x", fingerprint=cause, **more) for id in ids])

@@ -10,8 +10,6 @@ from bothends.stores.rows import ExternalCallKey, ExternalCallRow
 from bothends.testing.conformance.bench import LEASE_S, StoreConformanceBase, StoreTestConnection
 from bothends.testing.conformance.members import until
 
-__all__ = ["ExternalEffectConformance"]
-
 CHARGE = ExternalCallKey(1, "shop", "m1", "charge")
 
 

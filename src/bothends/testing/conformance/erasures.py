@@ -7,8 +7,6 @@ from collections.abc import Callable
 from bothends.testing.clock import table
 from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added, concerns
 
-__all__ = ["ErasureConformance"]
-
 
 class ErasureConformance(StoreConformanceBase):
     """Tests of the steps behind ``bothends scheduled`` and ``bothends erase``."""

@@ -12,8 +12,6 @@ from bothends.message import RecordPosition
 from bothends.testing.conformance.members import RecordingGroupMember, publish, until
 from bothends.testing.conformance.topics import LogBrokerConformanceBase, MakeTopic, log_of, numbered, values
 
-__all__ = ["ConsumerGroupConformance"]
-
 
 class ConsumerGroupConformance(LogBrokerConformanceBase):
     """Tests a broker's consumer groups: sharing partitions, committed positions, pausing, and where a new group starts."""

@@ -16,8 +16,6 @@ from bothends.repairs.audit import AuditActor
 from bothends.stores.common.held import FenceableStatement
 from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added
 
-__all__ = ["HeldEventConformance"]
-
 Relays = Callable[..., ManualRelay]
 ACTOR = AuditActor("operator")
 

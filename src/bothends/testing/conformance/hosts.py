@@ -12,8 +12,6 @@ from bothends.stores.rows import ExternalCallKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, StoreConformanceBase, StoreTestConnection, message
 from bothends.testing.conformance.members import until
 
-__all__ = ["WorkerHostConformance"]
-
 
 def _news(work: StoreTestConnection, consumer: int) -> PolledConsumerState:
     news = work.do(work.store.hosts.look([consumer, -1])).news

@@ -32,8 +32,6 @@ from bothends.testing.conformance.bench import (
 )
 from bothends.testing.conformance.members import until
 
-__all__ = ["InboxConformance"]
-
 Workers = Callable[[], StoreTestConnection]
 
 

@@ -19,8 +19,6 @@ from bothends.testing.conformance.bench import (
     waiting,
 )
 
-__all__ = ["RateLimitConformance"]
-
 _THIRD = OrderingKey("orders", True, b"16")
 """A key that the tests enqueue last but that sorts first, to show that a wait queue is in order of arrival."""
 

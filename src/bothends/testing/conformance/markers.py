@@ -11,8 +11,6 @@ from bothends.errors import InProgress
 from bothends.stores.common.markers import ExistingInboxRow, StandaloneInboxKey
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns
 
-__all__ = ["ManualInboxConformance"]
-
 KEY = StandaloneInboxKey("shop.stock", "shop", "m1")
 
 

@@ -10,8 +10,6 @@ from bothends.brokers.contract import Broker, Outgoing, Partition, Publisher, St
 from bothends.errors import PublishError
 from bothends.message import Record
 
-__all__ = ["WITHIN_S", "RecordingGroupMember", "publish", "reports_of", "until"]
-
 WITHIN_S = 90.0
 """The suites' only timeout, in seconds. Anything slower is treated as a hang; this is not a performance requirement."""
 _LOOK_AGAIN_S = 0.001

@@ -32,8 +32,6 @@ from bothends.testing.conformance.bench import (
     message,
 )
 
-__all__ = ["OperatorCommandConformance", "PurgeConformance"]
-
 ACTOR = AuditActor("operator", "conformance")
 NAME = "shop.stock"
 DAY_S = 86_400.0

@@ -15,8 +15,6 @@ from bothends.relay.records import KEY
 from bothends.testing.clock import table
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, added
 
-__all__ = ["OutboxConformance"]
-
 
 class OutboxConformance(StoreConformanceBase):
     """Tests adding outbox rows in the caller's transaction."""

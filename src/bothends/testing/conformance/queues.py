@@ -19,8 +19,6 @@ from bothends.testing.conformance.bench import (
     waiting,
 )
 
-__all__ = ["ParkedMessageConformance"]
-
 
 def position_of(parked: StoredMessage) -> int:
     assert parked.position is not None

@@ -24,8 +24,6 @@ from bothends.testing.conformance.bench import (
     waiting,
 )
 
-__all__ = ["RelayLeaseConformance", "OutboxReadConformance"]
-
 Relays = Callable[..., ManualRelay]
 Workers = Callable[[], StoreTestConnection]
 

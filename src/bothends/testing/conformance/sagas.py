@@ -10,8 +10,6 @@ from bothends.stores.common.sagas import SagaRow
 from bothends.stores.operations import purge_rows, saga_phases, saga_rows
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns, message, waiting
 
-__all__ = ["SagaConformance"]
-
 _HOUR_S = 3_600.0
 _FINISHED = SagaInstanceState("finished")
 

@@ -6,8 +6,6 @@ from bothends.stores.common.sequences import JOB, VersionedEntityKey
 from bothends.stores.rows import BlockedKey
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection
 
-__all__ = ["EntitySequenceConformance"]
-
 
 class EntitySequenceConformance(StoreConformanceBase):
     """Tests of the steps behind ``@event(sequence=...)``."""

@@ -6,8 +6,6 @@ from bothends.stores.dialect import COUNT
 from bothends.stores.steps import SqlResult, Steps
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection
 
-__all__ = ["SqlDialectConformance"]
-
 _INSERT = "insert into {s}.meta (name, value) values ('a', :value)"
 _INSERT_TWO = _INSERT + ", ('b', :value)"
 

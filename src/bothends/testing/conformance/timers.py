@@ -10,8 +10,6 @@ from bothends.core.timers import BATCH_MAX, EVER_S, RelativeOrAbsoluteTime, Requ
 from bothends.stores.common.timers import TimerName
 from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added, concerns
 
-__all__ = ["TimerConformance"]
-
 _HOUR_S = 3_600.0
 
 

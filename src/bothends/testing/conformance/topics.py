@@ -10,8 +10,6 @@ import pytest
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.message import Headers, Record
 
-__all__ = ["LogBrokerConformanceBase", "MakeTopic", "in_order", "log_of", "numbered", "values"]
-
 MakeTopic = Callable[[int], str]
 
 

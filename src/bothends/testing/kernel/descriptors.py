@@ -9,8 +9,6 @@ import socket
 import stat
 from io import FileIO
 
-__all__ = ["Opened", "unseen_descriptors"]
-
 Opened = tuple[int, str, bytes]
 """The inode behind a descriptor, what a write on it is (``call`` or ``change``), and the address or path."""
 _STANDARD = 3

@@ -27,8 +27,6 @@ from bothends.testing.kernel import seccomp
 from bothends.testing.kernel.descriptors import unseen_descriptors
 from bothends.testing.patches import replacing
 
-__all__ = ["KERNEL", "SeccompGuard", "RefusedSyscall", "read_refusals"]
-
 T = TypeVar("T")
 
 _ADVICE = (

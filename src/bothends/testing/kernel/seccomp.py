@@ -14,8 +14,6 @@ import sys
 from collections.abc import Iterator, Sequence
 from typing import Literal, NamedTuple
 
-__all__ = ["SeccompUnavailable", "calls", "check_platform", "install", "let_read", "tgkill_number"]
-
 
 class SeccompUnavailable(Exception):
     """The seccomp sandbox cannot be used in this process. The message says why."""

@@ -12,8 +12,6 @@ from django.db import connections
 
 from bothends import cli
 
-__all__ = ["Command"]
-
 
 class Command(BaseCommand):
     help = "Run relays and workers, and see and repair events: run, status, health, dead, ..."

@@ -28,8 +28,6 @@ from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
 from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["PostgresqlScratchDatabase"]
-
 T = TypeVar("T")
 
 LEASE_S = 600.0

@@ -13,8 +13,6 @@ from typing import NamedTuple
 from bothends.explorer.databases.postgresql.server_clock import SCHEMA as CLOCK
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["SCHEMA", "can_replace_rows", "keep", "restoring"]
-
 SCHEMA = "bothends_kept"
 _BYTES_MAX = 65_536
 """Bytes by which a table may grow beyond ``_COPIES_MAX`` times its kept size, since the space of rows that earlier runs deleted

@@ -10,8 +10,6 @@ from bothends.explorer.databases.saved_states import ROWS_MAX, SavedRunState, qu
 from bothends.explorer.databases.snapshots import check_size
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["names_of_tables", "tables"]
-
 _TABLES = (
     "select c.oid, n.nspname, c.relname from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relkind in "
     "('r', 'p') and not c.relispartition and c.relpersistence <> 't' and n.nspname <> 'information_schema' and n.nspname "

@@ -21,8 +21,6 @@ from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn
 from bothends.stores.postgresql.pooler import has_fake_backend_pid
 from bothends.testing.kernel.guard import KERNEL
 
-__all__ = ["PREFIX", "ScratchDatabaseManager", "abandon_all", "in_database"]
-
 PREFIX = "bothends_explored_"
 _START = "_start"
 LOCK_MS = 50

@@ -33,8 +33,6 @@ from bothends.testing.guard import SideEffectKind
 from bothends.testing.kernel.guard import KERNEL
 from bothends.testing.patches import Put, replacing
 
-__all__ = ["InterceptedConnectionState", "PsycopgInterceptor", "connection_state_of", "lost"]
-
 _SERVER_CURSORS = psycopg.ServerCursor.__mro__[1]
 """The base class of synchronous and asynchronous server cursors. Its module differs between versions of psycopg."""
 _CURSORS: tuple[tuple[Any, str], ...] = (

@@ -9,8 +9,6 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-__all__ = ["SCHEMA", "SET", "SETUP", "with_simulated_clock"]
-
 SCHEMA = "bothends_clock"
 
 SET = f"select setval('{SCHEMA}.at', $1)"

@@ -20,8 +20,6 @@ from bothends.explorer.databases.snapshots import UserDatabaseSnapshot, check_si
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S
 
-__all__ = ["as_option", "has_written", "read"]
-
 _SHOWN_MAX = 60
 _SCHEMAS = """
 with own as (select oid, nspname from pg_namespace where nspname !~ '^pg_' and nspname <> 'information_schema'

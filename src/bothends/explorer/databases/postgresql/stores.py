@@ -17,8 +17,6 @@ from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.steps import Sql, SqlResult
 
-__all__ = ["FaultInjectingPostgresqlStore"]
-
 
 class _PsycopgFaultInjectionMixin(BaseFaultInjectingConnection):
     def __init__(self, inner: Any, scene: SimulationContext, seam: PsycopgInterceptor) -> None:

@@ -27,8 +27,6 @@ from bothends.stores.connection import Connection
 from bothends.stores.schema import apply
 from bothends.testing.stand_ins import RecordedExternalCall
 
-__all__ = ["SqliteScratchDatabase"]
-
 T = TypeVar("T")
 
 LEASE_S = 4.0

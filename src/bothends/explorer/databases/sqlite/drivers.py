@@ -31,8 +31,6 @@ from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.testing.guard import OutsideRefused
 
-__all__ = ["FaultInjectingSqliteStore", "broken_sqlite", "recording_sqlite_class", "without_attaching", "without_waiting"]
-
 _TRIES = 50
 """How many times a statement tries to get a lock within the busy timeout."""
 

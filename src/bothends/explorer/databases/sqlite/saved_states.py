@@ -8,8 +8,6 @@ from bothends.explorer.databases.saved_states import ROWS_MAX, SavedRunState, qu
 from bothends.explorer.databases.snapshots import check_size
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["tables"]
-
 
 def tables(saved_state: SavedRunState) -> Steps[None]:
     """Reads the rows of all tables except those of bothends into ``saved_state``. Raises TooManyRows for a table of more than

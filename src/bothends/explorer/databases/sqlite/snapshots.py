@@ -10,8 +10,6 @@ from bothends.errors import ConfigError
 from bothends.explorer.databases.saved_states import ROWS_MAX, quoted
 from bothends.explorer.databases.snapshots import UserDatabaseSnapshot, check_size
 
-__all__ = ["read"]
-
 
 def read(connection: sqlite3.Connection) -> UserDatabaseSnapshot:
     """Copies the definitions and rows of an SQLite database, except for the tables of bothends. Raises ConfigError."""

@@ -12,8 +12,6 @@ from struct import Struct
 from struct import error as StructError
 from typing import Any
 
-__all__ = ["COLUMNS", "HEADER", "LogUnreadable", "Row", "inserts"]
-
 COLUMNS = (
     "seq",
     "xid",

@@ -20,8 +20,6 @@ from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.outbox import lock_keys, statements
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["EVENTS_MAX", "Content", "WalMessageOutbox", "check", "pack", "prefix", "unpack"]
-
 _Id = Annotated[bytes, msgspec.Meta(max_length=4 * LIMITS.id_chars)]
 _Text = Annotated[str, msgspec.Meta(max_length=LIMITS.id_chars)]
 _Topic = Annotated[str, msgspec.Meta(max_length=LIMITS.topic_chars)]

@@ -13,9 +13,6 @@ from bothends.core.relay_rules import BODY_MAX, DELAYED, MESSAGE_SEQ, PAGE_BYTES
 from bothends.stores.postgresql.wal.inserts import COLUMNS, HEADER, LogUnreadable, Row, inserts
 from bothends.stores.postgresql.wal.messages import unpack
 
-__all__ = ["WalStreamEnded", "WalEventPage", "PgOutputDecoder"]
-
-
 Covers = Callable[[int, int, bytes | None], bool]
 """A function that returns whether the relay's cursor covers the row (seq, xid, key), which is then published already."""
 

@@ -12,8 +12,6 @@ from bothends.stores.postgresql.wal.messages import prefix
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, lsn_text
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["WalReaderStatus", "WalRelaySteps", "WalPositionSaveResult"]
-
 Row = tuple[Any, ...]
 
 _FIELDS = tuple(FIELDS.split(", "))

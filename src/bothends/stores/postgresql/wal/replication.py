@@ -17,8 +17,6 @@ from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn, ending
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder, WalEventPage, WalStreamEnded
 from bothends.stores.postgresql.wal.slots import FAILOVER_MIN, lsn_text
 
-__all__ = ["ReplicationConnection", "ReplicationFailed"]
-
 SENDER_TIMEOUT = "3s"
 """The server frees the slot of a reader that is silent for this long. A live reader answers every second."""
 OPTIONS_MIN = 150_000

@@ -13,8 +13,6 @@ from bothends.stores.dialect import dollar_quote, quoted_schema
 from bothends.stores.postgresql.wal.messages import Content, prefix, unpack
 from bothends.stores.steps import Sql, Steps
 
-__all__ = ["FAILOVER_MIN", "ReplicationSlotSteps", "lsn_text", "publication_of"]
-
 FAILOVER_MIN = 170_000
 """First server version that copies slots to its stand-bys."""
 FREE_MS = 1000
