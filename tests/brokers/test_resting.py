@@ -13,7 +13,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.embedded import SqliteRecordLog
-from bothends.brokers.log.seat import GroupMembership
+from bothends.brokers.log.group_membership import GroupMembership
 from bothends.brokers.redis import RedisRecordLog
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.stores import open_store

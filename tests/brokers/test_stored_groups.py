@@ -18,7 +18,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, StartAt
-from bothends.brokers.log import seat as seats
+from bothends.brokers.log import group_membership as seats
 from bothends.brokers.log.groups import GroupDatabaseConnection
 from bothends.brokers.log.log import ConsumerGroupMember
 from bothends.brokers.log.memberships import GroupMembershipManager
@@ -236,7 +236,9 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     )
     publish(broker, [Outgoing(topic, b"k", b"late", [])])
     reader.read(41)  # the last answer still counts
-    monkeypatch.setattr("bothends.brokers.log.seat.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S))
+    monkeypatch.setattr(
+        "bothends.brokers.log.group_membership.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S)
+    )
     reader.subscription._beat_at = 0.0
     publish(broker, [Outgoing(topic, b"k", b"later", [])])
     assert returned(reader.poll) == [], "its lease is over: another member may have its partitions"

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from bothends import cli
+from bothends.admin.forecasting import totals
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.metrics import gauges
-from bothends.admin.outlook import totals
 from bothends.web.formats import _templates
 from tests.relay.test_debezium import add, database, status  # noqa: F401
 

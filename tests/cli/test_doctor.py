@@ -12,7 +12,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from bothends.brokers.kafka.risks import topic_risks
 from bothends.stores import drift, open_store
-from bothends.stores.shape import columns_file
+from bothends.stores.schema_detection import columns_file
 from tests.acceptance.servers import Server, servers
 from tests.admin.shelf import Shelf
 from tests.brokers.test_redis import Server as Redis

@@ -15,10 +15,10 @@ from urllib.parse import urlsplit
 import pytest
 
 from bothends import NOT_DONE, NotSent, Permanent
-from bothends.demo import wallet as wallet_module
+from bothends.demo import gateway_client as wallet_module
 from bothends.demo.audit import GatewayCharge
 from bothends.demo.gateway import DemoPaymentGateway, read_charges
-from bothends.demo.wallet import PaymentGatewayClient
+from bothends.demo.gateway_client import PaymentGatewayClient
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 

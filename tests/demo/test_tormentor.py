@@ -12,13 +12,13 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.demo.deployment import DemoDeployment
+from bothends.demo.fault_injector import DemoFaultInjector
 from bothends.demo.faults import PlannedFault
 from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.lost_acks import LostQueueAckFault
 from bothends.demo.position_rewind import PositionRewindFault
 from bothends.demo.processes import DemoProcessGroup, children_of
 from bothends.demo.report import DemoProgressDisplay
-from bothends.demo.tormentor import DemoFaultInjector
 from bothends.errors import BothendsError
 from bothends.message import RecordPosition
 from tests.waiting import HANG_S, until

@@ -2,7 +2,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bothends.testing.opened import open_now
+from bothends.testing.open_descriptors import open_now
 from tests.brokers.conftest import nowhere  # noqa: F401
 from tests.explorer.folders import Folder
 from tests.explorer.warm import warmed

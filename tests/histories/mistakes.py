@@ -10,8 +10,8 @@ from bothends.core.timers import RelativeOrAbsoluteTime
 from bothends.service import Consumer
 from bothends.service.sagas import machine
 from bothends.stores.common.limits import RateLimitSteps
-from bothends.stores.common.lines import WaitQueueSteps
 from bothends.stores.common.timers import TimerSteps
+from bothends.stores.common.wait_queues import WaitQueueSteps
 from tests.histories import application, commands
 from tests.histories.forking import in_fork
 from tests.histories.history import begun

@@ -20,7 +20,7 @@ from bothends.core.times import rfc3339
 from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import WaitQueueWaker
+from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.repairs.audit import AuditActor
 from bothends.repairs.dead_letters import discard
 from tests.worker.conftest import TOPIC, Desk

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.stores.shape import columns_file
+from bothends.stores.schema_detection import columns_file
 
 PACKAGE = Path(__file__).parents[2] / "src" / "bothends"
 NOT_SEARCHED = {

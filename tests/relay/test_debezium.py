@@ -11,8 +11,8 @@ import psycopg
 import pytest
 
 from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, event
+from bothends.admin.forecasting import totals
 from bothends.admin.health import of_outbox
-from bothends.admin.outlook import totals
 from bothends.admin.status import outbox_status
 from bothends.codecs.debezium import PACKED, unpacked
 from bothends.message import Record, RecordPosition

@@ -10,7 +10,7 @@ from contextlib import closing
 
 import pytest
 
-from bothends.admin import scheduled, steering
+from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.scheduled import ScheduledEventFilter
@@ -49,10 +49,10 @@ class Operator:
         return found.entry
 
     def cancel(self, seen: ScheduledEventRow | None = None) -> str:
-        return steering.cancel(self.database, seen or self.see(), ANNA).outcome
+        return scheduled_actions.cancel(self.database, seen or self.see(), ANNA).outcome
 
     def run_now(self, seen: ScheduledEventRow | None = None) -> str:
-        return steering.run_now(self.database, seen or self.see(), ANNA).outcome
+        return scheduled_actions.run_now(self.database, seen or self.see(), ANNA).outcome
 
     def sql(self, text: str, **params: object) -> list[tuple]:
         return self.rig.connection.execute(self.admin.sql(text, **params)).rows
@@ -164,7 +164,7 @@ def test_a_commit_that_ends_after_the_due_time_is_too_late_and_loses_nothing(
 
 
 def test_what_is_due_within_the_margin_is_left_alone(polling: Operator, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(steering, "READ_S", NEVER_S)
+    monkeypatch.setattr(scheduled_actions, "READ_S", NEVER_S)
     polling.add()
     assert (polling.cancel(), polling.run_now()) == ("too_late", "too_late")
     assert (polling.listed(), polling.fate()) == ([("e", "in_outbox")], [])

@@ -7,7 +7,7 @@ from contextlib import closing
 
 from bothends.stores import Store, drift, open_store
 from bothends.stores.schema import apply, migrations
-from bothends.stores.shape import columns_file
+from bothends.stores.schema_detection import columns_file
 from bothends.stores.steps import run
 from tests.conftest import VARIABLES, fresh_database
 

@@ -1,7 +1,7 @@
 import sqlite3
 from pathlib import Path
 
-from bothends.testing.opened import open_now
+from bothends.testing.open_descriptors import open_now
 
 
 def test_a_connection_that_only_waits_for_the_garbage_collector_is_not_open(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def test_a_later_event_that_was_not_kept_makes_the_lost_one_late(ends):
 
 
 def test_a_relay_of_a_release_without_the_option_does_not_end_the_keeping(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.keeper.OFF_S", 3_600.0)
+    monkeypatch.setattr("bothends.verification.event_archiver.OFF_S", 3_600.0)
     ends.start()
     ends.add("a1")
     ends.compared()

@@ -17,7 +17,7 @@ from bothends.relay.lease import LeasedRelayLoop
 from bothends.relay.records import BODY
 from bothends.stores import kept_events, open_store
 from bothends.stores.steps import Sql, run
-from bothends.verification.keeper import PublishedEventArchiver
+from bothends.verification.event_archiver import PublishedEventArchiver
 from tests.relay.conftest import pg, pg_store, rig_of, sqlite  # noqa: F401
 
 FAILS_ONCE = [
@@ -126,7 +126,7 @@ def test_a_relay_that_gains_lanes_keeps_what_their_former_relay_kept(sqlite):
 
 def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
     """After a gap in the keeping, resent events from before it are dead letters."""
-    monkeypatch.setattr("bothends.verification.keeper.OFF_S", 12.0)
+    monkeypatch.setattr("bothends.verification.event_archiver.OFF_S", 12.0)
     rig = sqlite
     for topic in ("orders", manifests.topic_for("orders")):
         rig.broker.create_topic(topic, 1)
@@ -161,7 +161,7 @@ def cut_off(monkeypatch):
 
 def test_an_outage_of_the_database_does_not_end_the_keeping(sqlite, cut_off, monkeypatch):
     """The relay without the option is back first."""
-    monkeypatch.setattr("bothends.verification.keeper.OFF_S", 12.0)
+    monkeypatch.setattr("bothends.verification.event_archiver.OFF_S", 12.0)
     rig = sqlite
     for name, seconds in (("new", 3600.0), ("old", None)):
         rig.until(rig.start(name=name, keeps={"test": seconds}, poll_idle_s=0.5).ready.is_set)

@@ -16,7 +16,7 @@ from fastapi.openapi.models import OpenAPI
 
 from bothends import command, running
 from bothends.admin import status
-from bothends.admin.outlook import StatusHistory
+from bothends.admin.forecasting import StatusHistory
 from bothends.app import of
 from bothends.core.display import parse
 from bothends.core.retention import TopicRetentionWindow

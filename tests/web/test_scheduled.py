@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import scheduled, steering
+from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase
 from bothends.repairs.audit import AuditActor
 from tests.waiting import HANG_S
@@ -99,7 +99,9 @@ def test_another_applications_event_is_neither_shown_nor_changed(busy: Shop) -> 
     assert busy.tables() == before
 
 
-@pytest.mark.parametrize(("verb", "act", "fired"), [("cancel", steering.cancel, 0), ("run", steering.run_now, 1)])
+@pytest.mark.parametrize(
+    ("verb", "act", "fired"), [("cancel", scheduled_actions.cancel, 0), ("run", scheduled_actions.run_now, 1)]
+)
 def test_an_act_is_for_the_timer_as_it_was_seen(new_shop: Shop, verb: str, act: Any, fired: int) -> None:
     shop = new_shop
     database = AdminDatabase("inventory", shop.shelf.store, shop.shelf.connection, limit_s=HANG_S)

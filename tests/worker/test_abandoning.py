@@ -30,7 +30,7 @@ ONCE = {"retry": Retry(attempts=1), "timeout_s": HANG_S, "concurrency": 1}
 def _without_interrupts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Handlers go on after their timeout, as on a Python without ctypes, and nobody waits for them."""
     monkeypatch.setattr("bothends.system.interrupts._request", None)
-    monkeypatch.setattr("bothends.worker.late_threads._GRACE_S", 0.0)
+    monkeypatch.setattr("bothends.worker.abandoned_threads._GRACE_S", 0.0)
 
 
 @pytest.fixture

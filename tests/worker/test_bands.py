@@ -291,7 +291,7 @@ def test_on_kafka_a_worker_stores_the_positions_of_all_bands_before_it_leaves(pg
 @pytest.mark.parametrize("by", [None, "amount"])
 def test_an_urgent_message_passes_those_that_wait_for_a_limit(on_sqlite, topic_prefix, by, monkeypatch):
     """Without ``by`` the waiting keys also stop the fetching of their own band."""
-    monkeypatch.setattr("bothends.worker.line_duties.PAUSING_KEYS", 5)
+    monkeypatch.setattr("bothends.worker.wait_queue_maintenance.PAUSING_KEYS", 5)
     begun = []
     limit = Limit(f"l{uuid.uuid4().hex}", rate="1/6s", by=by)
 

@@ -12,7 +12,7 @@ import pytest
 
 from bothends import Retry, Transient
 from bothends.brokers import open_broker
-from bothends.brokers.log.seat import GroupMembership
+from bothends.brokers.log.group_membership import GroupMembership
 from bothends.stores import open_store
 from bothends.stores.groups import GroupMemberLoad
 from bothends.worker import Worker

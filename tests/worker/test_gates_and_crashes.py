@@ -16,7 +16,7 @@ from bothends.handling.transactions.delivery import WaitQueuePlacement
 from bothends.handling.transactions.gates import AdmissionGate
 from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import WaitQueueWaker
+from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.repairs.redrive import redrive
 from tests.worker.conftest import LEASE_S, Desk, go_on
 from tests.worker.test_limits import HOUR_S, after, limit, limited, of

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from bothends.handling.transactions import line_waker
+from bothends.handling.transactions import wait_queue_waker
 from bothends.handling.transactions.delivery import WaitQueuePlacement
 from bothends.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
-from bothends.handling.transactions.line_waker import WaitQueueWaker
+from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.stores.schema import apply
 from tests.worker.conftest import Desk, prepared
 
@@ -81,7 +81,7 @@ def test_only_the_first_keys_are_woken_however_often_and_a_refused_one_keeps_its
 
 
 def test_lines_are_looked_at_in_turns(desk, monkeypatch):
-    monkeypatch.setattr(line_waker, "WAIT_QUEUES_MAX", 2)
+    monkeypatch.setattr(wait_queue_waker, "WAIT_QUEUES_MAX", 2)
     door = behind(Door(*"abcde"), desk)
     desk.deliver(*(desk.record(id, id) for id in "abcde"))
     door.room = 1

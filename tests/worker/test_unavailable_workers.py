@@ -7,7 +7,7 @@ from contextlib import closing
 
 from bothends import Retry, Unavailable
 from bothends.brokers.memory import MemoryBroker
-from bothends.worker import line_duties
+from bothends.worker import wait_queue_maintenance
 from tests.waiting import until, until_none_left
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, lag, publish, working
@@ -24,7 +24,7 @@ def test_all_workers_park_what_comes_and_then_each_message_runs_once(sqlite_stor
             raise Unavailable("stripe")
         desk.note(ctx)
 
-    monkeypatch.setattr(line_duties, "PAUSING_KEYS", 20)
+    monkeypatch.setattr(wait_queue_maintenance, "PAUSING_KEYS", 20)
     with closing(Desk(sqlite_store)) as desk, closing(MemoryBroker(f"memory://{uuid.uuid4().hex}")) as broker:
         broker.create_topic(TOPIC, 2)
         desk.declare(handler, retry=Retry(attempts=1), concurrency=1)

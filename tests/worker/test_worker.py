@@ -16,9 +16,9 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import PositionLost
 from bothends.worker import Worker
+from bothends.worker.abandoned_threads import ABANDONED_MAX
 from bothends.worker.events import MessageFailed
 from bothends.worker.in_flight import InFlightTracker, WorkerPhase
-from bothends.worker.late_threads import ABANDONED_MAX
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned, look, paused, unacknowledged
@@ -156,7 +156,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
 
 @real_time
 def test_with_four_stuck_handlers_the_process_retires(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.late_threads._GRACE_S", 0.1)
+    monkeypatch.setattr("bothends.worker.abandoned_threads._GRACE_S", 0.1)
     release = threading.Event()
     retirement = Retirement()
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -173,8 +173,8 @@ def test_many_timeouts_in_a_row_retire_the_process_before_their_threads_count_as
     broker: Broker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.worker.late_threads._GRACE_S", 1000.0)
-    monkeypatch.setattr("bothends.worker.late_threads._ENDING_MAX", 2)
+    monkeypatch.setattr("bothends.worker.abandoned_threads._GRACE_S", 1000.0)
+    monkeypatch.setattr("bothends.worker.abandoned_threads._ENDING_MAX", 2)
     release = threading.Event()
     retirement = Retirement()
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))

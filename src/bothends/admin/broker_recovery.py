@@ -11,8 +11,8 @@ from bothends.events import queue_of
 from bothends.repairs.audit import AuditActor, audit
 from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Service
-from bothends.stores.answered import note_recovery
 from bothends.stores.common.leases import broker_stamp
+from bothends.stores.coverage import note_recovery
 from bothends.stores.meta import BROKER
 from bothends.stores.operations.relay_processes import relay_processes
 from bothends.stores.steps import Steps

@@ -22,7 +22,7 @@ from bothends.stores.consumers import (
     seen,
 )
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import consumer_counts, line_rows, losses, start_markers
+from bothends.stores.operations import consumer_counts, losses, start_markers, wait_queue_counts
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.steps import Steps
@@ -77,7 +77,7 @@ def _numbers_of(
         "schema_keys": at_least(states.get("schema", 0), more_keys),
         "oldest_parked_age_s": rounded(max((age for _, _, age in keys), default=None)),
         "parked": parked,
-        "waiting": (yield from line_rows.count_waiting(admin, row.id)),
+        "waiting": (yield from wait_queue_counts.count_waiting(admin, row.id)),
         "parked_full": row.parked_full,
         "worker_alive": row.seen_age_s <= WORKER_GONE_S,
         "worker_seen_age_s": rounded(max(0.0, row.seen_age_s)),

@@ -15,7 +15,7 @@ from bothends.repairs.audit import AuditActor, audit, consumer_row
 from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
-from bothends.stores import answered, outage_rows
+from bothends.stores import coverage, outage_rows
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, functions_of, seen
@@ -154,7 +154,7 @@ def forget(admin: AdminSteps, name: str, actor: AuditActor, *, unhandled: bool =
         raise OperatorCommandRefused(refusal)
     if row.handled and row.topics:
         types = [*(yield from functions_of(admin, row.id)), *(yield from seen(admin, "received", row.id))]
-        yield from answered.note_retired(admin, types)
+        yield from coverage.note_retired(admin, types)
     yield from consumer_rows.mark_forgotten(admin, row.id)
     yield from audit(admin, actor, "consumers forget", row.name, {"group": row.group, **counts})
 

@@ -20,8 +20,8 @@ from bothends.service.limits import declared_limits
 from bothends.stores.common.limits import read_overrides, read_slots, remove_override, store_override
 from bothends.stores.consumers import is_paused
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.line_rows import LISTED_MAX, WaitQueueSummary, list_lines
 from bothends.stores.operations.queries import COUNT_MAX
+from bothends.stores.operations.wait_queue_counts import LISTED_MAX, WaitQueueSummary, list_lines
 from bothends.stores.steps import Steps
 
 _LONGEST_MAX = 5

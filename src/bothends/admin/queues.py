@@ -23,7 +23,7 @@ from bothends.service.verifiable import manifest_topics
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import HealthProblem, backlog_old
-from bothends.worker.line_duties import PAUSING_KEYS
+from bothends.worker.wait_queue_maintenance import PAUSING_KEYS
 
 UNREAD_FIX = "delete it at the broker once no running release reads it, or let the consumer read that topic again"
 

@@ -22,7 +22,7 @@ from bothends.repairs.audit import AuditActor, audit
 from bothends.repairs.errors import OperatorCommandRefused
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
-from bothends.stores import Store, answered
+from bothends.stores import Store, coverage
 from bothends.stores.carried_over import carried
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.received_manifests import verify_from_now
@@ -124,9 +124,9 @@ def effect(
     looked_at = 0
     note = database.ask(carried(admin, consumer))
     declared = declared and as_carried(declared, note)
-    forgotten_until = database.ask(answered.answered(admin, consumer.id)).purged_until
+    forgotten_until = database.ask(coverage.answered(admin, consumer.id)).purged_until
     if declared is not None and not declared.inbox:
-        forgotten_until = database.ask(answered.last_read(admin, consumer.id))
+        forgotten_until = database.ask(coverage.last_read(admin, consumer.id))
     for move in moves:
         lag = move.lag
         to = move.to
@@ -191,7 +191,7 @@ def reset(
         lost = [move.lag.partition for move in topic_moves if move.recovers(consumer)]
         back = [move for move in topic_moves if not move.recovers(consumer) and move.to < move.lag.position]
         chosen = [move.lag.partition for move in back]
-        database.transact(partial(answered.note_recovery, admin, consumer.id, topic, lost=lost, chosen=chosen))
+        database.transact(partial(coverage.note_recovery, admin, consumer.id, topic, lost=lost, chosen=chosen))
         notes += _steps_for_skipped_events(database, broker, consumer, topic_moves, to)
         if back:
             notes += _steps_for_rewind(database, broker, consumer, back)
@@ -247,14 +247,14 @@ def _steps_for_skipped_events(
         return []
     admin = database.store.admin
     topic = moves[0].lag.topic
-    now_s = database.ask(answered.answered(admin, consumer.id)).now_s
+    now_s = database.ask(coverage.answered(admin, consumer.id)).now_s
     ago_s = max(0.0, now_s - at.timestamp()) if isinstance(at, datetime) else 0.0
     spans = [(lag.partition, begin, to) for lag, to in moves if to > (begin := max(lag.position, lag.low))]
-    by_time: list[Note] = [partial(answered.note_start, admin, consumer.id, topic, skipped=True, ahead_s=-ago_s)]
+    by_time: list[Note] = [partial(coverage.note_start, admin, consumer.id, topic, skipped=True, ahead_s=-ago_s)]
     if topic not in consumer.topics or (spans and not has_manifests(broker, topic)):
         return by_time
     names, whole = _names_in(broker, topic, spans)
-    return [partial(answered.note_dropped, admin, consumer.id, page) for page in names] if whole else by_time
+    return [partial(coverage.note_dropped, admin, consumer.id, page) for page in names] if whole else by_time
 
 
 def _steps_for_rewind(
@@ -265,8 +265,8 @@ def _steps_for_rewind(
     admin = database.store.admin
     topic = moves[0].lag.topic
     names, _ = _names_in(broker, topic, [(lag.partition, to, lag.position) for lag, to in moves])
-    notes: list[Note] = [partial(answered.forget_dropped, admin, consumer.id, page) for page in names]
-    if database.ask(answered.answered(admin, consumer.id)).ignored:
+    notes: list[Note] = [partial(coverage.forget_dropped, admin, consumer.id, page) for page in names]
+    if database.ask(coverage.answered(admin, consumer.id)).ignored:
         notes.append(partial(verify_from_now, admin, consumer.id, topic))
     return notes
 

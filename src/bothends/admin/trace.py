@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import traced
-from bothends.admin.steering import fate
+from bothends.admin.scheduled_actions import fate
 from bothends.admin.topics import readable
 from bothends.codecs.cloudevents import from_record
 from bothends.codecs.requests import is_reply_topic

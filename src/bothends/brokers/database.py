@@ -21,8 +21,8 @@ from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.database_listener import NewRecordListener
 from bothends.brokers.database_readers import ReadConnectionPool
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
+from bothends.brokers.log.caught_up import CaughtUpPartitions
 from bothends.brokers.log.log import TopicMetadata
-from bothends.brokers.log.quiet import CaughtUpPartitions
 from bothends.brokers.log.refusing import refusals, refused_topics
 from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller
 from bothends.brokers.notes import read_note

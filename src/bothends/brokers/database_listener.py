@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.database_readers import ASK_AGAIN_S, ReadConnectionPool
-from bothends.brokers.log.quiet import CaughtUpPartitions
+from bothends.brokers.log.caught_up import CaughtUpPartitions
 from bothends.core.thread_context import empty_context
 from bothends.errors import PublishError
 from bothends.stores.log_tables import BrokerTables, TopicEndOffsets, TopicUnusable

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from bothends.admin import scheduled, steering
+from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase, AdminSession, actor, console
 from bothends.admin.scheduled import Page, Places, Scheduled, ScheduledEventFilter, ScheduledEventMatch
 from bothends.cli.dead import Limit
@@ -126,7 +126,7 @@ def cancel(
     who = actor(by, reason)
     with console(app_) as app_console:
         event = _find(_places(app_console, service, source), event_id, timer)
-        outcome = _steer(event, "Cancel {} for good?", steering.cancel_all, who, yes=yes)
+        outcome = _steer(event, "Cancel {} for good?", scheduled_actions.cancel_all, who, yes=yes)
     _report(event, event_id, timer, outcome, app_, json=json)
 
 
@@ -146,7 +146,7 @@ def run(
     who = actor(by, reason)
     with console(app_) as app_console:
         event = _find(_places(app_console, service, source), event_id, timer)
-        outcome = _steer(event, "Publish {} now?", steering.run_now, who, yes=yes)
+        outcome = _steer(event, "Publish {} now?", scheduled_actions.run_now, who, yes=yes)
     _report(event, event_id, timer, outcome, app_, json=json)
 
 
@@ -169,13 +169,13 @@ def _find(where: Places, event_id: str | None, timer: str | None) -> ScheduledEv
 def _steer(
     event: ScheduledEventMatch | None,
     question: str,
-    act: Callable[[AdminDatabase, ScheduledEventRow, AuditActor], steering.ScheduledEventActionResult],
+    act: Callable[[AdminDatabase, ScheduledEventRow, AuditActor], scheduled_actions.ScheduledEventActionResult],
     who: AuditActor,
     *,
     yes: bool,
-) -> steering.ScheduledEventActionResult:
+) -> scheduled_actions.ScheduledEventActionResult:
     if event is None:
-        return steering.NOT_SCHEDULED
+        return scheduled_actions.NOT_SCHEDULED
     [row] = scheduled.described([event])
     of_key = "" if row["key"] is None else f" of key {row['key']!r}"
     ask(question.format(f"{row['name']}{of_key}, which is due at {row['due_at']},"), yes)
@@ -186,7 +186,7 @@ def _report(
     event: ScheduledEventMatch | None,
     event_id: str | None,
     timer: str | None,
-    outcome: steering.ScheduledEventActionResult,
+    outcome: scheduled_actions.ScheduledEventActionResult,
     app_: str | None,
     *,
     json: bool,
@@ -199,6 +199,6 @@ def _report(
         as_json({"id": event_id, "timer": timer, "outcome": outcome.outcome, "said": summary})
     else:
         echo(summary)
-        if outcome is steering.NOT_SCHEDULED and event_id is not None:
+        if outcome is scheduled_actions.NOT_SCHEDULED and event_id is not None:
             note(copyable("`bothends trace ID` tells what became of an event. For a timer's name, give --timer NAME", app_))
     raise typer.Exit(0 if outcome.is_done else 1)

@@ -15,9 +15,9 @@ from decimal import Decimal
 from bothends import Context, Retry, Service
 from bothends.demo import money
 from bothends.demo.events import RUN, OrderCancelled, OrderCreated, OrderLine, PaymentConfirmed
+from bothends.demo.gateway_client import PaymentGatewayClient
 from bothends.demo.names import schema_of
 from bothends.demo.shop import Connection, DemoShopTables
-from bothends.demo.wallet import PaymentGatewayClient
 
 # The demo kills processes all the time, so crashes must not be blamed on the message that was being handled.
 RETRY = Retry(attempts=30, first_s=0.5, cap_s=10, then="hold", crashes=None)

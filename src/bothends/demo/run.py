@@ -19,6 +19,7 @@ from bothends.demo.backlog import PendingWorkCounts, count_pending
 from bothends.demo.csv_files import InvalidOrders
 from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
+from bothends.demo.fault_injector import DemoFaultInjector
 from bothends.demo.faults import Kind, lost_positions, plan
 from bothends.demo.gateway import read_charges
 from bothends.demo.losses import EventLossScenario, ledger_of
@@ -31,7 +32,6 @@ from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.result import DemoResult
 from bothends.demo.shop import Connection
-from bothends.demo.tormentor import DemoFaultInjector
 
 STUCK_S = 120.0
 """Seconds without any progress after which a demo run is stopped and fails."""

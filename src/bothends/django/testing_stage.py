@@ -16,9 +16,9 @@ from bothends.stores.django_connections import DjangoExecutor, dialect_of, in_tr
 from bothends.stores.django_tests import is_test_database, urls_of
 from bothends.stores.steps import Steps, run
 from bothends.testing.clock import clock_forward, forget_expired
+from bothends.testing.environment import HarnessEnvironment
 from bothends.testing.relay_driver import take_events
 from bothends.testing.snapshots import Snapshot, snapshot
-from bothends.testing.stage import HarnessEnvironment
 
 T = TypeVar("T")
 

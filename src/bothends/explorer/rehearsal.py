@@ -27,7 +27,7 @@ from typing import NoReturn, TypeVar
 from bothends.explorer.databases import abandon_scratch
 from bothends.explorer.files.open_files import flush_open_files
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.ledger import FINDINGS_MAX
+from bothends.explorer.findings.collector import FINDINGS_MAX
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import FindingStoryLine
 from bothends.explorer.world.interrupts import ending_at_once

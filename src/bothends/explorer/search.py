@@ -11,11 +11,11 @@ from bothends.explorer.databases.saved_states import ERRORS, SavedRunState, Vary
 from bothends.explorer.fault_order import FaultCandidate, pairs, singles
 from bothends.explorer.findings.baseline import AcceptedHarmsBaseline
 from bothends.explorer.findings.calls import effect_of, is_effect
+from bothends.explorer.findings.candidates import FindingCandidate
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
+from bothends.explorer.findings.collector import FINDINGS_MAX, FindingCollector
 from bothends.explorer.findings.damage import FailedRunDamage, RunDamageAssessor
-from bothends.explorer.findings.found import FindingCandidate
 from bothends.explorer.findings.harms import HarmKind, ObservedHarm
-from bothends.explorer.findings.ledger import FINDINGS_MAX, FindingCollector
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
 from bothends.explorer.findings.references import ReferenceRunComparer
 from bothends.explorer.findings.refusals import GuardRefusalTracker, LongLivedThreadEnded, RunRefusedByGuard

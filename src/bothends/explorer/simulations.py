@@ -41,7 +41,7 @@ from bothends.testing.databases import memory_url
 from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SourceLocation, is_user_file
 from bothends.testing.http import http_answered
 from bothends.testing.kernel.guard import KERNEL
-from bothends.testing.opened import open_now
+from bothends.testing.open_descriptors import open_now
 from bothends.testing.patches import replacing
 from bothends.testing.stand_ins import WATCHING
 

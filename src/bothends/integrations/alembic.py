@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from bothends.stores.shape import is_own_table
+from bothends.stores.schema_detection import is_own_table
 
 __all__ = ["include_name"]
 

@@ -26,10 +26,10 @@ from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
 from bothends.runtime.child_link import CANNOT, DONE, IDLE, WORKS, SupervisorConnection
+from bothends.runtime.lease_renewer import WorkerLeaseLocation
 from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
 from bothends.runtime.replacement import ProcessReplacementLimits, WorkerProcessRecycler
-from bothends.runtime.stand_in import WorkerLeaseLocation
 from bothends.runtime.supervisor import BEAT_S
 from bothends.stores import open_store
 from bothends.system.processes import this_process

@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
 from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, ChildStatusReport, SpareProcess, spawn, split
-from bothends.runtime.stand_in import SupervisorLeaseRenewer, WorkerLeaseLocation
+from bothends.runtime.lease_renewer import SupervisorLeaseRenewer, WorkerLeaseLocation
 from bothends.system.deadline import QUIET_S, SharedDeadlineMemory
 from bothends.system.orphans import children, reap_orphans
 from bothends.system.processes import is_stopped

@@ -10,7 +10,7 @@ from typing_extensions import TypeVar
 from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import ConfigError
 from bothends.events import describe
-from bothends.sagas.moves import SagaSearchNode
+from bothends.sagas.transitions import SagaSearchNode
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.values import unpack, unpack_state
 

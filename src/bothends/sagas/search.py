@@ -16,7 +16,7 @@ from bothends.errors import Permanent
 from bothends.events import describe
 from bothends.handling.running.missing_awaits import watch_dropped
 from bothends.sagas.endings import EmittedEventsNotStored, SagaEnd
-from bothends.sagas.moves import SagaSearchNode, SagaTransition, SagaTransitionGenerator
+from bothends.sagas.transitions import SagaSearchNode, SagaTransition, SagaTransitionGenerator
 from bothends.service.handlers import name_of
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import TIMELINE_MAX

@@ -13,7 +13,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 
 from bothends.core.circuit import IDLE_S, CircuitState, HandlerCircuitBreaker
-from bothends.stores.common.lines import IN_LINE
+from bothends.stores.common.wait_queues import IN_LINE
 from bothends.stores.dialect import COUNT, SqlBuilder
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.rows import OrderingKey

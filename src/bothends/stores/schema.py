@@ -24,7 +24,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
-from bothends.stores.shape import DetectedSchemaState, shape_of, tables_absent_from_first_release
+from bothends.stores.schema_detection import DetectedSchemaState, shape_of, tables_absent_from_first_release
 from bothends.stores.steps import Sql, Steps, run
 from bothends.system.processes import lives
 from bothends.telemetry import logs

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.shape import columns_file
+from bothends.stores.schema_detection import columns_file
 from bothends.stores.steps import Steps
 
 _SPARED = frozenset(

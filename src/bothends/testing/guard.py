@@ -26,7 +26,7 @@ from weakref import WeakSet
 from bothends.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
 from bothends.testing.leftovers import AbortableThreadJob, end_pools
-from bothends.testing.opened import path_of
+from bothends.testing.open_descriptors import path_of
 
 _LIBRARIES = tuple({sysconfig.get_path(name) for name in ("stdlib", "platstdlib", "purelib", "platlib")})
 _PACKAGE = str(Path(__file__).parents[1])

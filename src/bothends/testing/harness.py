@@ -17,10 +17,10 @@ from bothends.service import Service
 from bothends.testing.callers import HarnessRequestCaller
 from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
+from bothends.testing.environment import HarnessEnvironment
 from bothends.testing.http import FakeHttpServer
 from bothends.testing.relay_driver import records_of
 from bothends.testing.scheduler import settling
-from bothends.testing.stage import HarnessEnvironment
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession

@@ -21,12 +21,12 @@ from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record
 from bothends.service import Handler, Service
 from bothends.testing.clock import retry_now
+from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import memory_url
 from bothends.testing.dead_letters import Dead
+from bothends.testing.environment import HarnessEnvironment
 from bothends.testing.http import FakeHttpServer
-from bothends.testing.intake import HarnessConsumerDriver
 from bothends.testing.relay_driver import added_ids, records_of
-from bothends.testing.stage import HarnessEnvironment
 
 if TYPE_CHECKING:
     from sqlalchemy.orm import Session

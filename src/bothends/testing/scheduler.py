@@ -7,10 +7,10 @@ from typing import NamedTuple, TypeAlias
 
 from bothends.handling.transactions.commands import Commands
 from bothends.message import Record
-from bothends.testing.intake import HarnessConsumerDriver
+from bothends.testing.consumer_driver import HarnessConsumerDriver
+from bothends.testing.environment import HarnessEnvironment
 from bothends.testing.relay_driver import records_of
 from bothends.testing.snapshots import Snapshot, difference
-from bothends.testing.stage import HarnessEnvironment
 
 ROUNDS_MAX = 200
 """Largest number of rounds in one ``settle``. Each event that is caused by another, and each retry, takes one round."""

@@ -11,9 +11,9 @@ from functools import partial
 from bothends.codecs.manifests import Page, count_of
 from bothends.service import Consumer
 from bothends.stores import Store, received_manifests
-from bothends.stores.answered import NEVER, ConsumerEventCoverage, answered
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import is_paused, seen
+from bothends.stores.coverage import NEVER, ConsumerEventCoverage, answered
 from bothends.stores.received_manifests import ManifestSourceState, UnresolvedManifest
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction

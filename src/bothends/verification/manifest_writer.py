@@ -16,7 +16,7 @@ from bothends.stores import Store, kept_events
 from bothends.stores.kept_events import NewRetainedEventPage, RetainedPageMetadata, TopicManifestState
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Steps
-from bothends.verification.keeper import PublishedEventArchiver
+from bothends.verification.event_archiver import PublishedEventArchiver
 from bothends.verification.later_events import ResendHeaderCompleter
 
 EVERY_S = 5.0

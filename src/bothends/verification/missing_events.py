@@ -19,7 +19,7 @@ from bothends.core.times import plausible_time, rfc3339
 from bothends.repairs.audit import AuditActor, audit, consumer_row
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import answered, received_manifests
+from bothends.stores import coverage, received_manifests
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.kept_events import TopicManifestState, attributes_of
@@ -323,12 +323,12 @@ def dismiss(admin: AdminSteps, name: str, actor: AuditActor) -> Steps[dict[str, 
         yield from stored.close_gaps(admin, source.id, ended=source.ended or silent, unverified=unverified)
         # The events of missing manifests are unknown, so their whole period is given up.
         if source.gaps:
-            yield from answered.note_start(admin, row.id, source.topic, skipped=True, ahead_s=source.until - now_s)
+            yield from coverage.note_start(admin, row.id, source.topic, skipped=True, ahead_s=source.until - now_s)
             yield from received_manifests.verify_from(admin, row.id, source, source.until)
         # Record the events as dropped, so that a later resend does not run them.
         for manifest in source_manifests:
             names = [(source.source, id) for _, _, id in _events(manifests.decode_pages(manifest.pages))]
-            yield from answered.note_dropped(admin, row.id, names)
+            yield from coverage.note_dropped(admin, row.id, names)
     if any(counts.values()):
         yield from audit(admin, actor, "missing dismiss", row.name, counts)
     return counts

@@ -9,7 +9,7 @@ from bothends.relay.hooks import RelayHooks
 from bothends.relay.pipeline import PublishPipeline
 from bothends.relay.records import TYPE, Row, is_resent
 from bothends.stores import Store
-from bothends.verification.keeper import PublishedEventArchiver
+from bothends.verification.event_archiver import PublishedEventArchiver
 from bothends.verification.later_events import ResendHeaderCompleter
 from bothends.verification.manifest_writer import EVERY_S, ManifestWriter
 

@@ -17,7 +17,7 @@ from typing import Literal, TypeVar
 
 from starlette.exceptions import HTTPException
 
-from bothends.admin import outlook, status
+from bothends.admin import forecasting, status
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.dead_letters import owners
 from bothends.admin.health import findings
@@ -50,7 +50,7 @@ class DashboardBackend:
         self._capacity = threading.Semaphore(_WAITING_MAX)
         self._idle: deque[AdminSession] = deque()
         self._reading = threading.Lock()
-        self._history = outlook.StatusHistory()
+        self._history = forecasting.StatusHistory()
         self._changes = 0
         self._read: tuple[float, int, StatusWithTrends] | None = None
         self._close = weakref.finalize(self, _close, self._idle)  # a mounted application is not told when its host ends
@@ -92,7 +92,7 @@ class DashboardBackend:
         numbers = status.read(console, None, status_hooks())
         away = {outbox["name"] for outbox in numbers["outboxes"] if "error" in outbox}
         self._history.add(self._clock(), numbers)
-        totals = outlook.totals(numbers)
+        totals = forecasting.totals(numbers)
         return {
             **numbers,
             "consumers": [
@@ -102,7 +102,7 @@ class DashboardBackend:
             "findings": [
                 finding.as_json() for finding in findings(numbers, status_hooks()) + command_findings(console, None, away)
             ],
-            "forecasts": [forecast.as_json() for forecast in outlook.forecasts(console, numbers, self._history)],
+            "forecasts": [forecast.as_json() for forecast in forecasting.forecasts(console, numbers, self._history)],
             "totals": totals | {"missing": None if away else count_missing(numbers["consumers"])},
             "curves": {name: self._history.curve(name) for name in totals},
         }

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from bothends.admin import scheduled as admin_scheduled
-from bothends.admin import steering
+from bothends.admin import scheduled_actions
 from bothends.admin.console import AdminDatabase
 from bothends.admin.scheduled import ScheduledEventFilter, ScheduledEventMatch
 from bothends.core.display import as_text, parse, shown
@@ -56,12 +56,12 @@ def scheduled_event(visit: DashboardRequestContext, asked: inputs.OneScheduled) 
 
 def cancel_scheduled(visit: DashboardRequestContext, asked: inputs.ScheduledAct) -> OperatorActionResult:
     """Cancels a timer or delayed event. `changed` is true only if it will never be published; else `said` has the reason."""
-    return _steer(visit, asked, steering.cancel if asked.version else steering.cancel_all)
+    return _steer(visit, asked, scheduled_actions.cancel if asked.version else scheduled_actions.cancel_all)
 
 
 def run_scheduled(visit: DashboardRequestContext, asked: inputs.ScheduledAct) -> OperatorActionResult:
     """Publishes a timer's or delayed event now, and not at its time."""
-    return _steer(visit, asked, steering.run_now)
+    return _steer(visit, asked, scheduled_actions.run_now)
 
 
 def _find(visit: DashboardRequestContext, asked: inputs.OneScheduled) -> ScheduledEventMatch | None:
@@ -73,12 +73,12 @@ def _find(visit: DashboardRequestContext, asked: inputs.OneScheduled) -> Schedul
 def _steer(
     visit: DashboardRequestContext,
     asked: inputs.ScheduledAct,
-    act: Callable[[AdminDatabase, ScheduledEventRow, AuditActor], steering.ScheduledEventActionResult],
+    act: Callable[[AdminDatabase, ScheduledEventRow, AuditActor], scheduled_actions.ScheduledEventActionResult],
 ) -> OperatorActionResult:
     if (event := _find(visit, asked)) is None:
-        outcome = steering.NOT_SCHEDULED
+        outcome = scheduled_actions.NOT_SCHEDULED
     elif asked.version not in ("", admin_scheduled.version_of(event.entry)) or asked.event_id not in (None, event.entry.id):
-        outcome = steering.CHANGED
+        outcome = scheduled_actions.CHANGED
     else:
         outcome = act(event.database, event.entry, visit.actor(asked.reason))
     name = f"Event {asked.event_id}" if asked.timer is None else f"Timer {asked.timer}"

@@ -6,10 +6,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from bothends.service import Service, name_of
-from bothends.stores import answered
-from bothends.stores.answered import NEVER
+from bothends.stores import coverage
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
+from bothends.stores.coverage import NEVER
 from bothends.stores.steps import Steps
 from bothends.worker.moved_handlers import declared_as
 
@@ -38,7 +38,7 @@ class MovedHandlerFinder:
         killed before they reported.
         """
         if self._previous_owners is None:
-            self._previous_owners = (yield from answered.retired(self._admin)), (yield from self._find_given_up_handlers())
+            self._previous_owners = (yield from coverage.retired(self._admin)), (yield from self._find_given_up_handlers())
         retired, ages_s = self._previous_owners
         if type_ not in ages_s:
             return retired.get(type_, NEVER)
@@ -70,7 +70,7 @@ class MovedHandlerFinder:
         return given_up
 
     def _end_periods(self, consumer: int, types: set[str]) -> Steps[None]:
-        record = yield from answered.answered(self._admin, consumer)
+        record = yield from coverage.answered(self._admin, consumer)
         for topic, reading in record.topics.items():
             if (ended := record.without(topic, types)) != reading:
-                yield from answered.note_reading(self._admin, consumer, topic, ended)
+                yield from coverage.note_reading(self._admin, consumer, topic, ended)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import time
 
-from bothends.brokers.log.seat import GroupMembership
+from bothends.brokers.log.group_membership import GroupMembership
 from bothends.stores.groups import GroupMemberLoad
 from bothends.worker.in_flight import WorkerPhase
 from bothends.worker.shared_state import WorkerSharedState

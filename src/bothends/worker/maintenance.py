@@ -21,11 +21,11 @@ from bothends.errors import ConfigError
 from bothends.handling.transactions.job_runs import plan
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
-from bothends.stores.answered import note_no_inbox
 from bothends.stores.common.hosts import ConsumerProgressReport, PendingHourlyCounts, PolledConsumerState
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import one_of_each_name
+from bothends.stores.coverage import note_no_inbox
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
 from bothends.telemetry import logs, outages
@@ -33,9 +33,9 @@ from bothends.worker.application_identity import application_of
 from bothends.worker.claims import OtherWorkersClaims
 from bothends.worker.connection_waits import ConnectionWaitMonitor
 from bothends.worker.gap_patience import SequenceGapWaitExtender
-from bothends.worker.line_duties import WaitQueueMaintenance
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.stall_detector import StallDetector
+from bothends.worker.wait_queue_maintenance import WaitQueueMaintenance
 
 T = TypeVar("T")
 

@@ -23,17 +23,17 @@ from bothends.repairs.topic_records import has_unread
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema
-from bothends.stores.answered import LostPositionRecovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumer_history import has_inbox_rows
 from bothends.stores.consumers import recorded
+from bothends.stores.coverage import LostPositionRecovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.received_manifests import has_open
 from bothends.stores.steps import run
 from bothends.telemetry import logs
-from bothends.worker.handler_periods import HandlerCoverageRecorder, former_types
+from bothends.worker.handler_coverage import HandlerCoverageRecorder, former_types
 from bothends.worker.hooks import InheritedConsumerSettings, MakeUpgrade
 from bothends.worker.maintenance import process_name
 from bothends.worker.moved_handlers import check_moves, handler_names

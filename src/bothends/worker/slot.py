@@ -30,9 +30,9 @@ from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
 from bothends.telemetry import logs, outages
+from bothends.worker.abandoned_threads import AbandonedThread
 from bothends.worker.connection_borrower import ConnectionBorrower, call_on_loop
 from bothends.worker.in_flight import InFlightTracker, WorkerPhase
-from bothends.worker.late_threads import AbandonedThread
 from bothends.worker.outcome_reports import log_discarded_runs, report_outcomes
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.slot_permit import SlotRunPermit

@@ -19,10 +19,10 @@ from bothends.stores.steps import drive
 from bothends.system import deadline
 from bothends.system.thread_end import at_thread_end
 from bothends.telemetry import logs
+from bothends.worker.abandoned_threads import AbandonedThreadWatcher
 from bothends.worker.connection_borrower import connection_kind_of, first_need_of
 from bothends.worker.connection_lender import PooledConnection
 from bothends.worker.in_flight import InFlightTracker, WorkerPhase
-from bothends.worker.late_threads import AbandonedThreadWatcher
 from bothends.worker.shared_state import WorkerSharedState
 from bothends.worker.slot import HandlerSlot, Waits
 from bothends.worker.tasks import AsyncioTaskLauncher

@@ -41,11 +41,11 @@ from bothends.message import Record, RecordPosition
 from bothends.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
 from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import received_manifests
-from bothends.stores.answered import answered
 from bothends.stores.carried_over import carried
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import StoredConsumer, recorded
+from bothends.stores.coverage import answered
 from bothends.stores.operations import erased_rows, key_search, saga_rows
 from bothends.stores.operations.key_search import (
     DigestTable,

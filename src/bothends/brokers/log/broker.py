@@ -13,8 +13,8 @@ from collections.abc import Callable, Sequence
 from typing import Any, cast
 
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
-from bothends.brokers.log.alarm import IdlePollWaker
 from bothends.brokers.log.groups import ConsumerDatabaseGroupStore
+from bothends.brokers.log.idle_waker import IdlePollWaker
 from bothends.brokers.log.log import (
     LEASE_S,
     PARTITIONS_MAX,

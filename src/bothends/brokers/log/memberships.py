@@ -14,11 +14,11 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Protocol
 
 from bothends.brokers.contract import Partition, StartAt
-from bothends.brokers.log import groups, lookout
+from bothends.brokers.log import groups, topic_watcher
+from bothends.brokers.log.group_membership import GroupMembership
 from bothends.brokers.log.groups import GroupDatabaseConnection, assignment_of
 from bothends.brokers.log.log import PartitionClaim, Records
 from bothends.brokers.log.refusing import fenced
-from bothends.brokers.log.seat import GroupMembership
 from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
@@ -56,7 +56,7 @@ class GroupMembershipManager:
         self._threads: dict[str, threading.Thread] = {}
         self._work: dict[str, Callable[[], _MembershipThreadTask]] = {
             "bothends-groups": lambda: _GroupHeartbeatTask(self._to_look, self.connection),
-            "bothends-topics": lambda: lookout.TopicMetadataWatcher(self.changed, open_records, store.url),
+            "bothends-topics": lambda: topic_watcher.TopicMetadataWatcher(self.changed, open_records, store.url),
         }
 
     @property
@@ -118,7 +118,7 @@ class GroupMembershipManager:
             rounds.close()
 
     def _when_due(self, rounds: _MembershipThreadTask) -> list[GroupMembership]:
-        woken = self._to_look if isinstance(rounds, lookout.TopicMetadataWatcher) else self.changed
+        woken = self._to_look if isinstance(rounds, topic_watcher.TopicMetadataWatcher) else self.changed
         with woken:
             while (seats := self._active_memberships()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
                 woken.wait(left_s)
@@ -148,7 +148,7 @@ class _GroupHeartbeatTask:
 
     def _renew_at(self, seats: Collection[GroupMembership]) -> float:
         wanting = self._healthy([seat for seat in seats if seat.answer.wanting])
-        return self._renewed_at + (lookout.LOOK_AGAIN_S if wanting else groups.SqlConsumerGroupStore.beat_s)
+        return self._renewed_at + (topic_watcher.LOOK_AGAIN_S if wanting else groups.SqlConsumerGroupStore.beat_s)
 
     # These three methods filter whole lists, so that a round makes no function call for a member that has nothing to do.
 
@@ -196,9 +196,9 @@ class _GroupHeartbeatTask:
         except StoreUnavailable as error:
             now, locked = time.monotonic(), fault_within(error) is StoreFault.CONTENTION
             if not self._connection.is_open:
-                self._resume_at = now + lookout.LOOK_AGAIN_S
+                self._resume_at = now + topic_watcher.LOOK_AGAIN_S
             for seat in seats:
-                seat.decided_from, seat.again_at = None, now + lookout.LOOK_AGAIN_S
+                seat.decided_from, seat.again_at = None, now + topic_watcher.LOOK_AGAIN_S
                 seat.failing_since = began if seat.failing_since is None else seat.failing_since
                 # A lock conflict is reported as an outage only once it has lasted as long as a lease.
                 if not locked or now - seat.failing_since >= groups.LEASE_S:
@@ -313,7 +313,7 @@ class _GroupHeartbeatTask:
         # Start offsets were just stored for this topic, but some partitions still have none. Pause before the next try, so that
         # this does not spin.
         if firsts.keys() & to_begin.keys():
-            seat.again_at = time.monotonic() + lookout.LOOK_AGAIN_S
+            seat.again_at = time.monotonic() + topic_watcher.LOOK_AGAIN_S
 
     def close(self) -> None:
         self._connection.close()

@@ -14,7 +14,7 @@ from operator import attrgetter
 from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.log.quiet import CaughtUpPartitions
+from bothends.brokers.log.caught_up import CaughtUpPartitions
 from bothends.brokers.time_limit import poll_limit
 from bothends.message import Record
 

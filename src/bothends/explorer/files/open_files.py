@@ -12,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 
 from bothends.explorer.files.overlay import BYTES_MAX
-from bothends.testing.opened import path_of
+from bothends.testing.open_descriptors import path_of
 
 _BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 

@@ -16,7 +16,7 @@ from bothends.explorer.files.changes import FileChangeTracker
 from bothends.explorer.files.locks import SimulatedFileLocks
 from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, FileSystemOverlay, OverlayTooLarge
 from bothends.testing.guard import WRITING, SideEffectGuard, SideEffectKind, is_logging
-from bothends.testing.opened import path_of
+from bothends.testing.open_descriptors import path_of
 
 Plain: TypeAlias = Callable[..., Any]
 Named: TypeAlias = str | bytes | os.PathLike[str] | os.PathLike[bytes]

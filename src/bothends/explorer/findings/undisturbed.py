@@ -9,10 +9,10 @@ from dataclasses import replace
 from bothends.explorer.findings.calls import same_keys, too_early
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
-from bothends.explorer.findings.own_causes import without_faults
 from bothends.explorer.findings.refusals import GuardRefusalTracker
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
+from bothends.explorer.findings.standalone_causes import without_faults
 from bothends.explorer.findings.stories import FindingStoryLine, line_at, story_of
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.runs import ENDLESS_DELAYS

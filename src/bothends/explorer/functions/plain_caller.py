@@ -19,9 +19,9 @@ from itertools import islice
 from typing import Any
 
 from bothends.explorer.functions.callables import is_users_function
-from bothends.explorer.functions.entries import FunctionEntryWatcher
+from bothends.explorer.functions.connection_proxy import ScratchConnectionProxy
+from bothends.explorer.functions.entry_watcher import FunctionEntryWatcher
 from bothends.explorer.functions.expressions import CallArgumentExpression
-from bothends.explorer.functions.moved import ScratchConnectionProxy
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.loops.code import Rejected, StandaloneUserCode, UnreachedCodeReason
 

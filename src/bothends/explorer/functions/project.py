@@ -24,8 +24,8 @@ from bothends.config.urls import mask
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.snapshots import UserDatabaseSnapshot
+from bothends.explorer.functions.connection_holders import UserConnectionRedirector
 from bothends.explorer.functions.django_requests import has_django
-from bothends.explorer.functions.holders import UserConnectionRedirector
 from bothends.explorer.functions.plain_caller import FunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.functions.sealed_connections import PreexistingConnectionBlocker

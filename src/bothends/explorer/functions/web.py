@@ -15,7 +15,7 @@ from urllib.parse import parse_qs, unquote, urlsplit
 from bothends.explorer.functions.applications import parts_of
 from bothends.explorer.functions.callables import class_of, functions_in, is_users_function
 from bothends.explorer.functions.django_requests import admitting, django_application
-from bothends.explorer.functions.entries import FunctionEntryWatcher
+from bothends.explorer.functions.entry_watcher import FunctionEntryWatcher
 from bothends.explorer.functions.plain_caller import FunctionCaller
 from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.sources import has_class

@@ -33,7 +33,7 @@ from types import (
 from typing import Any
 
 from bothends.explorer.world.iterators import IteratorRestorer, PerProcessValue, present
-from bothends.explorer.world.reached import StandInDataFinder
+from bothends.explorer.world.stand_in_data import StandInDataFinder
 from bothends.service import Consumer, Handler, Service
 from bothends.testing.guard import is_user_file
 from bothends.testing.stand_ins import CallRecordingProxy

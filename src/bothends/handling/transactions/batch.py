@@ -41,7 +41,7 @@ from bothends.handling.transactions.start_marker import BatchStartMarker
 from bothends.handling.transactions.transaction import HandlerTransaction
 from bothends.handling.transactions.verdict import Contended
 from bothends.handling.transactions.writer_schemas import fetch_schemas
-from bothends.stores.answered import answered
+from bothends.stores.coverage import answered
 from bothends.stores.inbox_types import InboxEntryState, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from bothends.core.retry import Retry
 from bothends.handling.transactions.batch_sizer import BatchSizer
 from bothends.handling.transactions.crash_suspects import CrashSuspects
-from bothends.handling.transactions.excuses import UnchargedFailures
 from bothends.handling.transactions.outage_gate import OutageGate
+from bothends.handling.transactions.uncharged_failures import UnchargedFailures
 from bothends.handling.transactions.verdict import UnresponsiveSide
 from bothends.registry import ConfluentRegistryClient
 from bothends.stores import Store
-from bothends.stores.answered import LostPositionRecovery
+from bothends.stores.coverage import LostPositionRecovery
 
 if TYPE_CHECKING:
     from bothends.handling.transactions.gates import AdmissionGate

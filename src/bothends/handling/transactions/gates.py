@@ -1,8 +1,8 @@
 """Decides before a transaction, and outside of it, which messages may run now and which must wait without using a retry.
 
 A *gate* represents one reason for waiting, such as a limit. It sets ``Delivery.waiting``, and the transaction then parks the
-message and puts its key into a wait queue (``stores/common/lines.py``). Only the gates decide: a key that is woken must pass
-them again, and so must the messages of a transaction that was rolled back.
+message and puts its key into a wait queue (``stores/common/wait_queues.py``). Only the gates decide: a key that is woken must
+pass them again, and so must the messages of a transaction that was rolled back.
 
     set_aside ─▶ reserve ─▶ start marker ─▶ confirm ─▶ BEGIN ─▶ find_deadline_s ─▶ handlers
 """

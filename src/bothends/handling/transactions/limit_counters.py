@@ -19,7 +19,7 @@ from bothends.handling.transactions.limit_uses import find_applicable_limits
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits, pacing_limits
 from bothends.stores.common.limits import RateLimitCounters, read_overrides, read_slots
-from bothends.stores.common.lines import WOKEN_MAX
+from bothends.stores.common.wait_queues import WOKEN_MAX
 from bothends.stores.steps import Steps
 
 POLL_S = 0.05

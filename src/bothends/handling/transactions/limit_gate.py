@@ -21,7 +21,7 @@ from bothends.handling.transactions.limit_counters import POLL_S, LimitCounters,
 from bothends.handling.transactions.limit_uses import cut_before, find_applicable_limits, separate_known_outcomes
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
-from bothends.stores.common.lines import turn_of
+from bothends.stores.common.wait_queues import turn_of
 from bothends.stores.steps import Steps
 
 _PATIENCE_S = 5.0

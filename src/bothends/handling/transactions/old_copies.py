@@ -13,8 +13,8 @@ from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import answered, received_manifests
-from bothends.stores.answered import ConsumerEventCoverage
+from bothends.stores import coverage, received_manifests
+from bothends.stores.coverage import ConsumerEventCoverage
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -104,7 +104,7 @@ def find_reason_to_refuse(
     resent = delivery.resent
     if resent is None or consumer.built_in:  # a request's row recognises copies of its reply
         return None
-    record = record or (yield from answered.answered(config.store.admin, config.number))
+    record = record or (yield from coverage.answered(config.store.admin, config.number))
     if (why := (yield from _explain_why_maybe_handled(config, delivery, resent, record))) is not None:
         how = _CAUSES.get(resent.resend, "it was resent")
         return UNPROVEN, f"{how}, and may have been handled before: {why}; {_UNPROVEN_FIX}"
@@ -149,7 +149,7 @@ def _explain_why_maybe_handled(
     only_by_others = resent.resend == RESTORE or is_in_doubt
     if not first > (record.given_until if only_by_others else record.since)(topic, type_):
         return _NOT_ITS_TIME
-    if (yield from answered.is_dropped(config.store.admin, config.number, delivery.name)):
+    if (yield from coverage.is_dropped(config.store.admin, config.number, delivery.name)):
         return "it was passed over: it had no handler, an upcaster has dropped it, or an operator has skipped or dismissed it"
     return None
 

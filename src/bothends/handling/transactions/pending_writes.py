@@ -18,7 +18,7 @@ from bothends.handling.transactions.dead_letter_topic import build_dead_letter_c
 from bothends.handling.transactions.delivery import Delivery
 from bothends.handling.transactions.replies import send_replies, store_replies
 from bothends.handling.transactions.sequences import OutOfSequenceDecision, record_versions
-from bothends.stores.answered import note_dropped
+from bothends.stores.coverage import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs

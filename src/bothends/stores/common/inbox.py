@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 import msgspec
 
 from bothends.events import QUEUE_DELETED
-from bothends.stores.answered import note_start
 from bothends.stores.common.limits import RateLimitSteps
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, StoredConsumer, applications, by_name, recorded
+from bothends.stores.coverage import note_start
 from bothends.stores.inbox_types import (
     InboxAdmission,
     InboxEntryState,

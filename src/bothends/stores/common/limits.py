@@ -10,7 +10,7 @@ from typing import NamedTuple
 from bothends.core.limit_turns import SharedLimitTurns
 from bothends.core.limits import RateAndConcurrencyBounds
 from bothends.stores import meta
-from bothends.stores.common.lines import WaitQueueSteps
+from bothends.stores.common.wait_queues import WaitQueueSteps
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 from bothends.system.processes import lives

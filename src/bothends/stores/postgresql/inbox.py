@@ -28,9 +28,9 @@ from bothends.stores.inbox_types import (
 )
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, apply_corrections, booleans, byteas, texts, wrong_settings
 from bothends.stores.postgresql.limits import PostgresqlRateLimits
-from bothends.stores.postgresql.lines import PostgresqlWaitQueues
 from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
+from bothends.stores.postgresql.wait_queues import PostgresqlWaitQueues
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
 

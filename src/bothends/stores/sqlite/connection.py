@@ -13,7 +13,7 @@ from bothends.errors import MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused
 from bothends.stores.executors import AiosqliteExecutor, SqliteExecutor
 from bothends.stores.groups import sqlite_tables
-from bothends.stores.sqlite.turns import SqliteWriteLockThrottle, turns_of
+from bothends.stores.sqlite.write_lock_throttle import SqliteWriteLockThrottle, turns_of
 from bothends.stores.steps import Sql, SqlResult
 from bothends.system import sqlite_wal as wal
 

@@ -10,12 +10,12 @@ from typing import Any, TypeVar, cast
 import psycopg
 
 from bothends.config.resolving import resolve
-from bothends.explorer.databases.anchored import BaseScratchDatabase
+from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.postgresql import kept, server_clock
+from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor
 from bothends.explorer.databases.postgresql.saved_states import names_of_tables, tables
 from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
-from bothends.explorer.databases.postgresql.seam import PsycopgInterceptor
 from bothends.explorer.databases.postgresql.stores import FaultInjectingPostgresqlStore
 from bothends.explorer.databases.saved_states import SavedRunState, add_published_events, keys_of_once, letters, outside_calls
 from bothends.explorer.world.brokers import FaultInjectingBroker

@@ -12,7 +12,7 @@ from bothends.explorer.databases.connections import (
     FaultInjectingConnection,
     SimulationContext,
 )
-from bothends.explorer.databases.postgresql.seam import PsycopgInterceptor, connection_state_of, lost
+from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor, connection_state_of, lost
 from bothends.stores import Store
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.steps import Sql, SqlResult

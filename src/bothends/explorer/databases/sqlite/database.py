@@ -9,7 +9,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
-from bothends.explorer.databases.anchored import BaseScratchDatabase
+from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.saved_states import SavedRunState, add_published_events, keys_of_once, letters, outside_calls
 from bothends.explorer.databases.sqlite.drivers import (

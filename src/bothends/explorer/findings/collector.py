@@ -11,13 +11,13 @@ from collections.abc import Callable, Iterable, Sequence, Set
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer.findings.baseline import AcceptedHarmsBaseline
+from bothends.explorer.findings.candidates import OF_CALLS, FindingCandidate
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause, cause_of
 from bothends.explorer.findings.damage import FailedRunDamage, narrowed
-from bothends.explorer.findings.found import OF_CALLS, FindingCandidate
 from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
-from bothends.explorer.findings.own_causes import standalone_cause_of
 from bothends.explorer.findings.places import HarmLocationCounter
 from bothends.explorer.findings.reports import UNCHECKED, Finding
+from bothends.explorer.findings.standalone_causes import standalone_cause_of
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.world.meetings import MessageRacePlan
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 
-from bothends.stores.common.lines import ASLEEP_S, WOKEN_MAX, WaitQueueSteps, select_end, turn_of
+from bothends.stores.common.wait_queues import ASLEEP_S, WOKEN_MAX, WaitQueueSteps, select_end, turn_of
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps

@@ -20,7 +20,7 @@ from bothends.handling.transactions.delivery import Delivery, read
 from bothends.handling.transactions.job_runs import plan
 from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.line_waker import WaitQueueWaker, WokenKeys
+from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker, WokenKeys
 from bothends.message import Record
 from bothends.sagas.deadlines import SagaDeadlineEmitter
 from bothends.service import Consumer

@@ -6,8 +6,8 @@ import math
 import time
 
 from bothends.core.capacity import ParkingCapacity
-from bothends.handling.transactions.line_waker import WaitQueueWaker
-from bothends.stores.common.lines import band_of_turn
+from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.stores.common.wait_queues import band_of_turn
 from bothends.stores.steps import Steps
 from bothends.worker.shared_state import WorkerSharedState
 

@@ -1,5 +1,5 @@
 """Records the coverage *period* of each handler when a worker starts: the part of a topic whose events the consumer must have
-handled, because it had that handler at the time. A period is stored as a ``HandlerCoveragePeriod`` (``stores/answered.py``)."""
+handled, because it had that handler at the time. A period is stored as a ``HandlerCoveragePeriod`` (``stores/coverage.py``)."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from bothends.message import Record
 from bothends.repairs.topic_records import pages
 from bothends.service import Consumer, name_of
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import answered, received_manifests
-from bothends.stores.answered import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
+from bothends.stores import coverage as answered
+from bothends.stores import received_manifests
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
+from bothends.stores.coverage import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
 from bothends.stores.steps import StepFunctionRunner, Steps
 from bothends.telemetry import logs
 from bothends.worker.inherited_handlers import MovedHandlerFinder

@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection, Sequence
 
 from bothends.brokers.contract import StartAt
 from bothends.brokers.log import groups
+from bothends.brokers.log.group_membership import GroupMembership
 from bothends.brokers.log.log import LooksUpMany, Records, TopicMetadata, first_offsets
 from bothends.brokers.log.refusing import check_claim, is_fatal_for_member
-from bothends.brokers.log.seat import GroupMembership
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores.groups import BrokerTopicInfo
 from bothends.telemetry import outages

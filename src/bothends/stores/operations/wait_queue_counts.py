@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from bothends.core.capped_counts import at_least
-from bothends.stores.common.lines import IN_LINE, NAMED_LINES
+from bothends.stores.common.wait_queues import IN_LINE, NAMED_LINES
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.steps import Steps

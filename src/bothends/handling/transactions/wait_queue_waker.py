@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bothends.handling.transactions.consumer_config import ConsumerConfig
 from bothends.handling.transactions.gates import WaitQueueCapacity
-from bothends.stores.common.lines import WOKEN_MAX
+from bothends.stores.common.wait_queues import WOKEN_MAX
 from bothends.stores.steps import Steps
 
 WAIT_QUEUES_MAX = 200

@@ -20,11 +20,11 @@ from bothends.telemetry import logs
 from bothends.testing.callers import RefusingRequestCaller, asking_through
 from bothends.testing.clients import watched
 from bothends.testing.clock import VirtualClock, forget_expired
+from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import HarnessDatabase, memory_name
 from bothends.testing.dead_letters import Dead, dead_of
 from bothends.testing.guard import SideEffectGuard, SideEffectKind
 from bothends.testing.http import FakeHttpServer, http_answered
-from bothends.testing.intake import HarnessConsumerDriver
 from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
 from bothends.testing.snapshots import Snapshot

@@ -21,9 +21,9 @@ from typing import Any, NoReturn
 from unittest import mock
 
 from bothends.explorer.databases.connections import SETTING_UP
+from bothends.explorer.functions.connection_proxy import ScratchConnectionProxy
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.drivers import with_psycopg
-from bothends.explorer.functions.moved import ScratchConnectionProxy
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
 from bothends.testing.patches import Put, replacing
 
