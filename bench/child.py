@@ -19,20 +19,21 @@ from typing import Any
 
 from bench.shop import Sold, service
 from bench.timing import TimedStore
-from bothends import Retry, wiring
+from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Partition, Publisher, StartAt
 from bothends.core.error_texts import describe_error
+from bothends.engine.handling.transactions.delivery import read
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.settings import RelaySettings
+from bothends.engine.worker.events import BatchHandled
 from bothends.errors import BothendsError
-from bothends.handling.transactions.delivery import read
-from bothends.relay import Relay
-from bothends.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
-from bothends.relay.settings import RelaySettings
+from bothends.features import wiring
 from bothends.runtime.child import settle_memory
 from bothends.service import Consumer
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker.events import BatchHandled
 
 __all__ = ["consumer_of", "main"]
 
@@ -145,7 +146,7 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     store: Any = open_store(task["database"])
     keeps: dict[str, Any] = {"keeps": {"orders": 86_400.0}} if task.get("keep") else {}  # an older version has no such setting
     if keeps:
-        import_module("bothends.verification.manifest_writer").EVERY_S = 0.25  # type: ignore[attr-defined]
+        import_module("bothends.features.lost_events.manifest_writer").EVERY_S = 0.25  # type: ignore[attr-defined]
     Relay(
         TimedStore(store, noted) if task.get("timed") else store,
         Stamped(broker, confirmed) if task.get("stamp") else broker,
@@ -204,7 +205,7 @@ def consumer_of(
 
 
 def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
-    from bothends.worker import Worker
+    from bothends.engine.worker import Worker
 
     reached: list[float] = []
 
@@ -248,7 +249,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     watching = threading.Thread(target=watch, daemon=True)
     watching.start()
     if task.get("verify"):
-        verifier = import_module("bothends.verification.verifier").Verifier(member, lambda: open_broker(task["broker"]))
+        verifier = import_module("bothends.features.lost_events.verifier").Verifier(member, lambda: open_broker(task["broker"]))
         threading.Thread(target=verifier.run, args=(stop, threading.Event()), daemon=True).start()
     member.run(stop, threading.Event())
     over.set()

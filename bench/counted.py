@@ -17,10 +17,10 @@ from bench.child import consumer_of
 from bench.enqueue import transactions
 from bench.shop import backlog, records, sales, stock
 from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import read
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.delivery import read
 from bothends.stores import open_store
 from bothends.stores.steps import run
 

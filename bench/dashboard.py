@@ -15,7 +15,7 @@ import psycopg
 from bench import places
 from bench.figures import figure, goal, percentile, report
 from bothends import Service, event
-from bothends.app import of
+from bothends.service.application import of
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard

@@ -14,14 +14,15 @@ from typing import Any
 
 from bench.figures import figure, report
 from bench.shop import Sold
-from bothends import Service, wiring
+from bothends import Service
 from bothends.brokers import open_broker
-from bothends.relay import Relay
-from bothends.relay.events import RecordsPublished
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import RecordsPublished
+from bothends.engine.worker import Worker
+from bothends.engine.worker.events import BatchHandled
+from bothends.features import wiring
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker import Worker
-from bothends.worker.events import BatchHandled
 
 ROUNDS = 3
 EVENTS, EVENTS_QUICK = 20_000, 600

@@ -11,8 +11,8 @@ import psycopg
 from bench import places
 from bench.figures import figure, goal, percentile, report
 from bothends import Service
-from bothends.codecs.outbox_rows import outbox_row
-from bothends.ids import uuid7
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.base.ids import uuid7
 
 ROUNDS, ROUNDS_QUICK = 100, 3
 WARM_ROUNDS = 3

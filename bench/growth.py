@@ -18,9 +18,9 @@ from bench.children import Child, child, until
 from bench.counted import open_runner
 from bench.figures import figure, goal, ratios, report
 from bench.shop import backlog, records, sales, service, stock
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.delivery import read
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.delivery import read
 
 ROUNDS = 5
 SIZES, SIZES_QUICK = (0, 100_000, 1_000_000), (0, 10_000)

@@ -22,10 +22,10 @@ from bench.children import Child, child, until
 from bench.figures import figure, goal, ratios, report
 from bench.shop import HEADERS, TYPE, body, envelope, sales, stock, warmed
 from bothends import Service
+from bothends.base.codecs import manifests
+from bothends.base.codecs.cloudevents import pack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.codecs import manifests
-from bothends.codecs.cloudevents import pack_headers
-from bothends.codecs.outbox_rows import OutboxRow
 from bothends.stores import open_store
 from bothends.stores.steps import run
 

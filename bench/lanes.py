@@ -9,7 +9,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay.settings import RelaySettings
 
 __all__ = ["History", "history"]
 

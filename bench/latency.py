@@ -14,9 +14,9 @@ from bench.children import child, until
 from bench.figures import figure, goal, percentile, report
 from bench.shop import body, envelope, stock
 from bothends import Service
+from bothends.base.config.settings import Source
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.config.settings import Source
 
 ROUNDS = 3
 RATE = 1_000

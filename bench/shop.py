@@ -14,8 +14,8 @@ from psycopg.sql import SQL
 
 from bench import places
 from bothends import Service, event
+from bothends.base.codecs.cloudevents import pack_headers
 from bothends.brokers.contract import Broker, Outgoing, Publisher
-from bothends.codecs.cloudevents import pack_headers
 from bothends.message import Record, RecordPosition
 
 __all__ = [

@@ -9,8 +9,8 @@ from unittest import mock
 import pytest
 
 from bothends import Service
-from bothends.config import resolving
-from bothends.config.resolving import (
+from bothends.base.config import resolving
+from bothends.base.config.resolving import (
     app_name,
     need_broker,
     need_database,
@@ -21,8 +21,8 @@ from bothends.config.resolving import (
     shown,
     unknown_variables,
 )
-from bothends.config.settings import DECLARED, Settings, reference
-from bothends.config.urls import mask, normal_broker, normal_database
+from bothends.base.config.settings import DECLARED, Settings, reference
+from bothends.base.config.urls import mask, normal_broker, normal_database
 from bothends.errors import ConfigError
 
 
@@ -323,7 +323,7 @@ def test_the_name_of_the_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 def test_the_reference_is_what_the_table_says() -> None:
     written = (Path(__file__).parents[1] / "docs" / "reference" / "settings.md").read_text("utf-8")
-    assert written == reference(), "run: python -m bothends.config.settings > docs/reference/settings.md"
+    assert written == reference(), "run: python -m bothends.base.config.settings > docs/reference/settings.md"
 
 
 def test_nothing_is_read_at_import(monkeypatch: pytest.MonkeyPatch) -> None:

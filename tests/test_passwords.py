@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bothends.config import passwords
-from bothends.config.passwords import NoPassword, ask, taken_from
+from bothends.base.config import passwords
+from bothends.base.config.passwords import NoPassword, ask, taken_from
 from bothends.errors import ConfigError
 from bothends.stores import open_store
 from tests.cli.conftest import project  # noqa: F401

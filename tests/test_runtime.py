@@ -8,14 +8,14 @@ from types import SimpleNamespace
 
 import pytest
 
+from bothends.base.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.errors import ConfigError
-from bothends.system.runtime_dir import GroupMemberNumberLock, directory
 from tests.waiting import HANG_S
 
 HOLD = """
 import sys
 from pathlib import Path
-from bothends.system.runtime_dir import GroupMemberNumberLock
+from bothends.base.system.runtime_dir import GroupMemberNumberLock
 membership = GroupMemberNumberLock(sys.argv[2:], Path(sys.argv[1]))
 print(membership.index, flush=True)
 sys.stdin.read()
@@ -94,7 +94,7 @@ def test_strange_group_names_make_no_paths(tmp_path: Path) -> None:
 def test_a_member_that_died_a_moment_ago_is_replaced_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its group still expects it; the one that is dead for longest is given up soonest."""
     now = 1_000_000.0
-    monkeypatch.setattr("bothends.system.runtime_dir.time", SimpleNamespace(time=lambda: now))
+    monkeypatch.setattr("bothends.base.system.runtime_dir.time", SimpleNamespace(time=lambda: now))
     held = [GroupMemberNumberLock(["a"], tmp_path) for _ in range(4)]
     for index, silent_s in ((1, 3.0), (2, 1.0), (3, 600.0)):
         held[index].release()

@@ -25,10 +25,10 @@ from starlette.routing import Route
 
 from bothends import Retry, Service, event, running
 from bothends.brokers.contract import BatchReport, Outgoing
+from bothends.engine.relay.spans import TracedPublisher
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.redrive import redrive
 from bothends.errors import Blame, PublishError
-from bothends.relay.spans import TracedPublisher
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.redrive import redrive
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.transactions import in_transaction

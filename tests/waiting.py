@@ -58,7 +58,7 @@ def freeze(pid: int) -> None:
 
     Fails at once if it has died and waits for its parent: it will never stop.
     """
-    from bothends.system.processes import _started, is_stopped  # this file also runs beside releases that lack it
+    from bothends.base.system.processes import _started, is_stopped  # this file also runs beside releases that lack it
 
     def stands_still() -> bool:
         has_died = _started(pid) == "0"

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from bothends import wiring
-from bothends.relay.hooks import RelayHooks
+from bothends.engine.relay.hooks import RelayHooks
+from bothends.features import wiring
 
 HAS_VERIFICATION = (Path(wiring.__file__).parent / "verification" / "__init__.py").exists()
 
@@ -21,4 +21,4 @@ relay_hooks = wiring.relay_hooks
 
 def write_manifests_every(patch: pytest.MonkeyPatch, seconds: float) -> None:
     if HAS_VERIFICATION:
-        patch.setattr("bothends.verification.manifest_writer.EVERY_S", seconds)
+        patch.setattr("bothends.features.lost_events.manifest_writer.EVERY_S", seconds)

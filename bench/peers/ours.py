@@ -17,8 +17,8 @@ from bench.children import ROOT
 from bench.peers.peer import BODY, KEY, TRANSACTION, Peer, Site, Unavailable, body
 from bench.peers.processes import group
 from bench.shop import HEADERS
-from bothends.codecs.cloudevents import pack_headers
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.cloudevents import pack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.stores.postgresql.wal.messages import pack, prefix
 
 __all__ = ["SOURCES", "Ours"]

@@ -10,13 +10,23 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from bothends.codecs.timer_calls import TimerOptions as TimerOptions
-    from bothends.context_timers import AsyncContextTimers as AsyncContextTimers
-    from bothends.context_timers import ContextTimers as ContextTimers
-    from bothends.contexts import AsyncBatchContext as AsyncBatchContext
-    from bothends.contexts import AsyncContext as AsyncContext
-    from bothends.contexts import BatchContext as BatchContext
-    from bothends.contexts import Context as Context
+    from bothends.base.codecs.foreign import ForeignJson as ForeignJson
+    from bothends.base.codecs.timer_calls import TimerOptions as TimerOptions
+    from bothends.base.contexts import AsyncBatchContext as AsyncBatchContext
+    from bothends.base.contexts import AsyncContext as AsyncContext
+    from bothends.base.contexts import BatchContext as BatchContext
+    from bothends.base.contexts import Context as Context
+    from bothends.base.events import NOT_DONE as NOT_DONE
+    from bothends.base.events import UNSET as UNSET
+    from bothends.base.events import EventId as EventId
+    from bothends.base.events import NotDone as NotDone
+    from bothends.base.events import Tombstone as Tombstone
+    from bothends.base.events import command as command
+    from bothends.base.events import event as event
+    from bothends.base.timers import AsyncContextTimers as AsyncContextTimers
+    from bothends.base.timers import ContextTimers as ContextTimers
+    from bothends.base.versions import downcast as downcast
+    from bothends.base.versions import upcast as upcast
     from bothends.core.limits import Limit as Limit
     from bothends.core.retry import Retry as Retry
     from bothends.core.timers import TimerSet as TimerSet
@@ -41,36 +51,26 @@ if TYPE_CHECKING:
     from bothends.errors import Transient as Transient
     from bothends.errors import Unavailable as Unavailable
     from bothends.errors import UnsafeSavepoint as UnsafeSavepoint
-    from bothends.events import NOT_DONE as NOT_DONE
-    from bothends.events import UNSET as UNSET
-    from bothends.events import EventId as EventId
-    from bothends.events import NotDone as NotDone
-    from bothends.events import Tombstone as Tombstone
-    from bothends.events import command as command
-    from bothends.events import event as event
-    from bothends.foreign import ForeignJson as ForeignJson
+    from bothends.features.sagas.endings import SagaEnd as SagaEnd
     from bothends.inbox import Inbox as Inbox
-    from bothends.jobs import JobRun as JobRun
     from bothends.message import Message as Message
     from bothends.outbox import AddOptions as AddOptions
     from bothends.outbox import AsyncTransaction as AsyncTransaction
     from bothends.outbox import Outbox as Outbox
     from bothends.outbox import SyncTransaction as SyncTransaction
     from bothends.runtime.embedded import running as running
-    from bothends.sagas.endings import SagaEnd as SagaEnd
     from bothends.service import BatchHandlerDecorator as BatchHandlerDecorator
     from bothends.service import Consumer as Consumer
     from bothends.service import HandlerDecorator as HandlerDecorator
     from bothends.service import Service as Service
+    from bothends.service.jobs import JobRun as JobRun
     from bothends.service.on_dead import HandlerFailure as HandlerFailure
     from bothends.service.sagas.definition import AbortRequested as AbortRequested
     from bothends.service.sagas.definition import StepFailed as StepFailed
     from bothends.service.sagas.definition import TimedOut as TimedOut
     from bothends.service.sagas.saga import Saga as Saga
     from bothends.service.sagas.saga_context import SagaContext as SagaContext
-    from bothends.timers import Timers as Timers
-    from bothends.versions import downcast as downcast
-    from bothends.versions import upcast as upcast
+    from bothends.service.timers import Timers as Timers
 
 __version__ = "0.4.0"
 

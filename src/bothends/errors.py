@@ -34,7 +34,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable
 
-from bothends.deprecated.blame import DeprecatedMembersEnumMeta
+from bothends.compat.blame import DeprecatedMembersEnumMeta
 
 __all__ = [
     "AddError",

@@ -10,13 +10,13 @@ from contextlib import closing
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, NoReturn, ParamSpec, TypeVar, get_type_hints
 
-from bothends.codecs import erased
-from bothends.codecs.json import body_hash, codec_for, encode
-from bothends.codecs.outbox_rows import check_text
-from bothends.config.resolving import need_database, resolve
-from bothends.contexts import RUNNING, AsyncBatchContext, BatchContext
+from bothends.base.codecs import erased
+from bothends.base.codecs.json import body_hash, codec_for, encode
+from bothends.base.codecs.outbox_rows import check_text
+from bothends.base.config.resolving import need_database, resolve
+from bothends.base.contexts import RUNNING, AsyncBatchContext, BatchContext
+from bothends.base.events import UNSET, check_consumer_name
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
-from bothends.events import UNSET, check_consumer_name
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import Dialect, handle_of, join, join_async
 from bothends.stores.common.markers import StandaloneInboxKey, StandaloneInboxSteps
@@ -24,7 +24,7 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.user_transactions import NonSuppressingContextManager, check_begin, check_commits
 
 if TYPE_CHECKING:
-    from bothends.config.resolving import ConfigurableService
+    from bothends.base.config.resolving import ConfigurableService
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
 

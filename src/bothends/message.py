@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct, field
 
-from bothends.deprecated import moved
-from bothends.deprecated.message_fields import like_dataclass
+from bothends.compat import moved
+from bothends.compat.message_fields import like_dataclass
 
 __all__ = ["Headers", "Message", "RecordPosition", "Record"]
 

@@ -7,11 +7,11 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypedDict, TypeVar
 
-from bothends.codecs.debezium import check as check_for_debezium
-from bothends.codecs.outbox_rows import OutboxRow, outbox_row
-from bothends.codecs.sizes import REPLY_BYTES, SMALL, BrokerSizeLimitChecker
+from bothends.base.codecs.debezium import check as check_for_debezium
+from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.base.codecs.sizes import REPLY_BYTES, SMALL, BrokerSizeLimitChecker
+from bothends.base.events import UNSET, EventId, Unset
 from bothends.errors import AddError, ConfigError, InvalidEvent
-from bothends.events import UNSET, EventId, Unset
 from bothends.stores import open_store
 from bothends.stores.caller_transaction import CallerConnectionKind, Dialect, handle_of, join, join_async, send_on_psycopg
 from bothends.stores.contract import OutboxSteps
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession
     from sqlalchemy.orm import Session
 
-    from bothends.config.settings import Source
-    from bothends.contexts import AsyncContext, Context
-    from bothends.foreign import ForeignJson
+    from bothends.base.codecs.foreign import ForeignJson
+    from bothends.base.config.settings import Source
+    from bothends.base.contexts import AsyncContext, Context
 
 __all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction", "join_when_awaited", "watch_session"]
 
@@ -391,7 +391,7 @@ class Outbox:
         return row.id, statement
 
     def _read_source(self) -> None:
-        from bothends.config.resolving import relay_source
+        from bothends.base.config.resolving import relay_source
 
         self.tell(relay_source(self.service, self._relay_source))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING
 
-from bothends.deprecated import moved, starred
+from bothends.compat import moved, starred
 
 if TYPE_CHECKING:
     from bothends.brokers.contract import *  # noqa: F403

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from bothends.deprecated import moved, starred, text_of
+from bothends.compat import moved, starred, text_of
 
 if TYPE_CHECKING:
     from bothends.explorer.pytest_plugin import Survives as Survives

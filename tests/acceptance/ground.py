@@ -19,9 +19,9 @@ import psycopg
 from psycopg.sql import SQL, Identifier
 
 from bothends.admin.status import consumer_status, outbox_status
+from bothends.base.codecs import manifests
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.codecs import manifests
 from bothends.demo.backlog import PendingWorkCounts, behind
 from bothends.demo.deployment import moved
 from bothends.demo.processes import DemoProcess, DemoProcessGroup

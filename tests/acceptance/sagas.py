@@ -126,7 +126,10 @@ def _play(
         if len(ended) >= (kills + 1) * KILL_EVERY:
             kills += victims[kills % len(victims)].kill(draw) is not None
         fleet.tend()
-        before, progress = progress, (len(ended), orders.execute("select count(closed) from bothends.sagas").fetchall()[0][0])
+        before, progress = (
+            progress,
+            (len(ended), orders.execute("select count(closed) from bothends.features.sagas").fetchall()[0][0]),
+        )
         if progress != before:
             moved_at = time.monotonic()
         elif time.monotonic() > moved_at + STALLED_S:

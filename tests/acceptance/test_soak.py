@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from bothends.handling.transactions.verdict import UnresponsiveSide, verdict_at_end
+from bothends.engine.handling.transactions.verdict import UnresponsiveSide, verdict_at_end
 from tests.acceptance.soak import count_frozen_runs
 
 FROZEN = str(verdict_at_end(psycopg.errors.AdminShutdown(), UnresponsiveSide.PROCESS).error)

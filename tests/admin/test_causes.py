@@ -8,11 +8,11 @@ import pytest
 from bothends.admin import causes, consumers, dead_letters, health
 from bothends.admin.console import AdminDatabase
 from bothends.admin.status import consumer_status
+from bothends.engine.repairs import purge, redrive_jobs
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard
+from bothends.engine.repairs.errors import OperatorTargetNotFound, TooSlow
 from bothends.errors import ConfigError
-from bothends.repairs import purge, redrive_jobs
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.dead_letters import DeadLetterFilter, discard
-from bothends.repairs.errors import OperatorTargetNotFound, TooSlow
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.stores.operations import dead_letter_rows
 from bothends.stores.schema import apply

@@ -5,9 +5,9 @@ import pytest
 from bothends.admin.causes import causes
 from bothends.admin.dead_letters import letters, show
 from bothends.core.begun import history_with_undone_run
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter, discard
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from tests.admin.shelf import Shelf
 
 ANNA = AuditActor("anna")

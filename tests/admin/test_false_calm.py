@@ -14,15 +14,15 @@ from bothends import Service
 from bothends.admin import metrics, status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings, of_consumer
-from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.worker import maintenance
 from bothends.errors import RegistryError
-from bothends.handling.running.runner import SyncHandlerRunner
+from bothends.features.wiring import status_hooks
+from bothends.service.application import of
 from bothends.web import User, inputs, views
 from bothends.web.backend import DashboardBackend, DashboardRequestContext
-from bothends.wiring import status_hooks
-from bothends.worker import maintenance
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, prepared

@@ -6,9 +6,9 @@ import pytest
 
 from bothends.admin import keys, outbox
 from bothends.core.content_hash import content_hash
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import discard
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import discard
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.stores.steps import run
 from tests.admin.shelf import Shelf
 

@@ -16,15 +16,15 @@ import bothends
 from bothends import Service, event
 from bothends.admin import causes, metrics, status
 from bothends.admin.metrics import FRESH_S, SOON_S, DatabaseMetrics
-from bothends.app import of
 from bothends.brokers import open_broker
+from bothends.engine.repairs import redrive_jobs
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.errors import MissingExtra
-from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.features.wiring import status_hooks
+from bothends.service.application import of
 from bothends.stores import Store
 from bothends.telemetry.metrics import TOPICS_MAX
-from bothends.wiring import status_hooks
 from tests.admin.shelf import Shelf
 from tests.metrics.scraping import samples
 from tests.waiting import HANG_S, until

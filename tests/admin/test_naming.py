@@ -3,9 +3,9 @@
 import pytest
 
 from bothends.admin import causes, dead_letters, keys, outbox, trace
-from bothends.codecs.cloudevents import pack_attributes
+from bothends.base.codecs.cloudevents import pack_attributes
 from bothends.core.message_names import TASK_TYPE, cause_of_task
-from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.stores.rows import pack_headers
 from tests.admin.shelf import Shelf
 

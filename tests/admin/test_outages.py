@@ -8,13 +8,13 @@ from bothends import Service
 from bothends.admin import metrics, outages, status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
-from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.circuit import CircuitState, HandlerCircuitBreaker
 from bothends.core.retention import TopicRetentionWindow
+from bothends.features.wiring import status_hooks
+from bothends.service.application import of
 from bothends.stores import outage_rows
-from bothends.wiring import status_hooks
 from tests.waiting import HANG_S
 
 

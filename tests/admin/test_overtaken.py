@@ -8,10 +8,10 @@ import pytest
 from bothends.admin.dead_letters import letters
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs.redrive import RedriveOrderingCheck, sort
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.repairs.dead_letters import DeadLetterFilter
-from bothends.repairs.redrive import RedriveOrderingCheck, sort
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S
 

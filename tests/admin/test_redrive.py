@@ -7,12 +7,12 @@ import pytest
 
 from bothends.admin.dead_letters import show
 from bothends.core.content_hash import content_hash
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.engine.repairs.redrive import decision, redrive
+from bothends.engine.repairs.redrive_jobs import advance, start
 from bothends.errors import ConfigError
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
-from bothends.repairs.redrive import decision, redrive
-from bothends.repairs.redrive_jobs import advance, start
 from bothends.stores import Store
 from bothends.stores.transactions import in_transaction
 from tests.admin.shelf import Shelf

@@ -15,13 +15,13 @@ import pytest
 from bothends.admin.causes import causes
 from bothends.admin.dead_letters import letters, seen_now
 from bothends.brokers import open_broker
+from bothends.engine.repairs import purge, redrive_jobs
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard
+from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.engine.repairs.redrive import decision, redrive
+from bothends.engine.repairs.redrive_jobs import advance, cancel, job, jobs, start
 from bothends.errors import ConfigError, Permanent
-from bothends.repairs import purge, redrive_jobs
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter, discard
-from bothends.repairs.errors import OperatorTargetNotFound
-from bothends.repairs.redrive import decision, redrive
-from bothends.repairs.redrive_jobs import advance, cancel, job, jobs, start
 from bothends.stores.transactions import in_transaction
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
@@ -32,7 +32,7 @@ ANNA = AuditActor("anna", "mended")
 LETTERS = int(os.environ.get("BOTHENDS_TEST_LETTERS", "400"))
 KILLED = """
 import itertools, os, signal, sys
-from bothends.repairs import redrive_jobs
+from bothends.engine.repairs import redrive_jobs
 from bothends.stores import open_store
 
 store, redrive, calls = open_store(sys.argv[1]), redrive_jobs.redrive, itertools.count()

@@ -10,12 +10,12 @@ from bothends import Service
 from bothends.admin import queues, status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
-from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, QueueState
 from bothends.core.retention import TopicRetentionWindow
+from bothends.features.wiring import status_hooks
 from bothends.message import RecordPosition
-from bothends.wiring import status_hooks
+from bothends.service.application import of
 from tests.waiting import HANG_S
 
 

@@ -8,9 +8,9 @@ import pytest
 from bothends.admin import consumer_numbers, health, outbox_numbers
 from bothends.admin.status import consumer_status, outbox_status
 from bothends.admin.trace import trace
+from bothends.base.ids import derived_id
 from bothends.core.display import amount, size
 from bothends.core.sources import ON_THE_WAY, ReplicationSlotState, WalPrerequisites, plan
-from bothends.ids import derived_id
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.relay import PostgresqlRelaySteps
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps

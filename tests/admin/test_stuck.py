@@ -27,21 +27,21 @@ from bothends.admin import metrics, status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings, of_consumer, of_outbox
 from bothends.admin.lag import _add_lag
-from bothends.app import of
 from bothends.brokers import open_broker
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
+from bothends.engine.worker import Worker
+from bothends.engine.worker.in_flight import InFlightTracker
+from bothends.engine.worker.maintenance import ConsumerMaintenance
+from bothends.engine.worker.stall_detector import StallDetector
 from bothends.errors import Blame, PublishError
 from bothends.explorer.world.clock import install_sqlite_clock
+from bothends.features.wiring import status_hooks
 from bothends.message import RecordPosition
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
+from bothends.service.application import of
 from bothends.stores import troubles
 from bothends.stores.troubles import HealthProblem
 from bothends.testing.clock import earlier
-from bothends.wiring import status_hooks
-from bothends.worker import Worker
-from bothends.worker.in_flight import InFlightTracker
-from bothends.worker.maintenance import ConsumerMaintenance
-from bothends.worker.stall_detector import StallDetector
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
@@ -351,7 +351,7 @@ def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr("bothends.telemetry.outages._outages", {})
         for name in ("maintenance._IDLE_S", "maintenance._OUTAGE_S", "worker._START_AGAIN_S"):
             monkeypatch.setattr(f"bothends.worker.{name}", 0.05)
-        monkeypatch.setattr("bothends.worker.maintenance._REPORT_S", 0.0)
+        monkeypatch.setattr("bothends.engine.worker.maintenance._REPORT_S", 0.0)
 
 
 def _turns_green(site: Site, but: set[str]) -> None:
@@ -407,7 +407,7 @@ def runs_never_begin(site: Site) -> Iterator[None]:
 @contextmanager
 def runs_are_not_planned(site: Site) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bothends.worker.maintenance.plan", lambda *_, **__: 1 / 0)
+        patch.setattr("bothends.engine.worker.maintenance.plan", lambda *_, **__: 1 / 0)
         site.lets_pass(20)
         yield
 
@@ -541,7 +541,7 @@ import os, sys, threading
 from bothends import Service
 from bothends.brokers import open_broker
 from bothends.stores import open_store
-from bothends.worker import Worker
+from bothends.engine.worker import Worker
 from tests.worker.conftest import Placed
 
 consumer = Service("inventory").consumer("stock")

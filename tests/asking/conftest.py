@@ -30,7 +30,7 @@ def here(
     monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Deployment]:
     monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", topic_prefix[-20:])
-    monkeypatch.setattr("bothends.asking.caller._IDLE_S", 0.05)
+    monkeypatch.setattr("bothends.service.requests.caller._IDLE_S", 0.05)
     if request.param == "embedded":
         urls = [f"embedded:///{tmp_path}/events.db", f"sqlite:///{tmp_path}/shop.db", f"sqlite:///{tmp_path}/bank.db"]
     else:

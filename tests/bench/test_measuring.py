@@ -344,7 +344,7 @@ def test_sales_repeat_with_their_seed_and_never_share_orders() -> None:
 def test_records_are_read_as_the_event_that_is_handled() -> None:
     from bench.child import consumer_of
     from bench.shop import Sold
-    from bothends.handling.transactions.delivery import read
+    from bothends.engine.handling.transactions.delivery import read
 
     consumer = consumer_of("t", failing=None, concurrency=1)
     assert [read(consumer, record).event for record in records([(7, 3)], "t")] == [Sold(7, 3)]

@@ -15,7 +15,7 @@ from bench.counted import _flushed, counted
 from bench.lanes import history
 from bench.page import OWN_PAGES
 from bothends.core.relay_rules import fair_share
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay.settings import RelaySettings
 
 SETTINGS = RelaySettings()
 UNITS = {

@@ -15,12 +15,12 @@ from typing import Any
 
 import pytest
 
+from bothends.base.system.processes import boot_clock
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.log.log import LEASE_S
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import RecordPosition
-from bothends.system.processes import boot_clock
 from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
 from tests.brokers.patience import LONG_S, returned, running
 from tests.waiting import HANG_S, until

@@ -16,8 +16,8 @@ from bothends.brokers.kafka.event_hubs import COMMIT_EVERY_S, DEFAULTS
 from bothends.brokers.log.subscription import STORE_EVERY_S
 from bothends.core.retention import inbox_keep_s
 from bothends.core.risks import ConfigurationRisk
+from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, PublishingPaused
 from bothends.errors import Blame, ConfigError
-from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, PublishingPaused
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of

@@ -14,19 +14,19 @@ from bothends.admin import resets, status
 from bothends.admin.console import AdminDatabase
 from bothends.admin.dead_letters import letters
 from bothends.admin.lag import _add_lag
+from bothends.base.codecs import manifests
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
-from bothends.codecs import manifests
+from bothends.engine.repairs.audit import AuditActor, consumer_row
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs.redrive import sort
+from bothends.engine.repairs.topic_records import newest
 from bothends.errors import ConfigError
+from bothends.features.lost_events.consumer_progress import LogConsumerProgress
 from bothends.message import RecordPosition
-from bothends.repairs.audit import AuditActor, consumer_row
-from bothends.repairs.dead_letters import DeadLetterFilter
-from bothends.repairs.redrive import sort
-from bothends.repairs.topic_records import newest
 from bothends.stores import open_store
 from bothends.testing.conformance.members import publish
 from bothends.testing.conformance.topics import log_of, values
-from bothends.verification.consumer_progress import LogConsumerProgress
 from tests.admin.shelf import Shelf
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database

@@ -13,9 +13,9 @@ from confluent_kafka.admin import AclBinding, AclBindingFilter, AdminClient
 
 from bothends.brokers.contract import DatabaseId, StartAt
 from bothends.brokers.kafka import KafkaBroker
+from bothends.engine.repairs.topic_records import newest
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
-from bothends.repairs.topic_records import newest
 from bothends.testing.conformance.members import RecordingGroupMember, publish
 from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.nodes import KafkaNode

@@ -46,7 +46,7 @@ token = Issuer().token
 def issuer(monkeypatch: pytest.MonkeyPatch) -> Issuer:
     made = Issuer()
     monkeypatch.setattr(f"{__name__}.token", made.token)
-    monkeypatch.setattr("bothends.config.passwords.ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.base.config.passwords.ANSWER_S", HANG_S)
     return made
 
 

@@ -21,11 +21,11 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.brokers.database import DatabaseRecordLog
 from bothends.brokers.log.memberships import _GroupHeartbeatTask
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import RecordsPublished
+from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.relay import Relay
-from bothends.relay.events import RecordsPublished
-from bothends.relay.settings import RelaySettings
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import RecordingGroupMember, publish
@@ -43,10 +43,10 @@ pytestmark = [pytest.mark.usefixtures("patient"), pytest.mark.needs("postgresql"
 RELAY = """
 import sys, threading
 from bothends.brokers import open_broker
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
 from bothends.stores import open_store
-from bothends.wiring import relay_hooks
+from bothends.features.wiring import relay_hooks
 settings = RelaySettings(lease_s=2.0, renew_s=0.2, poll_idle_s=0.01)
 relay = Relay(open_store(sys.argv[1]), open_broker(sys.argv[1]), name=sys.argv[2], settings=settings, hooks=relay_hooks)
 relay.run(threading.Event())

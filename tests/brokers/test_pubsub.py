@@ -16,6 +16,7 @@ from google.rpc import error_details_pb2, status_pb2
 from grpc import StatusCode
 from grpc_status import rpc_status
 
+from bothends.base.codecs.cloudevents import from_record
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.pubsub.client import GLOBAL, PubSubClient, PubSubSettings
@@ -24,7 +25,6 @@ from bothends.brokers.pubsub.pulling import PubSubQueue
 from bothends.brokers.pubsub.risks import exports, topic_risks
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.queue.leased import LeasedQueueReader
-from bothends.codecs.cloudevents import from_record
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import publish, reports_of
 from bothends.testing.conformance.queue_brokers import Taker, events

@@ -30,7 +30,7 @@ def here(
     prefix = topic_prefix[-20:]
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", prefix)
-    monkeypatch.setattr("bothends.asking.caller._IDLE_S", 0.05)
+    monkeypatch.setattr("bothends.service.requests.caller._IDLE_S", 0.05)
     be_patient_with_mqtt(monkeypatch)
     url = with_options(request.getfixturevalue(f"{request.param}_url"), _OPTIONS[request.param])
     made = Deployment(topic_prefix, url, f"sqlite:///{tmp_path}/shop.db", f"sqlite:///{tmp_path}/bank.db")

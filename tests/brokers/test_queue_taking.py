@@ -13,14 +13,14 @@ from bothends import ForeignJson, Service, event
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.queue.contract import ConsumerQueueId
+from bothends.engine.worker import Worker
+from bothends.engine.worker.in_flight import InFlightTracker
+from bothends.engine.worker.queue_prefetch import SOON_S, QueuePrefetch
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.testing.conformance.queue_brokers import Taker
-from bothends.worker import Worker
-from bothends.worker.in_flight import InFlightTracker
-from bothends.worker.queue_prefetch import SOON_S, QueuePrefetch
 from tests.brokers import test_pubsub_conformance, test_servicebus_conformance
 from tests.brokers.plain_sqs import plain_queue, sdk
 from tests.stores.conftest import prepared
@@ -112,7 +112,7 @@ def test_a_busy_worker_leaves_the_backlog_to_others(filled, tmp_path):
 
 
 def test_clean_restarts_send_nothing_to_the_native_dead_letter_queue(sqs_url, tmp_path, monkeypatch):
-    monkeypatch.setattr("bothends.worker.worker.SOON_S", 0.0)  # every handler is slow
+    monkeypatch.setattr("bothends.engine.worker.worker.SOON_S", 0.0)  # every handler is slow
     with ExitStack() as stack:
         broker = stack.enter_context(closing(open_broker(sqs_url, wait_s=1, lease_s=90)))
         sqs = stack.enter_context(sdk(broker, "sqs"))
@@ -137,8 +137,8 @@ def test_clean_restarts_send_nothing_to_the_native_dead_letter_queue(sqs_url, tm
 
 
 def test_a_worker_that_stops_runs_what_it_has_taken_for_quick_handlers(tmp_path, topic_prefix, monkeypatch):
-    monkeypatch.setattr("bothends.worker.worker.SOON_S", HANG_S)  # every handler is quick
-    monkeypatch.setattr("bothends.worker.worker._FINISHING_SHARE", 0.9)
+    monkeypatch.setattr("bothends.engine.worker.worker.SOON_S", HANG_S)  # every handler is quick
+    monkeypatch.setattr("bothends.engine.worker.worker._FINISHING_SHARE", 0.9)
     broker, place = open_broker(f"memqueue://{topic_prefix}"), ConsumerQueueId("", "queue:mails")
     broker.server.declare(place, ordered=False)
     broker.server.send(place.topic, [Outgoing(place.topic, None, b'{"n": %d}' % n, []) for n in range(100)])

@@ -16,6 +16,7 @@ import pytest
 from pika.adapters.thread_safe_connection import Connection
 from pika.exceptions import ChannelClosedByBroker
 
+from bothends.base.codecs.cloudevents import from_record
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Records
@@ -23,7 +24,6 @@ from bothends.brokers.rabbitmq.connection import RabbitConnection
 from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, refusal_of
 from bothends.brokers.time_limit import poll_limit
-from bothends.codecs.cloudevents import from_record
 from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store

@@ -13,6 +13,8 @@ from pika.adapters.thread_safe_connection import Connection
 from pika.channel import Channel
 from pika.exceptions import ChannelClosedByBroker, ProbableAccessDeniedError
 
+from bothends.base.codecs.cloudevents import from_record
+from bothends.base.codecs.requests import REPLY_QUEUE, TO_QUEUES
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, Partition, StartAt
 from bothends.brokers.log.log import Records, since
@@ -21,8 +23,6 @@ from bothends.brokers.rabbitmq.messages import message_of, record_of
 from bothends.brokers.rabbitmq.publishing import PublisherConfirmChannel
 from bothends.brokers.rabbitmq.topics import StreamRetentionSettings, refusal_of
 from bothends.brokers.rabbitmq.wire import frames_of
-from bothends.codecs.cloudevents import from_record
-from bothends.codecs.requests import REPLY_QUEUE, TO_QUEUES
 from bothends.core.retention import inbox_keep_s
 from bothends.core.retry import Retry
 from bothends.errors import ConfigError, PublishError

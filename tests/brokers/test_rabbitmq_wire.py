@@ -16,6 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pika import frame, spec
 
+from bothends.base.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.brokers.log.refusing import refusals
@@ -23,7 +24,6 @@ from bothends.brokers.rabbitmq import reading, wire
 from bothends.brokers.rabbitmq import records as rabbit_records
 from bothends.brokers.rabbitmq.messages import message_of, record_of
 from bothends.brokers.rabbitmq.shortcuts import FastDeliveryPikaConnection
-from bothends.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.members import publish
 from bothends.testing.conformance.topics import log_of

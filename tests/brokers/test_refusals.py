@@ -16,19 +16,19 @@ from bothends import Service
 from bothends.admin import status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
-from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.log.publisher import LogPublisher
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
+from bothends.engine.repairs.retentions import retentions_sharing_tables
+from bothends.engine.worker import Worker
 from bothends.errors import Blame, PublishError, StoreUnavailable
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
-from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.features.wiring import status_hooks
 from bothends.runtime.purger import RetentionPurger
+from bothends.service.application import of
 from bothends.stores import open_store
 from bothends.stores.faults import is_refusal
 from bothends.testing.conformance.topics import log_of, numbered
-from bothends.wiring import status_hooks
-from bothends.worker import Worker
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.brokers.test_postgresql_trouble import add
@@ -74,7 +74,7 @@ class Site:
 def site(pg_database: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     monkeypatch.setattr("bothends.admin.console._PING_S", HANG_S)
     monkeypatch.setattr("bothends.telemetry.outages._outages", {})
-    monkeypatch.setattr("bothends.worker.stall_detector._OUTAGE_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.stall_detector._OUTAGE_S", 0.0)
     sql(pg_database, REFUSE)
     with closing(Desk(prepared(pg_database))) as desk, closing(open_broker(pg_database)) as broker:
         desk.service = Service(desk.service.name, database=pg_database, broker=pg_database)

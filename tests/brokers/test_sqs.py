@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from bothends.base.codecs.cloudevents import from_record
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.queue.contract import ConsumerQueueId
@@ -27,7 +28,6 @@ from bothends.brokers.sqs.client import AwsClientCache, AwsClientFactory, error_
 from bothends.brokers.sqs.layout import queue_name, topic_name
 from bothends.brokers.sqs.messages import BYTES_MAX, encode, record_of
 from bothends.brokers.sqs.traffic import SqsQueue
-from bothends.codecs.cloudevents import from_record
 from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import publish, reports_of

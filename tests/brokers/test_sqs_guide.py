@@ -4,8 +4,8 @@ import uuid
 from contextlib import closing
 from pathlib import Path
 
+from bothends.base.config.urls import parts_of
 from bothends.brokers import open_broker
-from bothends.config.urls import parts_of
 from tests.docs.pages import ROOT, blocks
 from tests.docs.running import Reader
 

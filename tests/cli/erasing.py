@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from datetime import timedelta
 
 from bothends import running
-from bothends.app import load
+from bothends.service.application import load
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from tests.admin.shelf import Shelf

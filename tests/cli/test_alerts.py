@@ -16,10 +16,10 @@ from bothends.admin import status, webhook
 from bothends.admin.alerts import AlertMonitor
 from bothends.admin.console import AdminSession
 from bothends.admin.metrics import DatabaseMetrics
-from bothends.app import load
 from bothends.errors import ConfigError
+from bothends.features.wiring import status_hooks
+from bothends.service.application import load
 from bothends.telemetry.metrics import text
-from bothends.wiring import status_hooks
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import SHOP, Cli
 from tests.docs.pages import ROOT

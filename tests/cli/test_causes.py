@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.repairs import redrive_jobs
+from bothends.engine.repairs import redrive_jobs
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 

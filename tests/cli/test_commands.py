@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
+from bothends.base.system.processes import this_process
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.stores.schema import status
 from bothends.stores.steps import run
-from bothends.system.processes import this_process
 from bothends.testing.conformance.members import publish
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli

@@ -9,7 +9,7 @@ import msgspec
 import pydantic
 import pytest
 
-from bothends.codecs.schemas import json_schema
+from bothends.base.codecs.schemas import json_schema
 from bothends.core.compatibility import SchemaCompatibilityMode, breaks
 from tests.cli.conftest import Cli
 

@@ -13,8 +13,9 @@ import pytest
 from bothends import RequestFailed
 from bothends.admin.console import AdminDatabase
 from bothends.admin.erasure import give_up, removal
+from bothends.base.codecs import erased
+from bothends.base.system.processes import this_process
 from bothends.brokers.embedded import EmbeddedBroker
-from bothends.codecs import erased
 from bothends.core.lanes import LANES, lane
 from bothends.errors import Blame, ConfigError, NoResult, PublishError
 from bothends.stores import received_manifests
@@ -23,7 +24,6 @@ from bothends.stores.operations import key_search
 from bothends.stores.operations.resends import try_lease
 from bothends.stores.rows import pack_headers, queue_key
 from bothends.stores.steps import run
-from bothends.system.processes import this_process
 from tests.cli.erasing import Shop, states
 from tests.conftest import fresh_database
 from tests.waiting import HANG_S, until
@@ -35,7 +35,7 @@ only_on = lambda store: pytest.mark.parametrize("url", [store], indirect=True)  
 
 @pytest.fixture(params=[POSTGRESQL, "sqlite"])
 def url(request, project, monkeypatch):
-    monkeypatch.setattr("bothends.asking.caller._IDLE_S", 0.05)
+    monkeypatch.setattr("bothends.service.requests.caller._IDLE_S", 0.05)
     monkeypatch.setattr("bothends.stores.sqlite.connection.BUSY_TIMEOUT_MS", int(HANG_S * 1000))
     if request.param == "sqlite":
         yield f"sqlite:///{project}/shop.db"

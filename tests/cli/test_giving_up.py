@@ -9,8 +9,8 @@ import pytest
 
 from bothends import RequestFailed, running
 from bothends.admin.outbox import request
-from bothends.app import load
-from bothends.repairs.audit import AuditActor
+from bothends.engine.repairs.audit import AuditActor
+from bothends.service.application import load
 from bothends.stores.common.requests import add_request
 from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP
@@ -37,7 +37,7 @@ def reserve(request: Reserve) -> None:
 
 
 def test_the_caller_of_a_skipped_request_gets_its_failure(bothends, shelf, project, monkeypatch):
-    monkeypatch.setattr("bothends.asking.caller._IDLE_S", 0.05)
+    monkeypatch.setattr("bothends.service.requests.caller._IDLE_S", 0.05)
     (project / "shop.py").write_text(ASKING)
     bothends("topics", "create")
     [service], shop = load("shop").services, sys.modules["shop"]

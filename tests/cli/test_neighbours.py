@@ -6,7 +6,7 @@ import json
 import pytest
 
 from bothends import ConfigError, Service, running
-from bothends.app import load
+from bothends.service.application import load
 from tests.cli.conftest import SHOP
 from tests.waiting import until
 

@@ -7,8 +7,8 @@ import pytest
 from bothends.admin.dead_letters import LIST_MAX
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
+from bothends.engine.repairs.redrive_jobs import JOB_MAX
 from bothends.message import RecordPosition
-from bothends.repairs.redrive_jobs import JOB_MAX
 from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP
 

@@ -9,7 +9,7 @@ from bothends import ConfigError, ReplyTimeout, Service, command
 from bothends.cli.commands import build
 from bothends.cli.output import copyable
 from bothends.core.command_texts import MentionedCliCommand, code_apart, rewritten, what_and_fix
-from bothends.repairs.redrive import decision
+from bothends.engine.repairs.redrive import decision
 from bothends.testing import Harness
 from bothends.web.formats import sentence
 

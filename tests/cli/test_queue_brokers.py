@@ -11,18 +11,18 @@ import pytest
 from bothends import ConfigError, ForeignJson, Service
 from bothends.admin import health, status
 from bothends.admin.console import console
-from bothends.app import load
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.queue.memory import MemoryQueueServer
 from bothends.brokers.queue.refusing import check_consumer
+from bothends.engine.worker import Worker
 from bothends.errors import Blame, PublishError
+from bothends.features.wiring import status_hooks
+from bothends.service.application import load
 from bothends.stores import open_store
 from bothends.testing.conformance.bench import ManualRelay
 from bothends.testing.conformance.members import publish
-from bothends.wiring import status_hooks
-from bothends.worker import Worker
 from tests.cli.conftest import SHOP
 from tests.waiting import HANG_S, until
 
@@ -157,7 +157,7 @@ def test_a_worker_tells_the_age_that_the_broker_does_not(bothends, broker, monke
     bothends("topics", "create")
     monkeypatch.setattr(MemoryQueueServer, "state", lambda *given: state(*given)._replace(oldest_s=None))
     monkeypatch.setattr(
-        "bothends.worker.queue_prefetch.QueuePrefetch.expects_more", lambda *_: True
+        "bothends.engine.worker.queue_prefetch.QueuePrefetch.expects_more", lambda *_: True
     )  # stands for a backlog that lasts
     broker.server.declare(PLACE, keep_s=8 * 3600)
     send(broker, 1)

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from bothends.base.codecs.requests import REPLY_QUEUE, TO_QUEUES
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.codecs.requests import REPLY_QUEUE, TO_QUEUES
+from bothends.engine.relay import Relay
 from bothends.errors import Blame, ConfigError
-from bothends.relay import Relay
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.testing.conformance.members import publish

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.app import load
+from bothends.service.application import load
 from bothends.telemetry import logs
 from bothends.testing import Harness
 from tests.cli.conftest import Cli

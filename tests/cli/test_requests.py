@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.codecs.requests import EncodedReply
+from bothends.base.codecs.requests import EncodedReply
 from bothends.stores import open_store
 from bothends.stores.common.requests import add_request, record_reply
 from bothends.stores.steps import run

@@ -16,10 +16,10 @@ import psycopg
 import pytest
 
 from bothends.admin.health import findings
+from bothends.base.system.processes import lives, this_process
 from bothends.core.start_markers import StartMarkerCallInfo
+from bothends.features.wiring import status_hooks
 from bothends.stores.steps import run
-from bothends.system.processes import lives, this_process
-from bothends.wiring import status_hooks
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 from tests.cli.test_processes import Running
@@ -78,7 +78,7 @@ def test_status_counts_the_runs_and_health_names_a_long_one(bothends: Cli, shelf
 
 def test_the_run_of_a_killed_process_is_gone_before_its_parent_notices(bothends: Cli, shelf: Shelf) -> None:
     name = f"this_process({shelf.store.dialect.has_server})"
-    asks = f"from bothends.system.processes import this_process; print({name}, flush=True); input()"
+    asks = f"from bothends.base.system.processes import this_process; print({name}, flush=True); input()"
     with subprocess.Popen([sys.executable, "-c", asks], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as child:
         begin(shelf, "m1", age_s=0.0, worker=child.stdout.readline().strip())
         assert [one["worker_alive"] for one in bothends.json("running")] == [True]

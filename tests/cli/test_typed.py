@@ -7,9 +7,9 @@ import pytest
 
 from bothends import Service
 from bothends.admin.causes import until_of
-from bothends.app import load
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.errors import Blame, ConfigError, PublishError
+from bothends.service.application import load
 
 DURATIONS = {"90s": 90, "30m": 1800, "30 min": 1800, "0.5h": 1800, "1500ms": 1.5, "2d": 172_800, " 12h\n": 43_200}
 

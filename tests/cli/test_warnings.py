@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from bothends import Service
-from bothends.app import load
 from bothends.brokers import open_broker
+from bothends.engine.repairs.retentions import retentions_sharing_tables
+from bothends.engine.worker.registration import register
 from bothends.errors import ConfigError
-from bothends.repairs.retentions import retentions_sharing_tables
 from bothends.runtime import purger
+from bothends.service.application import load
 from bothends.stores import open_store, warnings
 from bothends.stores.troubles import HealthProblem
-from bothends.worker.registration import register
 from tests.admin.shelf import Shelf
 from tests.cli.conftest import Cli
 

@@ -5,11 +5,11 @@ from contextlib import closing
 
 import pytest
 
-from bothends import app
 from bothends.admin import status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
-from bothends.wiring import status_hooks
+from bothends.features.wiring import status_hooks
+from bothends.service import application
 from tests.cli.conftest import SHOP
 from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
@@ -57,7 +57,7 @@ def test_a_missing_column_is_named_and_is_no_outage(bothends):
 def test_a_missing_column_is_found_on_a_connection_that_stays_open(bothends):
     bothends("schema", "apply")
     bothends("topics", "create")
-    with closing(AdminSession(app.load("shop"))) as kept:
+    with closing(AdminSession(application.load("shop"))) as kept:
         assert findings(status.read(kept, None, status_hooks()), status_hooks()) == []
         change("alter table bothends_delayed rename column deliver_at to due")
         assert [finding.kind for finding in findings(status.read(kept, None, status_hooks()), status_hooks())] == ["tables"]

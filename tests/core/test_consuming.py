@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends import Permanent, Retry, RetryAfter, Transient
-from bothends.codecs import outbox_rows
+from bothends.base.codecs import outbox_rows
 from bothends.core.consuming import (
     HISTORY_MAX,
     REASON_MAX,

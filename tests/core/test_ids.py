@@ -5,7 +5,7 @@ import uuid
 
 import pytest
 
-from bothends import ids
+from bothends.base import ids
 from tests.waiting import HANG_S
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.codecs.manifests import topic_for
+from bothends.base.codecs.manifests import topic_for
 from bothends.demo.audit import LoggedEffect, audit, plain_sums
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.faults import LOST_RUN, lost_positions

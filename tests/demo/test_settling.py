@@ -6,18 +6,18 @@ from pathlib import Path
 
 import pytest
 
+from bothends.base.config.settings import Source
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Lag
-from bothends.config.settings import Source
 from bothends.demo.backlog import PendingWorkCounts, behind, count_pending
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import RUN
 from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.producer import place_all
 from bothends.demo.seeded import make_orders
-from bothends.relay import Relay
-from bothends.relay.events import RelaySourceChanged
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import RelaySourceChanged
+from bothends.engine.relay.settings import RelaySettings
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 

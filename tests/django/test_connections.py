@@ -17,7 +17,7 @@ pytestmark = pytest.mark.needs("postgresql")
 LIMIT, QUEUES, TASKS_EACH = 20, ["default", "mail", "reports"], 60
 LIMITED = """
 import gc
-from bothends.worker import thread_pool
+from bothends.engine.worker import thread_pool
 gc.disable()  # it would close a forgotten connection at some time
 thread_pool.IDLE_S = {idle_s}
 DATABASES["default"] |= {{"CONN_MAX_AGE": {max_age}}}

@@ -95,7 +95,7 @@ FORKS = """
 import asyncio, os, signal
 from django.core.management.base import BaseCommand
 from bothends import running
-from bothends.app import load
+from bothends.service.application import load
 from bothends.django import service
 from bothends.runtime.assembly import prepare
 from bothends.telemetry import logs

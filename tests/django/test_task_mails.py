@@ -6,10 +6,10 @@ from contextlib import closing
 
 import pytest
 
+from bothends.base.system.processes import this_process
 from bothends.stores import notices, open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.system.processes import this_process
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
 from tests.waiting import HANG_S

@@ -48,8 +48,8 @@ def free_begins():
 @task
 def free_late(within):
     # It goes on after its timeout, as on a Python without ctypes, and is waited for however slow the test is.
-    sys.modules["bothends.system.interrupts"]._request = None
-    sys.modules["bothends.worker.abandoned_threads"]._GRACE_S = float("inf")
+    sys.modules["bothends.base.system.interrupts"]._request = None
+    sys.modules["bothends.engine.worker.abandoned_threads"]._GRACE_S = float("inf")
     try:
         with transaction.atomic() if within else open(__file__):
             if within:

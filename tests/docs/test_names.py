@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.config.settings import DECLARED
+from bothends.base.config.settings import DECLARED
 from tests.conftest import VARIABLES
 from tests.docs.command_line import commands, options_of
 from tests.docs.manual import pages

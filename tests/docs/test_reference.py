@@ -6,11 +6,11 @@ import re
 import pytest
 
 from bothends import errors
-from bothends.codecs.cloudevents import ATTRIBUTES, pack_attributes
-from bothends.codecs.outbox_rows import LIMITS
-from bothends.config.schemes import SCHEMES
-from bothends.config.settings import reference as settings_reference
-from bothends.handling.transactions.dead_letter_topic import HEADERS
+from bothends.base.codecs.cloudevents import ATTRIBUTES, pack_attributes
+from bothends.base.codecs.outbox_rows import LIMITS
+from bothends.base.config.schemes import SCHEMES
+from bothends.base.config.settings import reference as settings_reference
+from bothends.engine.handling.transactions.dead_letter_topic import HEADERS
 from tests.docs.command_line import commands, options_of
 from tests.docs.command_line import reference as command_line_reference
 from tests.docs.pages import ROOT
@@ -35,7 +35,7 @@ def named(cells: list[list[str]]) -> set[str]:
 
 def test_settings_are_as_the_table_says() -> None:
     page = (REFERENCE / "settings.md").read_text("utf-8")
-    assert page == settings_reference(), "python -m bothends.config.settings > docs/reference/settings.md"
+    assert page == settings_reference(), "python -m bothends.base.config.settings > docs/reference/settings.md"
 
 
 def test_the_command_line_is_as_it_says() -> None:

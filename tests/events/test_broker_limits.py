@@ -14,16 +14,16 @@ import msgspec
 import pytest
 
 from bothends import ConfigError, InvalidEvent, RequestFailed, Retry, Service, command, event
+from bothends.base.codecs.sizes import SMALL
+from bothends.base.config.schemes import SCHEMES
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.mqtt import messages as mqtt
 from bothends.brokers.pubsub import messages as pubsub
 from bothends.brokers.queue.contract import EncodedMessage
 from bothends.brokers.servicebus import messages as servicebus
 from bothends.brokers.sqs.messages import BYTES_MAX, encode
-from bothends.codecs.sizes import SMALL
-from bothends.config.schemes import SCHEMES
+from bothends.engine.relay.records import rows_to_records
 from bothends.outbox import Outbox
-from bothends.relay.records import rows_to_records
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.testing import Harness

@@ -9,13 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.codecs.cloudevents import (
-    from_record,
-    pack_attributes,
-    pack_headers,
-    unpack_attributes,
-    unpack_headers,
-)
+from bothends.base.codecs.cloudevents import from_record, pack_attributes, pack_headers, unpack_attributes, unpack_headers
 from bothends.errors import Undecodable
 from bothends.message import Message, Record, RecordPosition
 from tests.events.wire import to_headers

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends import event
-from bothends.codecs.cloudevents import from_record, pack_attributes, pack_headers
-from bothends.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.base.codecs.cloudevents import from_record, pack_attributes, pack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.message import Record, RecordPosition
 from tests.events.wire import to_headers
 

@@ -6,7 +6,7 @@ import pydantic
 import pytest
 
 from bothends import ConfigError, Tombstone, event
-from bothends.events import EventType, describe, find_event_type
+from bothends.base.events import EventType, describe, find_event_type
 
 
 @event("order.created", version=2, key="order_id", topic="orders.events", strict=True)

@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Message, Service, Tombstone, event, upcast
-from bothends.codecs.outbox_rows import outbox_row
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.engine.handling.transactions.delivery import DecodeResult, read
 from bothends.errors import Undecodable
-from bothends.handling.transactions.delivery import DecodeResult, read
 from bothends.message import Record, RecordPosition
 
 HOUSE = ForeignJson(

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends import ConfigError, ForeignJson, Message
-from bothends.codecs.cloudevents import from_record
+from bothends.base.codecs.cloudevents import from_record
 from bothends.core.content_hash import content_hash
 from bothends.errors import Undecodable
 from bothends.message import Record, RecordPosition

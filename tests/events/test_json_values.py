@@ -17,9 +17,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends import ConfigError, InvalidEvent, event
-from bothends.codecs.json import codec_for, decode, encode
+from bothends.base.codecs.json import codec_for, decode, encode
+from bothends.base.events import describe
 from bothends.errors import Undecodable
-from bothends.events import describe
 
 T = TypeVar("T")
 

@@ -14,7 +14,7 @@ from asyncpg.pgproto.pgproto import UUID as LoadedUUID
 from pydantic import BaseModel, ConfigDict, Field, create_model
 
 from bothends import InvalidEvent
-from bothends.codecs.json import codec_for, encode
+from bothends.base.codecs.json import codec_for, encode
 from bothends.errors import Undecodable
 
 TWICE = datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Madrid"))

@@ -12,7 +12,7 @@ import pydantic
 import pytest
 
 from bothends import UNSET, ConfigError, InvalidEvent, MissingKey, Tombstone, event
-from bothends.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
 
 
 @event("order.created", version=3, key="order_id", topic="shop.orders", strict=True)

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from pydantic import BaseModel, ConfigDict, Field
 
 from bothends import InvalidEvent, event
-from bothends.codecs.json import decode, encode
+from bothends.base.codecs.json import decode, encode
+from bothends.base.events import describe
 from bothends.errors import Undecodable
-from bothends.events import describe
 
 
 class Line(BaseModel):

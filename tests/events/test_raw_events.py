@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from bothends import ConfigError, Context, InvalidEvent, Service, event
-from bothends.codecs.json import codec_for, decode
-from bothends.codecs.outbox_rows import outbox_row
-from bothends.events import describe
+from bothends.base.codecs.json import codec_for, decode
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.base.events import describe
 from bothends.testing import Harness
 
 BODY = b"<order id='17'>\x00\xff\xc3\x28</order>"

@@ -15,11 +15,11 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, te
 from pydantic import AfterValidator, Base64Bytes, ConfigDict, create_model
 
 from bothends import InvalidEvent, Message, Service, event
-from bothends.codecs.casts import event_of
-from bothends.codecs.json import encode_for_redaction
-from bothends.codecs.outbox_rows import outbox_row
+from bothends.base.codecs.casts import event_of
+from bothends.base.codecs.json import encode_for_redaction
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.base.events import describe
 from bothends.errors import Undecodable
-from bothends.events import describe
 from bothends.testing import Harness
 
 KINDS = {

@@ -1,6 +1,6 @@
-"""The headers of one record, written plainly: what relays must send (``relay/records.py`` makes the same, faster)."""
+"""The headers of one record, written plainly: what relays must send (``engine/relay/records.py`` makes the same, faster)."""
 
-from bothends.codecs.cloudevents import is_text, unpack_attributes, unpack_headers
+from bothends.base.codecs.cloudevents import is_text, unpack_attributes, unpack_headers
 
 
 def to_headers(

@@ -21,15 +21,15 @@ from bothends.core import effect_states
 from bothends.core.positions import OffsetTracker
 from bothends.core.relay_rules import FetchedOutboxPage
 from bothends.core.states import DeliveryOutcome
-from bothends.handling.running import once as effects
-from bothends.handling.running.handler_scope import HandlerScope
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.blame import FailureAttribution
-from bothends.handling.transactions.commands import ControlCommand
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.transaction import HandlerTransaction
-from bothends.relay.pipeline import PublishPipeline
+from bothends.engine.handling.running import once as effects
+from bothends.engine.handling.running.handler_scope import HandlerScope
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.blame import FailureAttribution
+from bothends.engine.handling.transactions.commands import ControlCommand
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.inbox_types import InboxAdmission
 from bothends.stores.sqlite import relay as sqlite_relay

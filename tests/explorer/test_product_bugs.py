@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from bothends.brokers.log.broker import LogBroker
+from bothends.engine.relay import pipeline
 from bothends.explorer import explore
 from bothends.explorer.findings.causes import FindingCause
-from bothends.relay import pipeline
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.steps import Sql
 from tests.explorer.planted import Plant, marks

@@ -9,9 +9,10 @@ from typing import NamedTuple
 
 import typer.main
 
-from bothends import app, cli
+from bothends import cli
 from bothends.admin import console, topics
 from bothends.cli import commands
+from bothends.service import application
 from bothends.stores import schema
 from tests.histories.application import MODULE
 
@@ -42,7 +43,7 @@ def speed_up():
     release, searching all modules for its services, and checking the tables of SQLite."""
     parser = typer.main.get_command(commands.build())
     commands.build = lambda arguments=(): parser
-    load = lru_cache(maxsize=1)(lambda release: app.load(MODULE))
+    load = lru_cache(maxsize=1)(lambda release: application.load(MODULE))
     console.load = lambda name, flags: load(sys.modules[MODULE])
     topics.modules_of = lambda service: {MODULE}
     check_tables, whole = schema.shape, {}

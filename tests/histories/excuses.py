@@ -7,7 +7,7 @@ import math
 import time
 from enum import Enum
 
-from bothends.codecs import resent
+from bothends.base.codecs import resent
 from tests.histories.application import INBOX_KEEP_S, KEYS, TOPIC_OF, TYPE_OF
 from tests.histories.clock import DAY_S
 from tests.histories.ledger import effects_of

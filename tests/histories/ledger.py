@@ -5,7 +5,7 @@ import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass
 
-from bothends.codecs import manifests, resent
+from bothends.base.codecs import manifests, resent
 from tests.histories import trips
 from tests.histories.application import KEYS, OUTBOX_KEEP_S, TOPIC_OF, TYPE_OF
 

@@ -4,7 +4,7 @@ import time
 from contextlib import closing
 from datetime import datetime
 
-from bothends.codecs.manifests import HEARTBEAT_S
+from bothends.base.codecs.manifests import HEARTBEAT_S
 from bothends.stores import open_store
 from tests.histories.application import TYPE_OF
 from tests.histories.clock import MINUTE_S

@@ -4,8 +4,8 @@ import asyncio
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 
-from bothends.app import load
 from bothends.runtime.assembly import RelayAndWorkerBuilder
+from bothends.service.application import load
 from tests.histories.application import MODULE
 
 _STOP_S = 600.0

@@ -4,7 +4,7 @@ import re
 import shlex
 from collections import Counter
 
-from bothends.verification.missing_events import SILENT_S
+from bothends.features.lost_events.missing_events import SILENT_S
 from tests.histories import oracle
 from tests.histories.faults import Fault
 from tests.histories.ledger import effects_of

@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 
 from bothends import AbortRequested, Retry, StepFailed, TimedOut, command, event
-from bothends.codecs import manifests
+from bothends.base.codecs import manifests
 from tests.histories.clock import HOUR_S
 
 STARTS, ENDS, COMMANDS, REPLIES = "trips", "trip-ends", "bookings", "stock.trips.replies"

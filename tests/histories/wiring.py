@@ -4,11 +4,11 @@ import logging
 import os
 import random
 
+from bothends.base.system.runtime_dir import directory
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.demo.lossy import LossyPublisher
 from bothends.runtime import assembly
-from bothends.system.runtime_dir import directory
 from tests.histories import application, commands
 
 _SETTINGS = {

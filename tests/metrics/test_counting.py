@@ -14,11 +14,12 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import Service
+from bothends.base.events import event
 from bothends.core.states import DeliveryOutcome
-from bothends.events import event
-from bothends.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
+from bothends.engine.worker.events import BatchHandled
 from bothends.message import Message, Record, RecordPosition
-from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
 from bothends.runtime import probes as probing
 from bothends.runtime.child_link import ChildStatusReport, SupervisorConnection, split
 from bothends.runtime.meter import MetricsRecorder
@@ -26,7 +27,6 @@ from bothends.runtime.probes import LOOKS, HealthProbes
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.telemetry.metrics import TASKS_MAX, TOPICS_MAX, text
-from bothends.worker.events import BatchHandled
 from tests.cli.test_processes import Project
 from tests.metrics.scraping import samples
 from tests.ports import reserved_port

@@ -31,8 +31,8 @@ STALLING = (
     APP
     + """
 import time
-from bothends.relay.lease import LeasedRelayLoop
-from bothends.worker import Worker
+from bothends.engine.relay.lease import LeasedRelayLoop
+from bothends.engine.worker import Worker
 
 def stalling(turn):
     def stalled(*args, **named):

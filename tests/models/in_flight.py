@@ -12,13 +12,13 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
 from bothends.brokers.contract import Partition
-from bothends.handling.transactions.crash_suspects import Name
+from bothends.engine.handling.transactions.crash_suspects import Name
+from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
+from bothends.engine.worker.priority_bands import PASSES
+from bothends.engine.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlightTracker, WorkerPhase
-from bothends.worker.priority_bands import PASSES
-from bothends.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 
 __all__ = ["Threads"]
 

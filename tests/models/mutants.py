@@ -8,20 +8,20 @@ from typing import Any
 from msgspec.structs import force_setattr, replace
 
 from bothends.core import connection_loans
+from bothends.engine.relay.lease import LeasedRelayLoop
+from bothends.engine.relay.page_fetcher import BlockedKeyFinder
+from bothends.engine.relay.pipeline import PublishPipeline
+from bothends.engine.relay.retries import HeldEventPublisher
+from bothends.engine.worker.dispatcher import KeyOrderDispatcher
+from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame
-from bothends.relay.lease import LeasedRelayLoop
-from bothends.relay.page_fetcher import BlockedKeyFinder
-from bothends.relay.pipeline import PublishPipeline
-from bothends.relay.retries import HeldEventPublisher
+from bothends.features.lost_events.later_events import ResendHeaderCompleter
+from bothends.features.lost_events.manifest_writer import ManifestWriter
 from bothends.stores.resend_plan import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeldEvents, SqliteRelayLeases
 from bothends.stores.sqlite.sessions import SqliteSessionTerminator
-from bothends.verification.later_events import ResendHeaderCompleter
-from bothends.verification.manifest_writer import ManifestWriter
-from bothends.worker.dispatcher import KeyOrderDispatcher
-from bothends.worker.in_flight import InFlightTracker
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 from tests.models.grounds import Ground
 

@@ -9,11 +9,12 @@ from typing import Any
 from hypothesis import strategies as st
 from hypothesis.stateful import initialize, precondition, rule
 
-from bothends import Retry, Service, event, wiring
+from bothends import Retry, Service, event
 from bothends.admin import outbox as operator
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
-from bothends.repairs.audit import AuditActor
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
+from bothends.engine.repairs.audit import AuditActor
+from bothends.features import wiring
 from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.transactions import in_transaction
 from tests.models.brokers import Mood, number_of

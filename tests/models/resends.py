@@ -14,13 +14,13 @@ from unittest.mock import patch
 from hypothesis import strategies as st
 from hypothesis.stateful import precondition, rule
 
-from bothends.codecs import manifests, resent
-from bothends.relay.records import ID
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.base.codecs import manifests, resent
+from bothends.engine.relay.records import ID
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.features.lost_events.resend import ResendOptions, resend
+from bothends.features.lost_events.resend_selection import ResendCriteria, select_events
 from bothends.stores import kept_events
 from bothends.stores.steps import run
-from bothends.verification.resend import ResendOptions, resend
-from bothends.verification.resend_selection import ResendCriteria, select_events
 from tests.models.brokers import number_of
 from tests.models.relays import ACT, TOPICS, Relays, precedes
 from tests.models.several import KEYS, After, afters

@@ -21,15 +21,10 @@ from typing import Any
 
 from greenlet import getcurrent, greenlet
 
-from bothends import relay
-from bothends.explorer.world.clock import EPOCH_S, SimulatedClock, install_sqlite_clock, installed
-from bothends.relay import lease
-from bothends.stores import Store
-from bothends.stores.common import inbox
-from bothends.stores.sqlite import connection as sqlite_connection
-from bothends.stores.steps import Sql, SqlResult
-from bothends.system import thread_end
-from bothends.worker import (
+from bothends.base.system import thread_end
+from bothends.engine import relay
+from bothends.engine.relay import lease
+from bothends.engine.worker import (
     clock_thread,
     database_clock,
     heartbeat,
@@ -39,7 +34,12 @@ from bothends.worker import (
     suspect_isolation,
     thread_pool,
 )
-from bothends.worker import worker as member
+from bothends.engine.worker import worker as member
+from bothends.explorer.world.clock import EPOCH_S, SimulatedClock, install_sqlite_clock, installed
+from bothends.stores import Store
+from bothends.stores.common import inbox
+from bothends.stores.sqlite import connection as sqlite_connection
+from bothends.stores.steps import Sql, SqlResult
 
 BUSY_S = 5.0
 """How long a connection to SQLite waits for the file, as the product's do."""

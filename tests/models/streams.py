@@ -17,12 +17,12 @@ import msgspec
 
 from bothends import Limit, Permanent, Retry, Unavailable, event
 from bothends.core.times import rfc3339
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import discard
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import discard
 from tests.worker.conftest import TOPIC, Desk
 
 TYPES = {name: event(name, key="order", topic=TOPIC)(msgspec.defstruct(name, [("order", str), ("n", int)])) for name in "abc"}

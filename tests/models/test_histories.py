@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.verification.resend_selection import ResendCriteria
+from bothends.features.lost_events.resend_selection import ResendCriteria
 from tests.explorer.mutants import MUTANTS
 from tests.models.brokers import Mood
 from tests.models.mutants import OF_HISTORIES

@@ -14,14 +14,14 @@ from hypothesis.stateful import initialize, precondition, rule
 from bothends import Retry
 from bothends.admin import keys as admin_keys
 from bothends.brokers.contract import Outgoing
+from bothends.engine.repairs import dead_letters
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.redrive import decision, redrive
+from bothends.engine.worker import Worker
+from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
 from bothends.message import Record
-from bothends.repairs import dead_letters
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorCommandRefused
-from bothends.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
-from bothends.worker import Worker
-from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from tests.models.brokers import number_of
 from tests.models.outside import TIMEOUT_S, TOPIC, Outside, Sent, service_of
 from tests.models.several import LEASE_S, PROCESSES_MAX, SESSION_S, After, Several, adds, afters, keys

@@ -7,8 +7,8 @@ import uuid
 from functools import partialmethod
 
 from bothends import Limit, Service
-from bothends.system import processes
-from bothends.worker import maintenance
+from bothends.base.system import processes
+from bothends.engine.worker import maintenance
 
 
 class SameId:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from bothends.system import processes
-from bothends.system.processes import lives, this_process
+from bothends.base.system import processes
+from bothends.base.system.processes import lives, this_process
 from tests.ownership.conftest import Site
 from tests.releases.listed import BY_VERSION
 

@@ -9,13 +9,13 @@ import psycopg
 import pytest
 
 from bothends.admin.console import AdminDatabase
+from bothends.engine.repairs.errors import TooSlow
+from bothends.engine.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
 from bothends.errors import StoreUnavailable
-from bothends.repairs.errors import TooSlow
 from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
-from bothends.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
 from tests.ownership.network import Network
 from tests.waiting import HANG_S
 

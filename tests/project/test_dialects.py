@@ -15,13 +15,13 @@ OF_DRIVERS = {"pgconn", "backend_pid", "sqlite_errorcode"}
 
 MAY_ASK = {
     "cli/demo.py": "checks a URL's scheme",
-    "config/schemes.py": "lists the schemes of stores and brokers",
-    "config/urls.py": "reads URLs",
+    "base/config/schemes.py": "lists the schemes of stores and brokers",
+    "base/config/urls.py": "reads URLs",
     "integrations/sessions.py": "names the outbox of an SQLAlchemy engine",
     "integrations/sqlalchemy.py": "explicit_begin() is for SQLite alone",
     "outbox.py": "the caller's connection is psycopg's",
-    "system/sqlite_wal.py": "files of SQLite, also the embedded log",
-    "system/wakeup.py": "names the outbox behind a URL",
+    "base/system/sqlite_wal.py": "files of SQLite, also the embedded log",
+    "base/system/wakeup.py": "names the outbox behind a URL",
 }
 """Files outside ``stores/`` that ask which database or driver it is, with the reason. The list may only become shorter: give
 ``Dialect`` (``stores/dialect.py``) a capability instead of adding a file."""

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.config.schemes import SCHEMES
+from bothends.base.config.schemes import SCHEMES
 from tests.planted.listed import faults
 from tests.suite import costs, outcomes
 from tests.suite.costs import Cost

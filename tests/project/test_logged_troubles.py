@@ -8,7 +8,7 @@ import bothends
 SOURCE = Path(bothends.__file__).parent
 LOGGING = ("worker", "relay", "brokers", "handling", "legacy", "verification", "runtime", "telemetry/outages.py")
 FINDING = (
-    "sagas/status_hooks.py",
+    "features/sagas/status_hooks.py",
     "admin/failovers.py",
     "admin/health.py",
     "admin/lag.py",
@@ -18,8 +18,8 @@ FINDING = (
     "admin/troubles.py",
     "stores/refusals.py",
     "stores/troubles.py",
-    "verification/missing_events.py",
-    "worker/stall_detector.py",
+    "features/lost_events/missing_events.py",
+    "engine/worker/stall_detector.py",
 )
 
 FINDINGS = {

@@ -27,19 +27,19 @@ from grpc_tools import protoc
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Service, event, running
 from bothends.admin.contracts import EventContractCheck, compare
-from bothends.app import of
+from bothends.base.codecs.cloudevents import pack_headers
+from bothends.base.codecs.confluent import format_of, subject_of
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.base.config.urls import normal_registry
+from bothends.base.events import describe
+from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.codecs.cloudevents import pack_headers
-from bothends.codecs.confluent import format_of, subject_of
-from bothends.codecs.outbox_rows import outbox_row
-from bothends.config.urls import normal_registry
 from bothends.core.compatibility import SchemaCompatibilityMode, breaks
+from bothends.engine.relay.events import EventRejectedByBroker, TopicBecameUnavailable
 from bothends.errors import RegistryError
-from bothends.events import describe
 from bothends.message import Record
-from bothends.registry import ConfluentRegistryClient
-from bothends.relay.events import EventRejectedByBroker, TopicBecameUnavailable
+from bothends.service.application import of
 from bothends.stores.rows import unpack_headers
 from bothends.testing import Harness, context
 from tests.registry.conftest import CODECS, Line, Proxy, paid

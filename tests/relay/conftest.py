@@ -19,22 +19,22 @@ from typing import Any, TypeVar
 
 import pytest
 
+from bothends.base.config.settings import Source
+from bothends.base.system.wakeup import database_of, notify
 from bothends.brokers import open_broker
-from bothends.config.settings import Source
 from bothends.core.backoff import Backoff
 from bothends.core.lanes import lane
 from bothends.core.retry import Retry
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
 from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.message import Record
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
 from bothends.stores import Store, open_store
 from bothends.stores.postgresql import relay_rows
 from bothends.stores.postgresql.connection import UNANSWERED
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
-from bothends.system.wakeup import database_of, notify
 from tests.conftest import fresh_database
 from tests.models.simulation import SimulatedStore
 from tests.relay.simulated import Stage, staged
@@ -48,12 +48,12 @@ NEVER_S = 3600.0
 """A lease or a timeout that does not run out within a test."""
 HASTE = {
     "bothends.core.backoff._PAUSES": Backoff(0.02, 0.1),
-    "bothends.relay.lease.BROKER_TIMEOUT_S": 0.1,
-    "bothends.relay.retries._RELEASE_INTERVAL_S": 0.01,
-    "bothends.relay.retries._SURVEY_INTERVAL_S": 0.03,
-    "bothends.relay.wal.source.AGAIN": Backoff(0.1, 0.4),
-    "bothends.relay.wal.reader.STORE_BUSY_S": 0.03,
-    "bothends.relay.wal.reader.STORE_IDLE_S": 0.1,
+    "bothends.engine.relay.lease.BROKER_TIMEOUT_S": 0.1,
+    "bothends.engine.relay.retries._RELEASE_INTERVAL_S": 0.01,
+    "bothends.engine.relay.retries._SURVEY_INTERVAL_S": 0.03,
+    "bothends.engine.relay.wal.source.AGAIN": Backoff(0.1, 0.4),
+    "bothends.engine.relay.wal.reader.STORE_BUSY_S": 0.03,
+    "bothends.engine.relay.wal.reader.STORE_IDLE_S": 0.1,
 }
 """Shorter pauses for relays in threads."""
 PATIENCE = {

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from bothends.system import wakeup
+from bothends.base.system import wakeup
 from tests.models.simulation import Simulation, Thread
 
 STEP_S = 0.01

@@ -6,9 +6,9 @@ from typing import Any
 
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import BLOCKED, DELAYED, UNREADABLE
-from bothends.relay import page_fetcher as module
-from bothends.relay.page_fetcher import BlockedKeyFinder
-from bothends.relay.records import FLAG, KEY, Row
+from bothends.engine.relay import page_fetcher as module
+from bothends.engine.relay.page_fetcher import BlockedKeyFinder
+from bothends.engine.relay.records import FLAG, KEY, Row
 
 EVERY = (1 << 64) - 1
 

@@ -10,8 +10,8 @@ import pytest
 
 from bothends.brokers.contract import BatchReport
 from bothends.core.relay_rules import PAGE_BYTES
-from bothends.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
-from bothends.relay.page_fetcher import OutboxPageFetcher
+from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.page_fetcher import OutboxPageFetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.relay_connection import RelaySqlExecutor
 from bothends.stores.steps import Sql, SqlResult
@@ -45,7 +45,7 @@ def fill(rig: Rig, rows: int, body: int = 100) -> None:
 
 def test_a_full_page_costs_two_statements(pg: Rig, statements: Counter[str]) -> None:
     """What goes by the clock is done once here."""
-    pg.haste.setattr("bothends.relay.retries._SURVEY_INTERVAL_S", NEVER_S)
+    pg.haste.setattr("bothends.engine.relay.retries._SURVEY_INTERVAL_S", NEVER_S)
     rows = 40_000
     pg.broker.create_topic("big", 8)
     fill(pg, rows)
@@ -143,7 +143,7 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
     rig: Rig = request.getfixturevalue(source)
     for name in ("lease._ROTATE_S", "table_source._STORE_IDLE_CURSORS_S", "wal.source.WATCH_S", "wal.source.BUDGET_S"):
         rig.haste.setattr(f"bothends.relay.{name}", NEVER_S)
-    rig.haste.setattr("bothends.relay.wal.reader.STORE_IDLE_S", NEVER_S)
+    rig.haste.setattr("bothends.engine.relay.wal.reader.STORE_IDLE_S", NEVER_S)
     write_manifests_every(rig.haste, NEVER_S)
     rig.add("t", b"k", b"next month", due_in_s=720 * NEVER_S)
     poll_s = NEVER_S if source == "pg" else 0.01
@@ -160,9 +160,9 @@ def test_a_poll_that_finds_nothing_is_one_statement(pg: Rig, sent: list[str], mo
     polls: list[int] = []
     plain = OutboxPageFetcher.next_page
     monkeypatch.setattr(OutboxPageFetcher, "next_page", lambda self: (polls.append(len(sent)), plain(self))[1])
-    pg.haste.setattr("bothends.relay.table_source._STORE_IDLE_CURSORS_S", NEVER_S)
+    pg.haste.setattr("bothends.engine.relay.table_source._STORE_IDLE_CURSORS_S", NEVER_S)
     write_manifests_every(pg.haste, NEVER_S)
-    pg.haste.setattr("bothends.relay.retries._SURVEY_INTERVAL_S", 0.001)
+    pg.haste.setattr("bothends.engine.relay.retries._SURVEY_INTERVAL_S", 0.001)
     relay = pg.start(renew_s=NEVER_S / 4)
     pg.until(lambda: len(polls) > 20)
     relay.stop()

@@ -14,7 +14,7 @@ from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, event
 from bothends.admin.forecasting import totals
 from bothends.admin.health import of_outbox
 from bothends.admin.status import outbox_status
-from bothends.codecs.debezium import PACKED, unpacked
+from bothends.base.codecs.debezium import PACKED, unpacked
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
 from bothends.stores.common.debezium import LATE_S

@@ -16,14 +16,14 @@ import pytest
 
 from bench.peers import fetching
 from bothends import Context, Permanent, Service, Tombstone, command, event
+from bothends.base.codecs.debezium import PACKED, unpacked
 from bothends.brokers import open_broker
-from bothends.codecs.debezium import PACKED, unpacked
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
+from bothends.engine.worker import Worker
 from bothends.message import Message, Record
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.worker import Worker
 from tests.relay.debezium_page import BLOCKS, follow, slot_of, sql, waiting
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks

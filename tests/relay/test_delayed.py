@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from bothends.engine.relay.events import OutboxEventDeadLettered, RelayRegistered
 from bothends.errors import Blame
-from bothends.relay.events import OutboxEventDeadLettered, RelayRegistered
 from tests.relay.conftest import NEVER_S, Rig
 from tests.relay.unruly import refuse
 

@@ -7,8 +7,8 @@ from contextlib import closing
 import pytest
 
 from bothends.core.redaction import SEARCHED_MAX, Redactor
+from bothends.engine.relay.events import OutboxEventDeadLettered, RelayDatabaseUnavailable
 from bothends.errors import Blame, PublishError
-from bothends.relay.events import OutboxEventDeadLettered, RelayDatabaseUnavailable
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.relay.conftest import Rig

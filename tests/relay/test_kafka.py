@@ -19,9 +19,9 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from bothends.brokers import open_broker
 from bothends.brokers.kafka.publisher import KafkaPublisher
-from bothends.relay import Relay
-from bothends.relay.events import OutboxEventDeadLettered, RecordsPublished, TopicBecameUnavailable
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import OutboxEventDeadLettered, RecordsPublished, TopicBecameUnavailable
+from bothends.engine.relay.settings import RelaySettings
 from bothends.stores import Store, open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database
@@ -31,10 +31,10 @@ from tests.wired import HAS_VERIFICATION, relay_hooks
 
 MAIN = f"""
 import sys, threading
-from bothends import wiring
+from bothends.features import wiring
 from bothends.brokers import open_broker
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
 from bothends.stores import open_store
 settings = RelaySettings(lease_s={NEVER_S}, renew_s=0.2, batch_max=200, poll_idle_s=0.01)
 hooks = dict(hooks=wiring.relay_hooks) if {HAS_VERIFICATION} else dict()
@@ -321,8 +321,8 @@ def test_a_failure_whose_report_waits_for_a_missing_topic_holds_back_no_other_to
 
     monkeypatch.setattr(KafkaPublisher, "send", send_after_the_failure)
     # Else a slow machine would find the topics by its silence.
-    monkeypatch.setattr("bothends.relay.lease.BROKER_TIMEOUT_S", HANG_S)
-    monkeypatch.setattr("bothends.relay.pipeline._LAST_REPORTS_WAIT_S", 0.5)
+    monkeypatch.setattr("bothends.engine.relay.lease.BROKER_TIMEOUT_S", HANG_S)
+    monkeypatch.setattr("bothends.engine.relay.pipeline._LAST_REPORTS_WAIT_S", 0.5)
     with psycopg.connect(store.url, autocommit=True) as connection, connection.transaction():
         for n, topic in enumerate(["no such name", f"{topic_prefix}missing", kafka.topic]):
             connection.execute(INSERT, [f"event {n}", topic, b"key", b"%d" % n])

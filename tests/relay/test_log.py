@@ -15,14 +15,14 @@ import pytest
 
 from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor
 from bothends.core.snapshots import PostgresqlSnapshot
-from bothends.relay.events import (
+from bothends.engine.relay.events import (
     RecordsPublished,
     RelayDatabaseUnavailable,
     RelayLeaseLost,
     RelayRegistered,
     RelaySourceChanged,
 )
-from bothends.relay.wal.source import WalSource, WalSourcePhase
+from bothends.engine.relay.wal.source import WalSource, WalSourcePhase
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql.relay_connection import RelaySqlExecutor
@@ -317,8 +317,8 @@ def test_a_connection_that_ends_while_lanes_are_claimed_wakes_nobody(
 
 
 def test_a_slot_that_keeps_too_much_is_dropped_and_polling_takes_over(pg_log: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_PAUSE_S", 0.5)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_PAUSE_S", 0.5)
     with writing(pg_log) as writer:
         running = reading(pg_log, wal_budget_mb=16)
         other = pg_log.store.connect(name="long")
@@ -365,7 +365,7 @@ def test_a_slot_that_was_left_behind_is_dropped_by_those_who_do_not_read_it(pg_l
 def test_a_slot_that_was_left_behind_stays_within_the_budget_or_while_somebody_wants_it(
     pg_log: Rig, other: Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.relay.wal.source.WATCH_S", 0.0)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.WATCH_S", 0.0)
     asked: list[tuple[str, int]] = []
     unwanted = WalRelaySteps.unwanted
 
@@ -403,7 +403,7 @@ def test_the_slot_on_record_is_another_database_s_in_a_copy(pg_log: Rig, other: 
 def test_a_poller_that_may_not_drop_the_slot_says_so_and_goes_on(
     pg_log: Rig, plain: Store, bulky: None, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_PAUSE_S", 0.05)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_PAUSE_S", 0.05)
     pg_log.broker.create_topic("t", 1)
     running = start_plain(pg_log, plain, source="poll", wal_budget_mb=16)
     pg_log.until(lambda: caplog.text.count("slot_not_dropped") >= 2)
@@ -498,7 +498,7 @@ def test_a_stand_by_that_may_not_drop_a_slot_goes_on_standing_by(
     pg_log: Rig, plain: Store, other: Connection, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The slot keeps more than this relay was told, and its role may not end it: that is said; nothing begins anew."""
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_PAUSE_S", 0.05)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_PAUSE_S", 0.05)
     reading(pg_log, wal_budget_mb=1_000_000)
     other.begin()  # an old transaction: the log is kept from its beginning
     other.execute(Sql("create temporary table old (x text)", rows=False))
@@ -540,7 +540,7 @@ def test_reading_asks_the_database_for_nothing_per_page(
     pg_log.add("t", b"k", b"warm")
     pg_log.until(pg_log.drained)
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
-        pg_log.haste.setattr(f"bothends.relay.wal.reader.{name}", NEVER_S)
+        pg_log.haste.setattr(f"bothends.engine.relay.wal.reader.{name}", NEVER_S)
     execute = RelaySqlExecutor.execute
 
     def counting(self: RelaySqlExecutor, statement: Sql, /) -> Any:

@@ -10,16 +10,16 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.system.wakeup import RelayWakeUpListener
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
+from bothends.engine.relay.events import PublishingPaused, RecordsPublished, RelaySourceChanged
+from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.errors import Blame
 from bothends.message import Record
-from bothends.relay.events import PublishingPaused, RecordsPublished, RelaySourceChanged
-from bothends.relay.pipeline import PublishPipeline
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, pack, prefix
 from bothends.stores.steps import Sql
-from bothends.system.wakeup import RelayWakeUpListener
 from tests.relay.conftest import Rig, Running
 from tests.relay.test_log import drop_slot, end_sender, reason, slots, source
 from tests.relay.unruly import UnrulyPublisher, refuse
@@ -207,7 +207,7 @@ def test_messages_of_a_topic_that_is_missing_wait_beside_and_others_go_on(rig: R
 
 def test_before_the_budget_is_reached_messages_are_put_into_the_table(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker is away, the log grows: nothing of it is lost, its slot keeps no more than it may, and order is kept."""
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
     reading(rig, wal_budget_mb=16)
     say(rig, "t", b"k", b"0")
     rig.until(lambda: arrived(rig, b"0"))
@@ -229,8 +229,8 @@ def test_before_the_budget_is_reached_messages_are_put_into_the_table(rig: Rig, 
 
 def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its page has left the stream by then; the position must not pass it."""
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
-    rig.haste.setattr("bothends.relay.wal.reader.STORE_BUSY_S", -1.0)  # the position is stored at once
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
+    rig.haste.setattr("bothends.engine.relay.wal.reader.STORE_BUSY_S", -1.0)  # the position is stored at once
     running = reading(rig, wal_budget_mb=0)
     rig.broker.down.set()
     say(rig, "t", b"k", b"0")
@@ -249,8 +249,8 @@ def test_a_refusal_amid_the_recovery_before_messages_are_put_into_the_table_stal
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The publisher is gone by then, so nobody would ever report on the batches in flight."""
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
-    monkeypatch.setattr("bothends.relay.pipeline._LAST_REPORTS_WAIT_S", 0.0)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
+    monkeypatch.setattr("bothends.engine.relay.pipeline._LAST_REPORTS_WAIT_S", 0.0)
     abandon, refused = PublishPipeline.abandon, threading.Event()
 
     def refuse_once(pipeline: PublishPipeline) -> None:
@@ -260,7 +260,7 @@ def test_a_refusal_amid_the_recovery_before_messages_are_put_into_the_table_stal
             rig.broker.down.clear()
             raise psycopg.errors.ReadOnlySqlTransaction("as the renewal that follows would in a failover")
 
-    rig.haste.setattr("bothends.relay.wal.source.AGAIN", Backoff(1.0, 1.0))
+    rig.haste.setattr("bothends.engine.relay.wal.source.AGAIN", Backoff(1.0, 1.0))
     monkeypatch.setattr(PublishPipeline, "abandon", refuse_once)
     reading(rig, wal_budget_mb=0)
     rig.broker.down.set()

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from bothends.relay.events import RelayLeaseLost, RelaySourceChanged
-from bothends.relay.wal.source import WalSource
+from bothends.engine.relay.events import RelayLeaseLost, RelaySourceChanged
+from bothends.engine.relay.wal.source import WalSource
 from bothends.stores.steps import Sql
 from tests.relay.conftest import NEVER_S, Rig
 from tests.relay.test_log import end_sender, reading, slots, source
@@ -20,7 +20,7 @@ def test_a_marker_of_an_earlier_stream_is_not_taken_for_this_one_s(pg_log: Rig, 
     """The stream begins again before the first stream's marker. Its cursor must wait for the second one's: else what lies
     between is passed over by whoever goes on from that cursor."""
     rig = pg_log
-    rig.haste.setattr("bothends.relay.wal.reader.STORE_IDLE_S", NEVER_S)  # the position stays before that marker
+    rig.haste.setattr("bothends.engine.relay.wal.reader.STORE_IDLE_S", NEVER_S)  # the position stays before that marker
     rig.broker.create_topic("t", 1)
     writer = rig.store.connect(name="writer")
     bodies = [b"%d" % n for n in range(100)]
@@ -84,7 +84,7 @@ def test_a_position_in_another_server_s_log_is_not_believed(pg_log: Rig, mode: A
 
 def test_a_new_slot_that_waits_for_the_broker_keeps_to_its_budget(pg_log: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """The table cannot be read up to its beginning while the broker is away, maybe for days."""
-    monkeypatch.setattr("bothends.relay.wal.source.BUDGET_S", 0.05)
+    monkeypatch.setattr("bothends.engine.relay.wal.source.BUDGET_S", 0.05)
     pg_log.broker.create_topic("t", 1)
     pg_log.broker.down.set()
     pg_log.add("t", b"k", b"1")

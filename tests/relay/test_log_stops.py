@@ -3,7 +3,7 @@
 import psycopg
 import pytest
 
-from bothends.relay.wal.source import WalSource
+from bothends.engine.relay.wal.source import WalSource
 from tests.relay.test_log import slots
 
 pytestmark = pytest.mark.needs("postgresql")

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
+from bothends.engine.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
 from bothends.stores.postgresql.wal.replication import ReplicationConnection

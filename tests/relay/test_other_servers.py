@@ -13,9 +13,9 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.config.urls import normal_database
+from bothends.base.config.urls import normal_database
+from bothends.engine.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
 from bothends.errors import ConfigError
-from bothends.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
 from bothends.stores import open_store
 from bothends.stores.postgresql.connection import dsn
 from bothends.stores.schema import apply, script

@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.errors import StoreUnavailable
-from bothends.relay.events import (
+from bothends.base.system.wakeup import RelayWakeUpListener, database_of, notify, postgresql_of
+from bothends.engine.relay.events import (
     EventRejectedByBroker,
     RecordsPublished,
     RelayDatabaseUnavailable,
@@ -18,10 +18,10 @@ from bothends.relay.events import (
     RelayRegistered,
     RelaySourceChanged,
 )
-from bothends.relay.hooks import RelayHooks
-from bothends.relay.pipeline import PublishPipeline
+from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.pipeline import PublishPipeline
+from bothends.errors import StoreUnavailable
 from bothends.stores import Store, open_store
-from bothends.system.wakeup import RelayWakeUpListener, database_of, notify, postgresql_of
 from tests.ports import reserved_port
 from tests.relay.conftest import Rig
 from tests.waiting import HANG_S

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from typing import Any
 
 from bothends.core.relay_rules import BLOCKED, OutboxRowToHold
-from bothends.relay.pipeline import PublishPipeline
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay.pipeline import PublishPipeline
+from bothends.engine.relay.settings import RelaySettings
 from bothends.stores.steps import Steps
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from bothends.admin.health import ALLOWS
 from bothends.core.sources import POOLED
-from bothends.relay.events import RelaySourceChanged
+from bothends.engine.relay.events import RelaySourceChanged
 from bothends.stores import open_store
 from bothends.stores.postgresql import PostgresqlStore
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
+from bothends.base.system.wakeup import database_of, notify
+from bothends.engine.relay.events import RecordsPublished, RelayStopped
 from bothends.errors import ConfigError
-from bothends.relay.events import RecordsPublished, RelayStopped
-from bothends.system.wakeup import database_of, notify
 from tests.relay.conftest import NEVER_S, Rig
 
 

@@ -5,8 +5,8 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.codecs.cloudevents import pack_attributes, pack_headers
-from bothends.relay.records import rows_to_records, with_read_errors
+from bothends.base.codecs.cloudevents import pack_attributes, pack_headers
+from bothends.engine.relay.records import rows_to_records, with_read_errors
 from tests.events.wire import to_headers
 
 texts = st.text(st.characters(codec="utf-8", exclude_categories=("Cc", "Cs")), min_size=1, max_size=20)
@@ -78,7 +78,7 @@ def test_the_hot_path_makes_what_the_codec_makes(
 
 
 def test_caches_are_bounded() -> None:
-    from bothends.relay import records
+    from bothends.engine.relay import records
 
     rows_to_records([row("i", f"source {n}", f"type {n}", None, None, n + 1, {}, []) for n in range(3000)])
     assert len(records._source_headers) <= records._CACHED_MAX

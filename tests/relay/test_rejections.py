@@ -10,9 +10,9 @@ import pytest
 from bothends.brokers.contract import Outgoing
 from bothends.core.relay_rules import BODY_MAX, EVERY_LANE, TOO_LARGE, LaneGroupCursor, OutboxRowToHold
 from bothends.core.retry import Retry
+from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished, RelayRegistered
+from bothends.engine.relay.records import BODY, FLAG
 from bothends.errors import Blame, PublishError
-from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished, RelayRegistered
-from bothends.relay.records import BODY, FLAG
 from bothends.stores.steps import run
 from tests.relay.conftest import NEVER_S, QUICK, Rig
 from tests.relay.unruly import refuse

@@ -12,10 +12,10 @@ import pytest
 
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import EVERY_LANE, LaneProgress
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelayLeaseLost, RelayRegistered
+from bothends.engine.relay.pipeline import RelayFencedOff
 from bothends.errors import ConfigError
-from bothends.relay import Relay
-from bothends.relay.events import RecordsPublished, RelayLanesChanged, RelayLeaseLost, RelayRegistered
-from bothends.relay.pipeline import RelayFencedOff
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from tests.conftest import fresh_database

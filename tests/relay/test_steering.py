@@ -16,9 +16,9 @@ from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.scheduled import ScheduledEventFilter
 from bothends.admin.trace import trace
 from bothends.core.relay_rules import DELAYED, EVERY_LANE, LaneGroupCursor
-from bothends.relay.records import FLAG
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.relay.records import FLAG
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.stores import open_store
 from bothends.stores.operations import scheduled_changes, scheduled_rows
 from bothends.stores.operations.scheduled_rows import ScheduledEventRow

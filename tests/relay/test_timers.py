@@ -9,10 +9,10 @@ import psycopg
 import pytest
 
 from bothends import ForeignJson, Service, event, running
-from bothends.codecs import resent
-from bothends.codecs.cloudevents import from_record
+from bothends.base.codecs import resent
+from bothends.base.codecs.cloudevents import from_record
 from bothends.core.timers import BATCH_MAX, EVER_S, SWEEP_S, TimerFiringSchedule
-from bothends.relay.events import PublishingPaused, RelayLanesChanged
+from bothends.engine.relay.events import PublishingPaused, RelayLanesChanged
 from bothends.stores import open_store, restores
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
@@ -131,7 +131,7 @@ def test_a_role_that_cannot_fire_still_publishes(pg, caplog):
         pg.until(lambda: pg.bodies("t") == [b"{}"])
     finally:
         pg.sql("drop function refuse cascade")
-        pg.sql("delete from bothends.timers")
+        pg.sql("delete from bothends.service.timers")
 
 
 def test_a_probe_looks_back_only_to_the_first_timer_that_was_waiting():

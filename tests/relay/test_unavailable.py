@@ -11,8 +11,7 @@ import pytest
 from bothends.brokers.contract import Outgoing
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
-from bothends.errors import Blame
-from bothends.relay.events import (
+from bothends.engine.relay.events import (
     EventRejectedByBroker,
     PublishingPaused,
     PublishingResumed,
@@ -20,7 +19,8 @@ from bothends.relay.events import (
     TopicBecameAvailable,
     TopicBecameUnavailable,
 )
-from bothends.relay.lease import LeasedRelayLoop
+from bothends.engine.relay.lease import LeasedRelayLoop
+from bothends.errors import Blame
 from tests.relay.conftest import Rig
 from tests.relay.unruly import refuse
 

@@ -11,8 +11,8 @@ import threading
 from types import SimpleNamespace
 from typing import Any
 
+from bothends.base.system import deadline
 from bothends.runtime.child_link import SupervisorConnection
-from bothends.system import deadline
 
 
 def hold_the_lock(fifo: str) -> None:

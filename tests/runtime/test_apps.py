@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from bothends.app import load
 from bothends.errors import ConfigError
+from bothends.service.application import load
 
 TWO = """
 from bothends import Retry, Service

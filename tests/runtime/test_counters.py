@@ -5,10 +5,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.relay import events
+from bothends.engine.relay import events
+from bothends.engine.worker.events import BatchHandled, MessageFailed
 from bothends.runtime import counters as counting
 from bothends.runtime.counters import MessageCountLogger
-from bothends.worker.events import BatchHandled, MessageFailed
 from tests.waiting import HANG_S, until
 
 

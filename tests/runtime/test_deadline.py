@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.system import deadline, processes
+from bothends.base.system import deadline, processes
 
 
 class Process:

@@ -14,17 +14,17 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context, Service, event, running
-from bothends.app import of
 from bothends.brokers import open_broker
 from bothends.brokers.embedded import EmbeddedBroker
+from bothends.engine.worker.application_identity import application_of
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.runtime import embedded as embedding
 from bothends.runtime.assembly import RelayAndWorkerBuilder
+from bothends.service.application import of
 from bothends.stores import open_store
 from bothends.stores.consumers import applications
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.worker.application_identity import application_of
 from tests.waiting import HANG_S, until
 
 
@@ -258,7 +258,7 @@ async def test_an_application_starts_while_the_broker_is_away(
 
 
 async def test_a_member_that_breaks_shows_in_readiness(urls: dict[str, str], monkeypatch: pytest.MonkeyPatch) -> None:
-    from bothends.relay import Relay
+    from bothends.engine.relay import Relay
 
     entered = threading.Event()
 

@@ -21,22 +21,22 @@ import msgspec
 import pytest
 
 from bothends import Service
-from bothends.app import observed, of
+from bothends.base.codecs import manifests
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.codecs import manifests
+from bothends.engine.repairs.retentions import retentions_sharing_tables
+from bothends.engine.worker import Worker, host_connections
+from bothends.engine.worker.host import WorkerHost
+from bothends.engine.worker.maintenance import ConsumerMaintenance
+from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
 from bothends.errors import StoreUnavailable
-from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.features.lost_events import verifier
+from bothends.features.lost_events.verifier import DeliveryVerifier
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.runtime.purger import RetentionPurger
+from bothends.service.application import observed, of
 from bothends.stores import Store
 from bothends.stores.postgresql import PostgresqlStore
 from bothends.stores.steps import Sql
-from bothends.verification import verifier
-from bothends.verification.verifier import DeliveryVerifier
-from bothends.worker import Worker, host_connections
-from bothends.worker.host import WorkerHost
-from bothends.worker.maintenance import ConsumerMaintenance
-from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import (
@@ -105,7 +105,7 @@ def simulated_process(desk: Desk, broker: Broker, consumers: int, jobs: int = 0)
     with pytest.MonkeyPatch.context() as patch, staged() as stage:
         patch.setattr(verifier, "threading", Threading)
         patch.setattr(verifier, "_POLL_S", 1.0)
-        patch.setattr("bothends.worker.worker._IDLE_POLL_S", 5.0)
+        patch.setattr("bothends.engine.worker.worker._IDLE_POLL_S", 5.0)
         stage.on_forward = age
         store: Any = Counted(desk.store, stage)
         host, mine = WorkerHost(store), list(app.consumers(None, ()))
@@ -156,8 +156,10 @@ def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
             sys.setprofile(None)
         calls.append(events["call", "bothends"])
 
-    monkeypatch.setattr("bothends.worker.database_clock.DatabaseClock.now_s", lambda _: 1e9)  # so that no new hour begins
-    monkeypatch.setattr("bothends.worker.maintenance._HOURLY_COUNTS_S", 2.0)
+    monkeypatch.setattr(
+        "bothends.engine.worker.database_clock.DatabaseClock.now_s", lambda _: 1e9
+    )  # so that no new hour begins
+    monkeypatch.setattr("bothends.engine.worker.maintenance._HOURLY_COUNTS_S", 2.0)
     with simulated_process(desk, broker, 2) as store:
         for number in range(4):
             if number == 2:  # the start is over

@@ -14,9 +14,9 @@ import psycopg
 import pytest
 
 from bothends import ConfigError, Context, Service, running
+from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.ids import derived_id
 from bothends.stores import Store
 from tests.stores.logs import Log
 from tests.waiting import HANG_S, until

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from bothends.config.settings import Settings
+from bothends.base.config.settings import Settings
 from bothends.runtime.replacement import ProcessReplacementLimits
 from tests.cli.test_processes import Project, Running, project  # noqa: F401
 from tests.runtime.computing import Holding

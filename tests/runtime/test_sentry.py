@@ -224,7 +224,7 @@ def test_an_exit_without_atexit_sends_what_waits(tmp_path):
     (tmp_path / "reporting.py").write_text(SENTRY)
     code = """
 import reporting
-from bothends.relay.events import OutboxEventDeadLettered
+from bothends.engine.relay.events import OutboxEventDeadLettered
 from bothends.runtime import child, counters
 
 reporting.start(logs=True)

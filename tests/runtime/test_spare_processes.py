@@ -37,7 +37,7 @@ def deduct(order: OrderPlaced) -> None:
 PREPARED = f"""
 import asyncio, json, sys
 from bothends.runtime import child
-from bothends.app import load
+from bothends.service.application import load
 from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
 prepare(load("app"))
 before = set(sys.modules)
@@ -104,7 +104,7 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
         "bothends.runtime",
         "bothends.runtime.child_link",
         "bothends.system",
-        "bothends.system.deadline",
+        "bothends.base.system.deadline",
     }
 
 

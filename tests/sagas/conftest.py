@@ -4,10 +4,10 @@ from contextlib import ExitStack, closing
 import pytest
 
 from bothends import Service
+from bothends.base.codecs.json import encode
+from bothends.base.events import describe
+from bothends.base.ids import uuid7
 from bothends.brokers.contract import Outgoing
-from bothends.codecs.json import encode
-from bothends.events import describe
-from bothends.ids import uuid7
 from bothends.stores import open_store
 from bothends.stores.common.sagas import COLUMNS, row_of
 from bothends.testing import Harness

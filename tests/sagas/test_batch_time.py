@@ -4,7 +4,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from bothends import Service, wiring
+from bothends import Service
+from bothends.features import wiring
 from bothends.stores import open_store
 
 

@@ -15,7 +15,7 @@ from bothends import running
 from bothends.brokers import open_broker
 from bothends.brokers.contract import queues_for
 from bothends.brokers.embedded import EmbeddedBroker
-from bothends.sagas import deadline_thread
+from bothends.features.sagas import deadline_thread
 from bothends.stores.transactions import in_transaction
 from bothends.testing.clock import clock_forward
 from tests.asking.conftest import on

@@ -8,10 +8,10 @@ import pydantic
 import pytest
 
 from bothends import Service
-from bothends.codecs.requests import FailureReply
+from bothends.base.codecs.requests import FailureReply
 from bothends.core.sagas import SagaInstanceState
 from bothends.explorer import explore, explore_saga
-from bothends.sagas.search import search_from_samples
+from bothends.features.sagas.search import search_from_samples
 from bothends.service.sagas.machine import CARRIED_OUT, SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, advance
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
 

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 import pytest
 
 from bothends import ConfigError, Permanent, Service, StepFailed, TimedOut, event, upcast
-from bothends.codecs.cloudevents import from_record
-from bothends.ids import derived_id
+from bothends.base.codecs.cloudevents import from_record
+from bothends.base.ids import derived_id
 from bothends.service.sagas.machine import CARRIED_OUT
 from bothends.stores.dialect import SqlBuilder
 from bothends.telemetry.logs import MessageFields

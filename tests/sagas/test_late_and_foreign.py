@@ -3,7 +3,7 @@
 import pytest
 
 from bothends import ConfigError, Limit, Service
-from bothends.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
+from bothends.base.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
 from bothends.explorer import explore_saga
 from bothends.testing.relay_driver import records_of
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Wanted, abort, declare

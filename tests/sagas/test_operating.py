@@ -6,7 +6,7 @@ from dataclasses import make_dataclass
 import pytest
 
 from bothends import Service
-from bothends.codecs.requests import FailureReply
+from bothends.base.codecs.requests import FailureReply
 from bothends.stores import open_store
 from tests.cli.conftest import Cli
 from tests.sagas import trips

@@ -5,7 +5,7 @@ from types import SimpleNamespace as Stub
 
 import pytest
 
-from bothends.sagas import deadline_thread
+from bothends.features.sagas import deadline_thread
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ from dataclasses import make_dataclass
 import pytest
 
 from bothends import event
-from bothends.codecs.cloudevents import from_record
+from bothends.base.codecs.cloudevents import from_record
 from bothends.stores import open_store
 from bothends.stores.common import sagas
 from bothends.stores.operations.saga_rows import page

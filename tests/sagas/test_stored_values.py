@@ -5,7 +5,7 @@ from dataclasses import dataclass
 import pydantic
 
 from bothends import event
-from bothends.events import describe
+from bothends.base.events import describe
 from bothends.service.sagas.values import pack_state, unpack_state
 
 

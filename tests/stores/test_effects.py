@@ -15,9 +15,9 @@ import pytest
 from bothends import NOT_DONE, Permanent
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move
+from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid, effect_key
+from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.errors import EffectNotAllowed, NotSent
-from bothends.handling.running.once import OnceCallExecutor, RunIsVoid, effect_key
-from bothends.handling.transactions.commands import SleepCommand
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql, SqlResult, run, run_async

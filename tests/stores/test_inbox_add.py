@@ -26,12 +26,12 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
-from bothends.config.resolving import resolve
-from bothends.repairs.purge import PurgeStatistics, purge
+from bothends.base.config.resolving import resolve
+from bothends.engine.repairs.purge import PurgeStatistics, purge
+from bothends.engine.worker.renamed_consumers import find_consumer_row
 from bothends.stores import open_store
 from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
 from bothends.stores.steps import run
-from bothends.worker.renamed_consumers import find_consumer_row
 from tests.stores.handles import Held, HeldAsync
 from tests.stores.test_outbox_handles import Opened, business
 from tests.stores.test_outbox_handles import opened as opened

@@ -18,8 +18,8 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_scoped_sessi
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
 from bothends import ConfigError, EventNotAwaited, NoTransaction, Service, UnsafeSavepoint
+from bothends.base.system.wakeup import RelayWakeUpListener, database_of
 from bothends.integrations.sqlalchemy import explicit_begin
-from bothends.system.wakeup import RelayWakeUpListener, database_of
 from tests.ports import reserved_port
 from tests.stores.conftest import Look
 from tests.stores.handles import path_of, plain
@@ -375,7 +375,7 @@ def test_row_factories_and_cursor_classes_of_the_caller_are_left_alone(
 
 
 def test_a_handlers_context_is_the_same_as_emit(service: Service) -> None:
-    from bothends.contexts import Context
+    from bothends.base.contexts import Context
     from bothends.message import Message
 
     class Scope:

@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 
 from bothends import ConfigError, InvalidEvent, NoTransaction, Service, Tombstone
 from bothends import event as declare
-from bothends.codecs.cloudevents import unpack_attributes, unpack_headers
-from bothends.codecs.outbox_rows import OutboxRow, outbox_row
-from bothends.relay.records import rows_to_records
+from bothends.base.codecs.cloudevents import unpack_attributes, unpack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.engine.relay.records import rows_to_records
 from bothends.stores import open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql.wal.messages import EVENTS_MAX, WalMessageOutbox, check, pack, unpack
@@ -395,7 +395,7 @@ def test_a_setting_that_is_none_is_a_config_error(pg15_url: str, monkeypatch: py
 def test_a_process_tells_what_its_flags_say(
     where: Callable[[Service], str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    from bothends.app import load
+    from bothends.service.application import load
 
     name = f"told_{uuid.uuid4().hex[:8]}"
     (tmp_path / f"{name}.py").write_text("from bothends import Service\norders = Service('orders')\n")

@@ -122,7 +122,7 @@ async def test_every_byte_comes_back(opened: Opened, service: Service) -> None:
     assert look.column("topic") == [f"{service.name}.events"] * 4 + ["other.topic"]
     assert look.column("content_type") == ["application/json", "application/x-thing", None, None, None]
     assert look.column("attributes")[0] == '{"subject":"it\'s"}'
-    from bothends.codecs.cloudevents import unpack_headers
+    from bothends.base.codecs.cloudevents import unpack_headers
 
     assert [unpack_headers(column) for column in look.column("headers")] == [headers, [], [], [], []]
 

@@ -20,7 +20,7 @@ from psycopg import IsolationLevel
 
 from bothends import InvalidEvent, Service
 from bothends import event as declare
-from bothends.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
 from bothends.core.lanes import lane
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, SqlResult, run

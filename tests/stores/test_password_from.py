@@ -98,7 +98,7 @@ class Vault:
 
 @pytest.fixture
 def vault(server: Server, project: Path, monkeypatch: pytest.MonkeyPatch) -> Vault:  # noqa: F811
-    monkeypatch.setattr("bothends.config.passwords.ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.base.config.passwords.ANSWER_S", HANG_S)
     return Vault(server, project)
 
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from bothends.codecs.outbox_rows import outbox_row
+from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress, newest
 from bothends.stores import open_store
 from bothends.stores.schema import apply

@@ -12,10 +12,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from bothends.base.system import sqlite_wal
 from bothends.brokers.embedded import SqliteLogConnection
 from bothends.errors import StoreUnavailable
 from bothends.stores.sqlite.connection import connect, connect_async
-from bothends.system import sqlite_wal
 
 
 def open_store_file(path: Path) -> None:

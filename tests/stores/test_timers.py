@@ -18,7 +18,7 @@ from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.schema import losses
 from bothends.admin.trace import trace
 from bothends.core import timers as rules
-from bothends.relay.timer_firing import RETRY_S, TimerFiring
+from bothends.engine.relay.timer_firing import RETRY_S, TimerFiring
 from bothends.stores import open_store
 from bothends.stores.common.timers import has_fired_time
 from bothends.stores.schema import apply, grants

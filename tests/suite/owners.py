@@ -23,10 +23,10 @@ _CLASSES = {
     "bothends.stores.sqlite.connection": ("SqliteConnection", "SqliteAsyncConnection"),
     "bothends.stores.postgresql.connection": ("PostgresqlConnection", "PostgresqlAsyncConnection"),
 }
-_HOST = "bothends.worker.host_connections"
+_HOST = "bothends.engine.worker.host_connections"
 _LENDERS = ("BackgroundConnectionPool.leave", "GroupDatabaseConnection.run", "GroupDatabaseConnection.close")
 """These use a connection under a lock."""
-_BORROWER = "bothends.worker.connection_borrower"
+_BORROWER = "bothends.engine.worker.connection_borrower"
 _ATTRIBUTES = ("driver", "_executor", "_cursor", "_closed")
 _TOLD_MAX = 3
 
@@ -78,7 +78,7 @@ def _follow_turns(lender: Any) -> None:
 def _follow_loans(module: ModuleType) -> None:
     take, close = (
         module.ConnectionBorrower.take,
-        sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection,
+        sys.modules["bothends.engine.worker.connection_lender"].ConnectionLender._close_connection,
     )
 
     def taking(borrower: Any) -> Any:
@@ -90,7 +90,10 @@ def _follow_loans(module: ModuleType) -> None:
         vars(pooled.opened.connection)["_opened_by"] = None
         close(lender, pooled)
 
-    module.ConnectionBorrower.take, sys.modules["bothends.worker.connection_lender"].ConnectionLender._close_connection = (
+    (
+        module.ConnectionBorrower.take,
+        sys.modules["bothends.engine.worker.connection_lender"].ConnectionLender._close_connection,
+    ) = (
         taking,
         closing,
     )

@@ -13,10 +13,10 @@ from datetime import timedelta
 from types import ModuleType
 
 from bothends import Service, cli, event, running
+from bothends.base.codecs import manifests, resent
 from bothends.brokers import open_broker
-from bothends.codecs import manifests, resent
 from bothends.demo.lossy import LossyPublisher
-from bothends.relay.pipeline import PublishPipeline
+from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.stores import open_store, schema
 from bothends.stores.steps import Sql

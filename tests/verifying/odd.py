@@ -2,8 +2,8 @@
 
 import json
 
+from bothends.base.codecs import manifests, requests, resent
 from bothends.brokers.contract import Outgoing
-from bothends.codecs import manifests, requests, resent
 
 _NUMBERS = [0, -1, 1, 2**31 - 1, 2**31, 10**18 - 1, 10**18, 2**62, 2**63 - 1, 2**63, 10**400, 0.5, True]
 _SECONDS = [0, 1e-300, 1, 10**11, 10**11 - 1, 10**11 + 1, 253_402_300_799, -62_135_596_800, 1e308, float("nan"), float("inf")]

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from starlette.testclient import TestClient
 
-from bothends.app import observed
+from bothends.service.application import observed
 from bothends.web import backend
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.dashboard import Dashboard

@@ -198,7 +198,7 @@ def test_a_move_that_is_taken_back_after_a_kill(ends, monkeypatch):
     ends.consume(types=["Noted"], function="pay")
     ends.consume("payments", anew=False, function="pay", start=datetime.now(UTC))
     with monkeypatch.context() as killed:
-        killed.setattr("bothends.worker.outcome_counts.OutcomeCounts.add_types", lambda *_: None)
+        killed.setattr("bothends.engine.worker.outcome_counts.OutcomeCounts.add_types", lambda *_: None)
         ends.start("stock")
         ends.add("p1")
         until(lambda: ends.effects("payments"))

@@ -28,8 +28,8 @@ def broker_url(request, tmp_path, monkeypatch):
 
 
 def test_single_events_a_run_the_last_one_and_a_manifest(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.verifier.QUIET_S", 15.0)
-    monkeypatch.setattr("bothends.codecs.manifests.HEARTBEAT_S", 1.0)
+    monkeypatch.setattr("bothends.features.lost_events.verifier.QUIET_S", 15.0)
+    monkeypatch.setattr("bothends.base.codecs.manifests.HEARTBEAT_S", 1.0)
     run = [f"r{n:03}-{'x' * 30}" for n in range(120)]
     ends.start()
     ends.add("a1", "a2", "b1", "_1", lost={"a1", "_1"})

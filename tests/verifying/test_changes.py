@@ -8,13 +8,13 @@ from unittest.mock import Mock
 import pytest
 
 from bothends import ForeignJson, Permanent, RetryAfter, Service, event
+from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.brokers import open_broker
-from bothends.codecs.manifests import PublishedEventsManifest
+from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
 from bothends.stores import kept_events
 from bothends.stores.received_manifests import receive
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.verification.inbox_comparison import ManifestInboxComparison
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
 
@@ -52,7 +52,7 @@ def test_a_later_event_that_was_not_kept_makes_the_lost_one_late(ends):
 
 
 def test_a_relay_of_a_release_without_the_option_does_not_end_the_keeping(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.event_archiver.OFF_S", 3_600.0)
+    monkeypatch.setattr("bothends.features.lost_events.event_archiver.OFF_S", 3_600.0)
     ends.start()
     ends.add("a1")
     ends.compared()
@@ -269,7 +269,7 @@ def test_the_last_manifest_vouches_for_nothing_after_the_keeping_has_ended(ends,
     ends.add("a1")
     ends.compared()
     with monkeypatch.context() as quiet:
-        quiet.setattr("bothends.codecs.manifests.HEARTBEAT_S", 3_600.0)
+        quiet.setattr("bothends.base.codecs.manifests.HEARTBEAT_S", 3_600.0)
         with ends.stopped("shop"):
             ends.produce(outbox_keep=None)
         until(lambda: ends.sql("select 1 from {s}.meta where name = 'keep:shop' and value like '%false%'", 0))

@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from bothends.codecs.manifests import PublishedEventsManifest
+from bothends.base.codecs.manifests import PublishedEventsManifest
+from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
 from bothends.stores import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
-from bothends.verification.inbox_comparison import ManifestInboxComparison
 
 MANIFESTS, EVENTS = 10, 1_000
 

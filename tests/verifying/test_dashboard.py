@@ -11,7 +11,7 @@ import pytest
 from starlette.testclient import TestClient
 
 from bothends import Service
-from bothends.app import observed
+from bothends.service.application import observed
 from bothends.web import backend, resend
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.dashboard import Dashboard

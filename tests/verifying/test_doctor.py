@@ -6,9 +6,9 @@ from datetime import timedelta
 
 import pytest
 
+from bothends.base.codecs import manifests
 from bothends.brokers import open_broker
 from bothends.brokers.contract import queues_for
-from bothends.codecs import manifests
 from bothends.core.risks import ConfigurationRisk
 from tests.cli.conftest import Cli
 

@@ -5,8 +5,8 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.codecs import resent
-from bothends.codecs.cloudevents import unpack_headers
+from bothends.base.codecs import resent
+from bothends.base.codecs.cloudevents import unpack_headers
 from tests.verifying.conftest import STORES, on_both_stores
 from tests.waiting import until
 

@@ -9,15 +9,15 @@ import msgspec
 import psycopg
 import pytest
 
-from bothends.codecs import manifests
+from bothends.base.codecs import manifests
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import PublishingPaused, RelayDatabaseUnavailable, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.lease import LeasedRelayLoop
+from bothends.engine.relay.records import BODY
 from bothends.errors import StoreUnavailable
-from bothends.relay import Relay
-from bothends.relay.events import PublishingPaused, RelayDatabaseUnavailable, RelayLanesChanged, RelaySourceChanged
-from bothends.relay.lease import LeasedRelayLoop
-from bothends.relay.records import BODY
+from bothends.features.lost_events.event_archiver import PublishedEventArchiver
 from bothends.stores import kept_events, open_store
 from bothends.stores.steps import Sql, run
-from bothends.verification.event_archiver import PublishedEventArchiver
 from tests.relay.conftest import pg, pg_store, rig_of, sqlite  # noqa: F401
 
 FAILS_ONCE = [
@@ -82,7 +82,7 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
     rig = failing
     rig.sql(REFUSES_TWICE)
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
-        rig.haste.setattr(f"bothends.relay.wal.reader.{name}", 0.0)
+        rig.haste.setattr(f"bothends.engine.relay.wal.reader.{name}", 0.0)
     relay = rig.start(source="message", keeps={"test": 3600.0}, batch_max=10)
     rig.until(lambda: "message" in [one.source for one in relay.saw(RelaySourceChanged)])
     rig.sql(  # at once: pages of a transaction that a poll has seen open store no cursor
@@ -126,7 +126,7 @@ def test_a_relay_that_gains_lanes_keeps_what_their_former_relay_kept(sqlite):
 
 def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
     """After a gap in the keeping, resent events from before it are dead letters."""
-    monkeypatch.setattr("bothends.verification.event_archiver.OFF_S", 12.0)
+    monkeypatch.setattr("bothends.features.lost_events.event_archiver.OFF_S", 12.0)
     rig = sqlite
     for topic in ("orders", manifests.topic_for("orders")):
         rig.broker.create_topic(topic, 1)
@@ -161,7 +161,7 @@ def cut_off(monkeypatch):
 
 def test_an_outage_of_the_database_does_not_end_the_keeping(sqlite, cut_off, monkeypatch):
     """The relay without the option is back first."""
-    monkeypatch.setattr("bothends.verification.event_archiver.OFF_S", 12.0)
+    monkeypatch.setattr("bothends.features.lost_events.event_archiver.OFF_S", 12.0)
     rig = sqlite
     for name, seconds in (("new", 3600.0), ("old", None)):
         rig.until(rig.start(name=name, keeps={"test": seconds}, poll_idle_s=0.5).ready.is_set)

@@ -7,9 +7,9 @@ from datetime import datetime
 
 import pytest
 
+from bothends.base.codecs import manifests, resent
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.codecs import manifests, resent
 from bothends.testing.conformance.members import publish
 from tests.verifying.conftest import STORES, on_both_stores, on_log_and_queue
 from tests.waiting import until
@@ -66,7 +66,7 @@ def test_a_lost_manifest_is_noticed_although_the_topic_is_silent(ends, which):
 
 
 def test_first_manifests_that_may_have_expired_are_not_counted_as_verified(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.verifier._YOUNG_LOG_S", -1e9)
+    monkeypatch.setattr("bothends.features.lost_events.verifier._YOUNG_LOG_S", -1e9)
     ends.lose_manifests.add("a1")
     ends.start()
     ends.add("a1", lost=True)
@@ -200,7 +200,7 @@ def test_another_programs_record_among_the_manifests_is_skipped(ends, caplog):
 def test_a_large_loss_is_named_in_manifests_of_limited_size(ends, monkeypatch):
     monkeypatch.setattr(manifests, "IDS_MAX", 50)
     monkeypatch.setattr(manifests, "BYTES_MAX", 1_000)
-    monkeypatch.setattr("bothends.verification.inbox_comparison._ABSENT_MAX", 100)
+    monkeypatch.setattr("bothends.features.lost_events.inbox_comparison._ABSENT_MAX", 100)
     ids = [f"_{n:04}{'x' * (n % 7 * 10)}" for n in range(900)]
     ends.start()
     ends.add(*ids, lost=ids[100:])
@@ -239,7 +239,7 @@ def test_an_application_that_only_consumes_is_told_of_its_queue_for_manifests(en
 
 
 def test_a_consumer_to_which_no_manifest_has_ever_come_is_a_finding(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.missing_events.SILENT_S", 1.0)
+    monkeypatch.setattr("bothends.features.lost_events.missing_events.SILENT_S", 1.0)
     ends.lose_manifests.update(range(100_000))
     ends.start()
     ends.add("a1")
@@ -247,11 +247,11 @@ def test_a_consumer_to_which_no_manifest_has_ever_come_is_a_finding(ends, monkey
 
 
 def test_events_that_are_lost_with_the_last_manifests_come_by_the_command_of_the_finding(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.verifier._CHECKED_S", 0.05)
+    monkeypatch.setattr("bothends.features.lost_events.verifier._CHECKED_S", 0.05)
     ends.start()
     ends.add("a1")
     ends.compared()
-    monkeypatch.setattr("bothends.verification.missing_events.SILENT_S", 1.0)
+    monkeypatch.setattr("bothends.features.lost_events.missing_events.SILENT_S", 1.0)
     ends.lose_manifests.update(range(100_000))
     ends.add("b1", lost=True)
     ends.published()

@@ -37,7 +37,7 @@ def test_a_silent_source_stalls_it_and_one_that_has_ended_does_not_age(ends, mon
     ends.add("a1")
     ends.compared()
     ends.stop("shop")
-    monkeypatch.setattr("bothends.verification.missing_events.SILENT_S", 0.0)
+    monkeypatch.setattr("bothends.features.lost_events.missing_events.SILENT_S", 0.0)
     until(lambda: gauges(ends)["verification_stalled"])
     ends.stop()
     ends.sql("update {s}.sources set ended = true returning id")

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from bothends import Permanent, Retry, RetryAfter, event, upcast
 from bothends.brokers.queue.memory import MemoryQueue, MemoryQueueServer
-from bothends.verification import missing_events
-from bothends.worker.queue_prefetch import QueuePrefetch
+from bothends.engine.worker.queue_prefetch import QueuePrefetch
+from bothends.features.lost_events import missing_events
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
 
@@ -58,7 +58,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
 
     monkeypatch.setattr(MemoryQueue, "take", take_slowly)
     monkeypatch.setattr(MemoryQueueServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
-    monkeypatch.setattr("bothends.worker.queue_prefetch.ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.engine.worker.queue_prefetch.ANSWER_S", HANG_S)
     monkeypatch.setattr(
         QueuePrefetch, "note_batch", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s)
     )  # slowly
@@ -69,7 +69,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     assert ends.missing() == []
     answers.set()
     until(lambda: len(ends.effects()) == 2)
-    monkeypatch.setattr("bothends.worker.queue_prefetch.ANSWER_S", 0.1)
+    monkeypatch.setattr("bothends.engine.worker.queue_prefetch.ANSWER_S", 0.1)
     only_the_lost_one_is_named(ends)
 
 
@@ -140,7 +140,7 @@ def test_without_an_inbox_a_dropped_event_leaves_no_row_since_no_purge_would_rem
 def test_a_release_that_adds_a_handler_for_a_type_that_was_ignored(ends, monkeypatch, killed):
     ends.start("shop")
     with monkeypatch.context() as old_release:
-        old_release.setattr("bothends.verification.verifier.LOOK_S", 3_600)
+        old_release.setattr("bothends.features.lost_events.verifier.LOOK_S", 3_600)
         ends.start("stock")
         ends.add("n1", type="Noted")
         until(lambda: ends.json("status")["consumers"][0]["ignored_types"])
@@ -211,7 +211,7 @@ def test_a_consumer_whose_queue_is_new(ends):
 
 
 def test_silence_is_a_finding_only_while_a_worker_listens(ends, monkeypatch):
-    monkeypatch.setattr("bothends.verification.verifier._CHECKED_S", 0.05)
+    monkeypatch.setattr("bothends.features.lost_events.verifier._CHECKED_S", 0.05)
     ends.start()
     ends.add("a1")
     ends.compared()

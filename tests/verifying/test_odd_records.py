@@ -14,10 +14,10 @@ import msgspec
 import pytest
 
 from bothends import ForeignJson, Permanent, Retry, Service, command, event
+from bothends.base.codecs import manifests, resent
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.codecs import manifests, resent
-from bothends.handling.transactions import delivery
+from bothends.engine.handling.transactions import delivery
 from bothends.message import Record, RecordPosition
 from bothends.testing.conformance.members import publish
 from tests.conftest import fresh_database

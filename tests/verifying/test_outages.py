@@ -5,8 +5,8 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.repairs.purge import PurgeStatistics, purge_inbox
-from bothends.verification import resend_rows
+from bothends.engine.repairs.purge import PurgeStatistics, purge_inbox
+from bothends.features.lost_events import resend_rows
 from tests.verifying.conftest import on_both_stores
 from tests.waiting import until
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace as Stub
 
 import pytest
 
-from bothends.verification.consumer_progress import QueueConsumerProgress
-from bothends.verification.verifier import QUIET_S
+from bothends.features.lost_events.consumer_progress import QueueConsumerProgress
+from bothends.features.lost_events.verifier import QUIET_S
 
 
 @pytest.mark.parametrize(("lease_s", "waits_s", "questions"), [(None, 75, 1), (15, 75, 1), (300, 600, 2)])

@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry, Service, event
-from bothends.codecs import resent
-from bothends.repairs.purge import PurgeStatistics, purge_inbox, purge_kept
+from bothends.base.codecs import resent
+from bothends.engine.repairs.purge import PurgeStatistics, purge_inbox, purge_kept
+from bothends.features.lost_events import later_events
 from bothends.stores import kept_events
 from bothends.stores.steps import run
-from bothends.verification import later_events
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import until
 
@@ -319,12 +319,12 @@ def test_one_resend_runs_at_a_time(ends, monkeypatch):
     errors = []
 
     def another(*_):
-        monkeypatch.setattr("bothends.verification.resend.is_event", lambda row: True)
+        monkeypatch.setattr("bothends.features.lost_events.resend.is_event", lambda row: True)
         ends.resend(status=2)
         errors.append(ends.err)
         return True
 
-    monkeypatch.setattr("bothends.verification.resend.is_event", another)
+    monkeypatch.setattr("bothends.features.lost_events.resend.is_event", another)
     ends.resend("--id", "a1")
     assert "another resend of this outbox is running" in errors[0]
     ends.resend()

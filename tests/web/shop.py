@@ -19,16 +19,16 @@ from starlette.testclient import TestClient
 
 from bothends import Context, Limit, Service, event
 from bothends.admin import dead_letters
-from bothends.app import of
+from bothends.base.system.processes import this_process
 from bothends.brokers import open_broker
 from bothends.core.limits import AppliedLimit
 from bothends.core.start_markers import StartMarkerCallInfo
-from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs import redrive_jobs
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
+from bothends.service.application import of
 from bothends.stores import Store, kept_events
 from bothends.stores.rows import pack_headers
-from bothends.system.processes import this_process
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard

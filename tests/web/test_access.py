@@ -17,7 +17,7 @@ from starlette.testclient import TestClient
 from starlette.websockets import WebSocketDisconnect
 
 from bothends import ConfigError, web
-from bothends.app import of
+from bothends.service.application import of
 from bothends.web.access import SESSION_S, tokens_of
 from bothends.web.routes import ROUTES
 from bothends.web.server import serve

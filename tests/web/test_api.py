@@ -17,13 +17,13 @@ from fastapi.openapi.models import OpenAPI
 from bothends import command, running
 from bothends.admin import status
 from bothends.admin.forecasting import StatusHistory
-from bothends.app import of
+from bothends.base.ids import derived_id
 from bothends.core.display import parse
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.start_markers import StartMarkerCallInfo
+from bothends.engine.repairs import redrive_jobs
 from bothends.errors import Blame, PublishError
-from bothends.ids import derived_id
-from bothends.repairs import redrive_jobs
+from bothends.service.application import of
 from bothends.stores.rows import pack_headers
 from bothends.web import answers, backend
 from bothends.web.formats import frames

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from starlette.testclient import TestClient
 
-from bothends.app import of
+from bothends.service.application import of
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard

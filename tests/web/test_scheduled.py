@@ -7,7 +7,7 @@ import pytest
 
 from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase
-from bothends.repairs.audit import AuditActor
+from bothends.engine.repairs.audit import AuditActor
 from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import Shop

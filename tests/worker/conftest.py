@@ -17,13 +17,13 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Command, Commands
-from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import Delivery, read
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Command, Commands
+from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.delivery import Delivery, read
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store, open_store

@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.stores import open_store
 from tests.worker.conftest import Desk, Placed
 

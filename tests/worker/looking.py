@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from bothends.brokers.contract import Partition
-from bothends.worker import Worker
-from bothends.worker.in_flight import InFlightTracker
+from bothends.engine.worker import Worker
+from bothends.engine.worker.in_flight import InFlightTracker
 
 
 def assigned(worker: Worker) -> set[Partition]:

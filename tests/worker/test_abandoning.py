@@ -14,9 +14,9 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.commands import Released, ThreadAbandoned
 from bothends.stores.guard import Guard
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from tests.waiting import HANG_S, until
@@ -29,8 +29,8 @@ ONCE = {"retry": Retry(attempts=1), "timeout_s": HANG_S, "concurrency": 1}
 @pytest.fixture(autouse=True)
 def _without_interrupts(monkeypatch: pytest.MonkeyPatch) -> None:
     """Handlers go on after their timeout, as on a Python without ctypes, and nobody waits for them."""
-    monkeypatch.setattr("bothends.system.interrupts._request", None)
-    monkeypatch.setattr("bothends.worker.abandoned_threads._GRACE_S", 0.0)
+    monkeypatch.setattr("bothends.base.system.interrupts._request", None)
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.0)
 
 
 @pytest.fixture

@@ -9,12 +9,12 @@ import pytest
 from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.core.consuming import HandlerTimeout
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.verdict import UnattributedFailure
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Released, ThreadAbandoned
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.verdict import UnattributedFailure
 from bothends.stores.inbox_types import UnfinishedHandlerRun
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk

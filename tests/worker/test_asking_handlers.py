@@ -10,13 +10,13 @@ from dataclasses import dataclass
 import pytest
 
 from bothends import NotSent, Permanent, ReplyTimeout, Retry, Service, command
-from bothends.asking import caller
-from bothends.codecs.requests import EncodedReply, dead_letter_failure, failure
+from bothends.base.codecs.requests import EncodedReply, dead_letter_failure, failure
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import ExtraConnectionFailed, Released
+from bothends.engine.repairs.redrive import UnknownEffectDecision, redrive
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import ExtraConnectionFailed, Released
-from bothends.repairs.redrive import UnknownEffectDecision, redrive
+from bothends.service.requests import caller
 from bothends.stores.common.requests import record_reply
 from bothends.stores.operations.purge_rows import delete_effects
 from tests.waiting import HANG_S, until

@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Released
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.redrive import redrive
+from bothends.engine.worker.work import WorkStall
 from bothends.errors import StoreUnavailable
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Released
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.transaction import HandlerTransaction
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
-from bothends.worker.work import WorkStall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
 from tests.worker.looking import look

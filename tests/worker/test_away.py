@@ -16,8 +16,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.engine.worker import Worker
 from bothends.telemetry import outages
-from bothends.worker import Worker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, join, publish, working
@@ -48,7 +48,7 @@ def _no_lines_for_slowness(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outages, "_outages", {})
     monkeypatch.setattr(outages, "AGAIN_S", math.inf)
     monkeypatch.setattr(outages, "APART_S", math.inf)
-    monkeypatch.setattr("bothends.worker.outcome_reports._HOLDS_S", math.inf)
+    monkeypatch.setattr("bothends.engine.worker.outcome_reports._HOLDS_S", math.inf)
 
 
 def told(caplog: pytest.LogCaptureFixture) -> list[str]:

@@ -13,11 +13,11 @@ from bothends import Limit
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition, queues_for
 from bothends.brokers.queue.contract import ConsumerQueueId
+from bothends.engine.worker.in_flight import InFlightTracker
+from bothends.engine.worker.priority_bands import PASSES
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlightTracker
-from bothends.worker.priority_bands import PASSES
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk, attentive
 from tests.worker.working import fast_time, publish, working
@@ -291,7 +291,7 @@ def test_on_kafka_a_worker_stores_the_positions_of_all_bands_before_it_leaves(pg
 @pytest.mark.parametrize("by", [None, "amount"])
 def test_an_urgent_message_passes_those_that_wait_for_a_limit(on_sqlite, topic_prefix, by, monkeypatch):
     """Without ``by`` the waiting keys also stop the fetching of their own band."""
-    monkeypatch.setattr("bothends.worker.wait_queue_maintenance.PAUSING_KEYS", 5)
+    monkeypatch.setattr("bothends.engine.worker.wait_queue_maintenance.PAUSING_KEYS", 5)
     begun = []
     limit = Limit(f"l{uuid.uuid4().hex}", rate="1/6s", by=by)
 

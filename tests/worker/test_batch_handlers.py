@@ -7,13 +7,13 @@ from typing import Any
 import pytest
 
 from bothends import Permanent, Retry, Transient
+from bothends.base.ids import derived_id
 from bothends.core.consuming import HandlerTimeout
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import CallHandlerCommand
-from bothends.ids import derived_id
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import CallHandlerCommand
+from bothends.engine.worker.events import failed_together
 from bothends.stores import Store
-from bothends.worker.events import failed_together
 from tests.worker.conftest import Booked, Desk, Placed
 
 CALLS = list[list[str]]

@@ -13,9 +13,9 @@ import pytest
 from bothends import Retry, Transient
 from bothends.brokers import open_broker
 from bothends.brokers.log.group_membership import GroupMembership
+from bothends.engine.worker import Worker
 from bothends.stores import open_store
 from bothends.stores.groups import GroupMemberLoad
-from bothends.worker import Worker
 from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
@@ -55,7 +55,7 @@ class Group(ExitStack):
         desk = copy.copy(self.desk.declare(self._handle, batch_max=1, timeout_s=LONG_S, **{"concurrency": 1} | options))
         desk.store = open_store(desk.store.url)
         self._patch.setattr(desk.store.sessions, "_worker", name)
-        self._patch.setattr("bothends.worker.worker.this_process", lambda _: name)
+        self._patch.setattr("bothends.engine.worker.worker.this_process", lambda _: name)
         worker = self._workers.enter_context(working(desk, self._opened.grouped(desk.store)))
         self._workers.callback(self.may_end.set)
         until(lambda: not seat_of(worker).answer.wanting)
@@ -71,9 +71,9 @@ class Group(ExitStack):
 @pytest.fixture
 def group(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Group]:
     be_patient(monkeypatch)
-    monkeypatch.setattr("bothends.worker.load_reporter._CHECK_EVERY_S", 0.03)
-    monkeypatch.setattr("bothends.worker.load_reporter._LONG_RUN_S", 0.2)
-    monkeypatch.setattr("bothends.worker.load_reporter._RECORDS_ARRIVE_S", 0.1)
+    monkeypatch.setattr("bothends.engine.worker.load_reporter._CHECK_EVERY_S", 0.03)
+    monkeypatch.setattr("bothends.engine.worker.load_reporter._LONG_RUN_S", 0.2)
+    monkeypatch.setattr("bothends.engine.worker.load_reporter._RECORDS_ARRIVE_S", 0.1)
     with Group(pg_database, monkeypatch) as made:
         yield made
 

@@ -15,10 +15,10 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
 from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Released
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Released
 from bothends.stores import open_store
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql

@@ -14,14 +14,14 @@ from bothends import Retry, Transient
 from bothends.admin import resets
 from bothends.admin.console import AdminDatabase
 from bothends.admin.consumers import consumer_row
+from bothends.base.system.processes import this_process
 from bothends.brokers.contract import Broker, StartAt
 from bothends.brokers.memory import MemoryBroker
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.worker import Worker
 from bothends.stores.common import inbox
 from bothends.stores.steps import run
-from bothends.system.processes import this_process
-from bothends.worker import Worker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed
 from tests.worker.looking import assigned
@@ -183,7 +183,7 @@ def test_a_run_that_a_reset_has_not_seen_does_not_commit_after_it(
         until(lambda: not assigned(runs[0].worker))
         set_position(*given)
 
-    monkeypatch.setattr("bothends.worker.worker.REVOKE_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.worker.REVOKE_S", 0.0)
     monkeypatch.setattr(broker, "set_position", once_the_worker_has_left)
     desk.declare(handler, effects=True, timeout_s=HANG_S)
     publish(broker, desk, [("1", "a")])

@@ -10,10 +10,10 @@ import psycopg
 import pytest
 
 from bothends import Retry
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import CallHandlerCommand, Released
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import CallHandlerCommand, Released
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql, SqlResult
 from tests.waiting import HANG_S, until

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Commands
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Commands
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from tests.worker.conftest import Booked, Desk, Placed
 
 

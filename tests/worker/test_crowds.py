@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.commands import ExclusiveRunAnswer, RequestExclusiveRun
-from bothends.handling.transactions.crash_suspects import CROWD_MIN, CrashSuspects
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, RequestExclusiveRun
+from bothends.engine.handling.transactions.crash_suspects import CROWD_MIN, CrashSuspects
 from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun
 from tests.worker.conftest import Desk
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from bothends import ForeignJson, Service
-from bothends.handling.transactions.delivery import DecodeResult, read, read_stored
+from bothends.engine.handling.transactions.delivery import DecodeResult, read, read_stored
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores.rows import OrderingKey, pack_headers, unpack_headers

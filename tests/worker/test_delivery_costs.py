@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 import bothends
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.stores import Store
 from tests.worker.conftest import Desk, Placed
 

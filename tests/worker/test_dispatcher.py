@@ -12,15 +12,15 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
-from bothends.handling.running import async_runner
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running import async_runner
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
+from bothends.engine.worker.in_flight import InFlightTracker
+from bothends.engine.worker.work import WorkStall
 from bothends.message import Record, RecordPosition
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
-from bothends.worker.in_flight import InFlightTracker
-from bothends.worker.work import WorkStall
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, publish, working

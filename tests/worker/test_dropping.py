@@ -11,11 +11,11 @@ from bothends import NotSent, Permanent, Retry, Unavailable
 from bothends.admin.console import AdminDatabase
 from bothends.admin.dropping import ParkedMessageDropper
 from bothends.admin.keys import ConsumerWithReplyOutbox
-from bothends.codecs.requests import FailureReply
+from bothends.base.codecs.requests import FailureReply
 from bothends.core.sagas import message_id
-from bothends.handling.transactions.commands import Released
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.repairs.audit import AuditActor
+from bothends.engine.handling.transactions.commands import Released
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.repairs.audit import AuditActor
 from bothends.service.sagas.machine import _status_after
 from bothends.stores import received_manifests
 from bothends.stores.common import tasks

@@ -5,10 +5,10 @@ from contextlib import closing
 
 import pytest
 
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Released
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Released
 from tests.worker.test_handlers_settings import POSTGRESQL
 
 by_either_process = pytest.mark.parametrize("worker", ["worker-1", "worker-2"], ids=["same process", "next process"])

@@ -9,9 +9,9 @@ import pytest
 
 from bothends import AsyncContext, Context
 from bothends.core.states import DeliveryOutcome
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
 from tests.worker.conftest import Desk, Placed
 
 REFUSED = r"call ctx\.begin\(\) first"

@@ -10,9 +10,9 @@ import pytest
 
 from bothends import Retry
 from bothends.admin import consumers
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.repairs.audit import AuditActor
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.repairs.audit import AuditActor
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.test_savepoints import emitted
 

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from bothends import Permanent, command
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import BeginTransactionCommand, Released
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import BeginTransactionCommand, Released
 from bothends.message import Record
 from tests.worker.conftest import TOPIC, Desk
 

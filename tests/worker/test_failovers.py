@@ -5,9 +5,9 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.brokers.contract import Partition
+from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlightTracker
 
 
 def _retrying(*, goes_back=False):

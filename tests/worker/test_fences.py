@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from bothends import Retry, Transient
 from bothends.brokers.contract import Broker, Partition
 from bothends.brokers.memory import MemoryBroker
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.commands import Released
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.commands import Released
+from bothends.engine.worker import Worker
+from bothends.engine.worker.in_flight import InFlightTracker
+from bothends.engine.worker.work import HandlerWorkItem
 from bothends.message import Record, RecordPosition
-from bothends.worker import Worker
-from bothends.worker.in_flight import InFlightTracker
-from bothends.worker.work import HandlerWorkItem
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned

@@ -8,16 +8,16 @@ from dataclasses import replace
 import pytest
 
 from bothends import Permanent, Retry
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import CallHandlerCommand, NotBegun
+from bothends.engine.handling.transactions.delivery import WaitQueuePlacement
+from bothends.engine.handling.transactions.gates import AdmissionGate
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.repairs.redrive import redrive
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import CallHandlerCommand, NotBegun
-from bothends.handling.transactions.delivery import WaitQueuePlacement
-from bothends.handling.transactions.gates import AdmissionGate
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
-from bothends.repairs.redrive import redrive
 from tests.worker.conftest import LEASE_S, Desk, go_on
 from tests.worker.test_limits import HOUR_S, after, limit, limited, of
 from tests.worker.test_on_dead import OPERATOR, declare, kill, refuse, repair, reports
@@ -152,7 +152,7 @@ def test_a_failure_is_stored_although_a_stop_ends_the_wait_of_the_next_message(d
 
 @pytest.mark.needs("postgresql")
 def test_lock_conflicts_add_up_although_each_try_waits_for_a_slot(pg_store, monkeypatch):
-    monkeypatch.setattr("bothends.handling.transactions.blame.CONTENTIONS_MAX", 2)
+    monkeypatch.setattr("bothends.engine.handling.transactions.blame.CONTENTIONS_MAX", 2)
 
     def handler(event, ctx):
         ctx.connection.execute("do $$ begin raise exception 'lost' using errcode = '40001'; end $$")

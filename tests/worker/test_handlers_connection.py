@@ -14,10 +14,10 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Released
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Released
 from bothends.stores import Store, open_store
 from bothends.stores.steps import Sql, SqlResult
 from tests.conftest import fresh_database

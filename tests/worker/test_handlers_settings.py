@@ -14,8 +14,8 @@ from psycopg.rows import dict_row
 from psycopg.types.string import TextLoader
 
 from bothends import Retry
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from tests.waiting import until
 from tests.worker.conftest import Desk, Placed
 

@@ -18,13 +18,13 @@ import pytest
 from bothends import Retry
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.worker import host_connections
+from bothends.engine.worker.host import WorkerHost
+from bothends.engine.worker.host_connections import ConnectionPriority
+from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores import Store, open_store, troubles
 from bothends.stores.steps import Sql
-from bothends.worker import host_connections
-from bothends.worker.host import WorkerHost
-from bothends.worker.host_connections import ConnectionPriority
-from bothends.worker.in_flight import InFlightTracker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed, prepared
 from tests.worker.simulated import staged
@@ -87,9 +87,9 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
             one for one in desk.run(troubles.noted(desk.store.admin)) if one.place in (desk.consumer.name, other.consumer.name)
         ]
 
-    monkeypatch.setattr("bothends.worker.stall_detector._OUTAGE_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.stall_detector._OUTAGE_S", 0.0)
     monkeypatch.setattr(host_connections, "_LOCK_S", 0.01)
-    monkeypatch.setattr("bothends.worker.maintenance._LOCKED_REST_S", 0.1)
+    monkeypatch.setattr("bothends.engine.worker.maintenance._LOCKED_REST_S", 0.1)
     host = WorkerHost(desk.store)
     desk.declare(lambda event, ctx: None)
     with closing(Desk(desk.store)) as other, ExitStack() as stack:
@@ -111,7 +111,7 @@ def test_a_locked_row_of_one_consumer_stops_no_other_and_is_a_trouble(
 def test_a_start_that_waits_for_a_locked_row_lets_other_consumers_start(
     pg_database: str, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.worker.registration._LOCK_S", 0.2)
+    monkeypatch.setattr("bothends.engine.worker.registration._LOCK_S", 0.2)
     host = WorkerHost(prepared(pg_database))
     with closing(Desk(host.store)) as locked, closing(Desk(host.store)) as other, ThreadPoolExecutor(1) as pool:
         locked.declare(lambda event, ctx: locked.note(ctx))

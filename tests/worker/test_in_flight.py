@@ -12,13 +12,13 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.worker import fetch_limits, slot
+from bothends.engine.worker.fetch_limits import FetchBufferLimits
+from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker import fetch_limits, slot
-from bothends.worker.fetch_limits import FetchBufferLimits
-from bothends.worker.in_flight import InFlightTracker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import fast_time, publish, working

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry
-from bothends.codecs.resent import ResentEventHeader
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.ids import derived_id
+from bothends.base.codecs.resent import ResentEventHeader
+from bothends.base.ids import derived_id
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.message import Record
 from tests.worker.conftest import Booked, Desk, Placed
 

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun
-from bothends.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
+from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun
+from bothends.engine.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 
 LAPSE = ExpireExclusiveRun(run=7, lapses=1)
 
@@ -16,7 +16,7 @@ LAPSE = ExpireExclusiveRun(run=7, lapses=1)
 @pytest.fixture(autouse=True)
 def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     fake = SimpleNamespace(now_s=100.0, monotonic=lambda: fake.now_s)
-    monkeypatch.setattr("bothends.worker.suspect_isolation.time", fake)
+    monkeypatch.setattr("bothends.engine.worker.suspect_isolation.time", fake)
     return fake
 
 

@@ -17,9 +17,9 @@ from bothends.admin.health import of_consumer
 from bothends.admin.jobs import job_status
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
-from bothends.handling.transactions.job_runs import plan
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.redrive import redrive
+from bothends.engine.handling.transactions.job_runs import plan
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.redrive import redrive
 from bothends.stores.common.sequences import JOB, EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
@@ -33,7 +33,7 @@ import datetime, os, signal, sys, threading
 from bothends import Service
 from bothends.brokers import open_broker
 from bothends.stores import open_store
-from bothends.worker import Worker
+from bothends.engine.worker import Worker
 
 service = Service(sys.argv[2])
 

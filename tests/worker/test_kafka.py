@@ -11,9 +11,9 @@ import pytest
 from bothends import Permanent
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
 from bothends.message import Record
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
 from tests.worker.conftest import Desk, Placed, attentive

@@ -16,12 +16,12 @@ from typing import Any
 import pytest
 
 from bothends import Retry
+from bothends.base.system.interrupts import Interrupted, interrupt
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.handling.running.middleware import wrap_in_middleware
+from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.worker import Worker
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.middleware import wrap_in_middleware
-from bothends.handling.transactions.verdict import UnresponsiveSide
-from bothends.system.interrupts import Interrupted, interrupt
-from bothends.worker import Worker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.simulated import Stage
@@ -221,7 +221,7 @@ def test_a_process_does_not_retire_under_a_call_of_once(desk: Desk, broker: Memo
 
 def test_the_clock_thread_waits_for_no_log_handler(desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch) -> None:
     logged, may_go_on = threading.Event(), threading.Event()
-    monkeypatch.setattr("bothends.worker.slots._log.error", lambda *_, **__: (logged.set(), may_go_on.wait(10 * HANG_S)))
+    monkeypatch.setattr("bothends.engine.worker.slots._log.error", lambda *_, **__: (logged.set(), may_go_on.wait(10 * HANG_S)))
     Hanging(desk)
     with working(desk, broker) as worker:
         assert logged.wait(HANG_S)
@@ -240,7 +240,7 @@ def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
         found = UnresponsiveSide.DATABASE if is_silent else UnresponsiveSide.NONE
         return lambda: found
 
-    monkeypatch.setattr("bothends.worker.database_clock.DatabaseClock.watch_for_silence", watch)
+    monkeypatch.setattr("bothends.engine.worker.database_clock.DatabaseClock.watch_for_silence", watch)
     with working(desk, broker) as worker:
         wait_for_checks(worker, 50)
         assert desk.rows("id", "dead_letters") == []

@@ -20,14 +20,14 @@ from sqlalchemy.orm import sessionmaker
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.core import connection_loans
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.worker import Worker, connection_waits, thread_pool
+from bothends.engine.worker.host import WorkerHost
 from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
 from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Sql
-from bothends.worker import Worker, connection_waits, thread_pool
-from bothends.worker.host import WorkerHost
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk
 from tests.worker.working import Run, fast_time, join, publish, real_time, time_out
@@ -254,7 +254,7 @@ def test_calls_that_wait_outside_hold_no_connection(process: Process, is_async: 
 
 def test_a_connection_that_was_cut_during_a_call_costs_nothing(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     """As by a proxy, or by ``idle_session_timeout``. The result of the call must be stored."""
-    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.connection_borrower._FRESH_S", 0.0)
     calls: list[str] = []
 
     def call(key: str) -> None:
@@ -457,7 +457,7 @@ def test_a_call_counts_as_running_until_its_result_is_stored(process: Process, w
 
 def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Waits, monkeypatch: pytest.MonkeyPatch) -> None:
     """It could only delete its start marker, and a thousand that queue for that would outlast the stop."""
-    monkeypatch.setattr("bothends.worker.slot_permit._HALTED_WAIT_S", 2 * HANG_S)
+    monkeypatch.setattr("bothends.engine.worker.slot_permit._HALTED_WAIT_S", 2 * HANG_S)
     outside, gate = threading.Event(), process.gate()
     desk = paying(process, lambda: (outside.set(), gate.wait(HANG_S))[0], is_async=True)
     assert outside.wait(HANG_S)
@@ -473,7 +473,7 @@ def test_a_halted_coroutine_waits_for_no_connection(process: Process, waits: Wai
 
 @pytest.mark.parametrize("is_async", [False, True], ids=["threads", "coroutines"])
 def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypatch: pytest.MonkeyPatch, is_async: bool) -> None:
-    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.connection_borrower._FRESH_S", 0.0)
     refusals, method = list[StoreUnavailable](), "connect_async" if is_async else "connect"
     connect, made = getattr(process.store, method), threading.Event()
 
@@ -499,7 +499,7 @@ def test_a_result_outlasts_a_few_refused_connections(process: Process, monkeypat
 
 @pytest.mark.parametrize("lost", ["in its statement", "while the runner closes it"])
 def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkeypatch: pytest.MonkeyPatch, lost: str) -> None:
-    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", HANG_S)
+    monkeypatch.setattr("bothends.engine.worker.connection_borrower._FRESH_S", HANG_S)
     tasks, calls, opened, close = list[Any](), asyncio.Event(), asyncio.Event(), PostgresqlAsyncConnection.close
 
     async def call(key: str) -> bool:
@@ -532,7 +532,7 @@ def test_a_call_that_outlives_its_handler_keeps_no_loan(process: Process, monkey
 
 def test_after_a_failover_results_are_stored_and_no_call_begins(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     """The messages are read again. A new call would count as made then, although lost ones of its key are made after it."""
-    monkeypatch.setattr("bothends.worker.connection_borrower._FRESH_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.connection_borrower._FRESH_S", 0.0)
     gates, waiting, calls, ended = {"0": process.gate(), "1": process.gate()}, list[str](), list[str](), list[str]()
 
     def handler(event: Any, ctx: Any) -> None:

@@ -9,9 +9,9 @@ import pytest
 
 from bothends import Permanent, Retry, Transient
 from bothends.admin import keys
-from bothends.repairs import dead_letters
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.redrive import redrive
+from bothends.engine.repairs import dead_letters
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk
 

@@ -11,16 +11,16 @@ import pytest
 
 from bothends import ConfigError, Limit, Retry, Service, event
 from bothends.admin import status
+from bothends.base.system.processes import this_process
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import ParkingCapacity
 from bothends.core.limits import AppliedLimit, RateAndConcurrencyBounds
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.limit_counters import LimitCounters
-from bothends.handling.transactions.limit_gate import LimitGate, limit_gates
-from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.limit_counters import LimitCounters
+from bothends.engine.handling.transactions.limit_gate import LimitGate, limit_gates
+from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.service import check_receivers
 from bothends.stores.common.limits import store_override
-from bothends.system.processes import this_process
 from bothends.testing import Harness
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -249,7 +249,7 @@ def test_a_line_that_is_older_than_a_day_does_not_become_due_as_a_whole(desk, br
 
 @fast_time
 def test_a_consumer_whose_slow_limit_all_messages_share_leaves_the_rest_with_the_broker(desk, broker, monkeypatch):
-    monkeypatch.setattr("bothends.worker.wait_queue_maintenance.PAUSING_KEYS", 3)
+    monkeypatch.setattr("bothends.engine.worker.wait_queue_maintenance.PAUSING_KEYS", 3)
     desk.declare(lambda event, ctx: desk.note(ctx), limit=(hourly := limit(rate="1/h")))
     publish(broker, desk, [(str(n), f"k{n}") for n in range(4)])
     with working(desk, broker) as worker:

@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from bothends.handling.transactions import wait_queue_waker
-from bothends.handling.transactions.delivery import WaitQueuePlacement
-from bothends.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
-from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions import wait_queue_waker
+from bothends.engine.handling.transactions.delivery import WaitQueuePlacement
+from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
+from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.stores.schema import apply
 from tests.worker.conftest import Desk, prepared
 

@@ -15,12 +15,12 @@ from bothends.admin import health
 from bothends.admin.status import consumer_status
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.worker.application_identity import application_of
+from bothends.engine.worker.in_flight import WorkerPhase
 from bothends.errors import ConfigError
 from bothends.stores import Store
 from bothends.stores.steps import run
 from bothends.testing.conformance.members import publish
-from bothends.worker.application_identity import application_of
-from bothends.worker.in_flight import WorkerPhase
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.working import fast_time, lag, working

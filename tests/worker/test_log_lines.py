@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.telemetry import logs
 from tests.worker.conftest import Desk, Placed
 

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from bothends import Permanent, Retry
 from bothends.admin import keys
 from bothends.core.display import parse
+from bothends.engine.repairs.audit import AuditActor
 from bothends.message import Record
-from bothends.repairs.audit import AuditActor
 from bothends.stores.rows import KEY_MAX, queue_key
 from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from bothends import InvalidEvent
-from bothends.codecs.cloudevents import unpack_attributes
-from bothends.ids import derived_id
+from bothends.base.codecs.cloudevents import unpack_attributes
+from bothends.base.ids import derived_id
 from bothends.stores import Store
 from tests.stores.logs import Log
 from tests.worker.conftest import Booked, Desk, Placed

@@ -9,7 +9,7 @@ import pytest
 from bothends import ConfigError
 from bothends.brokers.log.groups import GroupDatabaseConnection
 from bothends.brokers.memory import MemoryBroker
-from bothends.relay import Relay
+from bothends.engine.relay import Relay
 from bothends.telemetry import outages
 from tests.waiting import until
 from tests.wired import relay_hooks

@@ -12,8 +12,8 @@ from bothends import ConfigError, Service, command
 from bothends.admin import resets
 from bothends.brokers.contract import Outgoing, StartAt
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.message import RecordPosition
-from bothends.repairs.audit import AuditActor, audit, consumer_row
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Placed
 from tests.worker.working import Run, fast_time

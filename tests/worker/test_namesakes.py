@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorCommandRefused
-from bothends.repairs.redrive import redrive
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.redrive import redrive
 from bothends.stores.transactions import in_transaction
 
 

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from bothends import ConfigError, Retry, Service, Transient
+from bothends.base.ids import derived_id
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
-from bothends.ids import derived_id
 from tests.waiting import until
 from tests.worker.conftest import LEASE_S, TOPIC, Booked, Desk, Placed
 from tests.worker.working import Run, fast_time, publish, working

@@ -16,9 +16,9 @@ from msgspec.structs import replace
 from bothends import ForeignJson, event
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
-from bothends.worker.in_flight import InFlightTracker
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_sessions import deliver_async
@@ -39,7 +39,7 @@ def broker() -> Iterator[Broker]:
 @SQLITE
 @fast_time
 def test_a_slow_handler_may_be_a_partial(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.outcome_reports._HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.outcome_reports._HOLDS_S", 0.0)
     desk.declare(functools.partial(lambda at, placed, ctx: at.note(ctx), desk), batch_max=1)
     publish(broker, desk, [("1", "a"), ("2", "b")])
     with working(desk, broker):

@@ -13,19 +13,19 @@ import psycopg
 import pytest
 
 from bothends import NOT_DONE, ConfigError, HandlerFailure, NotSent, Permanent, Retry, Service
+from bothends.base.codecs.resent import NAMES
+from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
-from bothends.codecs.resent import NAMES
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import CallHandlerCommand, CommitCommand, ControlCommand, Released
+from bothends.engine.handling.transactions.on_dead import CRASHES_MAX
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import discard, edit
+from bothends.engine.repairs.redrive import UnknownEffectDecision, redrive
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import CallHandlerCommand, CommitCommand, ControlCommand, Released
-from bothends.handling.transactions.on_dead import CRASHES_MAX
-from bothends.ids import derived_id
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import discard, edit
-from bothends.repairs.redrive import UnknownEffectDecision, redrive
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed, PlacedV1
 from tests.worker.test_crashes import each_death

@@ -21,16 +21,16 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.memory import MemoryBroker
 from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import CommitCommand
+from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.worker.database_clock import DatabaseClock
+from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame, PublishError, StoreUnavailable
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import CommitCommand
-from bothends.handling.transactions.verdict import UnresponsiveSide
 from bothends.stores import open_store
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
-from bothends.worker.database_clock import DatabaseClock
-from bothends.worker.in_flight import InFlightTracker
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, Placed, go_on

@@ -8,14 +8,14 @@ from dataclasses import dataclass, replace
 import pytest
 
 from bothends import Retry, event
-from bothends.codecs.resent import ResentEventHeader, encode
+from bothends.base.codecs.resent import ResentEventHeader, encode
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.delivery import DecodeResult
+from bothends.engine.handling.transactions.gates import AdmissionGate
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.errors import Undecodable
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.delivery import DecodeResult
-from bothends.handling.transactions.gates import AdmissionGate
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.limit_gate import limit_gates
 from tests.worker.conftest import TOPIC
 from tests.worker.test_limits import limit
 from tests.worker.test_transaction_time import Clock, timed

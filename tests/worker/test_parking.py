@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.commands import Released
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.commands import Released
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql

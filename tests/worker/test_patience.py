@@ -9,9 +9,9 @@ import pytest
 
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.memory import MemoryBroker, MemoryLog
+from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.engine.handling.transactions.start_marker import BatchStartMarker
 from bothends.errors import Blame, PublishError
-from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.start_marker import BatchStartMarker
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC
 from tests.worker.looking import paused
@@ -70,7 +70,7 @@ def test_only_a_version_that_is_really_missing_makes_a_dead_letter(desk, broker,
 def test_the_patience_outlasts_a_limit_for_which_the_missing_version_waits(desk, broker, monkeypatch, place):
     is_keyed = place == "broker"  # without keys, the early version does not wait behind the missing one
     if place == "broker":
-        monkeypatch.setattr("bothends.worker.wait_queue_maintenance.PAUSING_KEYS", 1)
+        monkeypatch.setattr("bothends.engine.worker.wait_queue_maintenance.PAUSING_KEYS", 1)
     slow = limit(rate="1/12s")
     desk.declare(lambda _, ctx: desk.note(ctx), event=Changed, gap_patience=timedelta(seconds=PATIENCE_S), limit=slow)
     send(desk, broker, "a2", is_keyed)

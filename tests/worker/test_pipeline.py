@@ -13,10 +13,10 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.commands import ControlCommand, Released
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.commands import ControlCommand, Released
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import PipelinedWriteCursor
 from tests.waiting import HANG_S, until

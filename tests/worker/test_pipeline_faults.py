@@ -10,8 +10,8 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers import open_broker
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.errors import StoreUnavailable
-from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import HandlerWritePipeline
 from tests.waiting import until
@@ -111,7 +111,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         if reads and event.order == IDS[-1]:
             ctx.connection.execute("select count(*) from log")
 
-    monkeypatch.setattr("bothends.worker.abandoned_threads.ABANDONED_MAX", 1)
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads.ABANDONED_MAX", 1)
     retirement = Retirement()
     declare(pg, handler, timeout_s=1, concurrency=1)
     with contextlib.closing(open_broker(f"memory://{pg.service.name}")) as broker:

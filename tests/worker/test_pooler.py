@@ -12,9 +12,9 @@ from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry, Service
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.pipeline import HandlerWritePipeline

@@ -20,12 +20,12 @@ from bothends import ConfigError, ForeignJson, Retry, Service
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.queue.subscription import QueueSubscription
+from bothends.engine.worker import Worker
+from bothends.engine.worker.events import BatchHandled
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.consumers import LOST_TOPIC
 from bothends.telemetry import outages
-from bothends.worker import Worker
-from bothends.worker.events import BatchHandled
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Desk
 from tests.worker.looking import assigned
@@ -36,7 +36,7 @@ WORKER = """
     from bothends.brokers import open_broker
     from bothends.service import Service
     from bothends.stores import open_store
-    from bothends.worker import Worker
+    from bothends.engine.worker import Worker
     from tests.worker.conftest import Placed
 
     broker_url, store_url, name, topic, last = sys.argv[1:]

@@ -10,9 +10,9 @@ from bothends.brokers import open_broker
 from bothends.brokers.log.shared_poller import SharedPoller
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.core import connection_loans
+from bothends.engine.worker import Worker
+from bothends.engine.worker.host import WorkerHost
 from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
-from bothends.worker import Worker
-from bothends.worker.host import WorkerHost
 from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk, prepared
@@ -80,8 +80,8 @@ def test_threads_grow_with_the_connections_and_not_with_the_consumers(process):
 
 
 def test_a_full_or_paused_partition_is_read_again_without_a_regular_round(process, monkeypatch):
-    monkeypatch.setattr("bothends.worker.reader._ROUND_EVERY", 10**9)
-    monkeypatch.setattr("bothends.worker.fetch_limits._POLL_MAX", 2)
+    monkeypatch.setattr("bothends.engine.worker.reader._ROUND_EVERY", 10**9)
+    monkeypatch.setattr("bothends.engine.worker.fetch_limits._POLL_MAX", 2)
     process.start([lambda event: process.gate.wait(HANG_S)], batch_max=1, concurrency=1)
     [desk], [worker] = process.desks, process.workers
     desk.sql(f"update {desk.table('consumers')} set paused = true returning id")
@@ -94,7 +94,7 @@ def test_a_full_or_paused_partition_is_read_again_without_a_regular_round(proces
 
 
 def test_a_consumer_that_waits_to_give_up_a_partition_delays_no_other(process, monkeypatch):
-    monkeypatch.setattr("bothends.worker.worker.REVOKE_S", LONG_S)
+    monkeypatch.setattr("bothends.engine.worker.worker.REVOKE_S", LONG_S)
     waits, give_up = threading.Event(), LogSubscription._give_up
     monkeypatch.setattr(LogSubscription, "_give_up", lambda *arguments: (waits.set(), give_up(*arguments)))
     begun = []
@@ -131,7 +131,7 @@ def test_a_fault_under_the_shared_lock_ends_only_its_own_worker(process, method)
 
 def test_a_consumer_with_one_slot_keeps_its_thread(process, monkeypatch):
     """Its handler may keep an object that is bound to a thread, such as a connection of ``sqlite3``."""
-    monkeypatch.setattr("bothends.worker.thread_pool.IDLE_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.thread_pool.IDLE_S", 0.0)
     threads = [set(), set()]
     process.start([lambda event, ctx, own=own: own.add(threading.current_thread()) for own in threads], concurrency=1)
     for count, key in enumerate("abc", 1):

@@ -11,8 +11,8 @@ import pytest
 
 from bothends import Context, ForeignJson, Service, event
 from bothends.brokers.contract import Outgoing
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.redrive import redrive
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.redrive import redrive
 from bothends.stores import open_store
 from bothends.stores.steps import Sql, run
 from bothends.testing import Harness

@@ -9,11 +9,11 @@ import pytest
 
 from bothends import ForeignJson, Permanent, Retry
 from bothends.admin import keys
-from bothends.handling.transactions.commands import Released
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import discard, edit
-from bothends.repairs.purge import PurgeStatistics, purge_history
-from bothends.repairs.redrive import decision, redrive
+from bothends.engine.handling.transactions.commands import Released
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import discard, edit
+from bothends.engine.repairs.purge import PurgeStatistics, purge_history
+from bothends.engine.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from tests.worker.conftest import Desk, Placed
 

@@ -11,7 +11,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.log.subscription import LogSubscription
-from bothends.worker import Worker
+from bothends.engine.worker import Worker
 from tests.brokers.patience import LONG_S, be_patient
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, prepared
@@ -28,7 +28,7 @@ def desk(pg_database: str) -> Iterator[Desk]:
 @pytest.fixture
 def broker(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]:
     be_patient(monkeypatch)
-    monkeypatch.setattr("bothends.worker.worker._IDLE_SLEEP_S", LONG_S)
+    monkeypatch.setattr("bothends.engine.worker.worker._IDLE_SLEEP_S", LONG_S)
     with closing(open_broker(desk.store.url)) as opened:
         opened.create_topic(TOPIC, 2)
         yield opened.grouped(desk.store)

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from tests.worker.conftest import Desk, Placed
 
 

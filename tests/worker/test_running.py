@@ -19,15 +19,15 @@ import pytest
 from bothends import Retry, event
 from bothends.admin.console import AdminSession
 from bothends.admin.running import runs
-from bothends.app import observed
+from bothends.base.system import processes
+from bothends.base.system.processes import this_process
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.start_markers import StartMarkerCallInfo
+from bothends.engine.worker import long_calls
+from bothends.engine.worker.long_calls import LongCallRecorder
+from bothends.service.application import observed
 from bothends.stores.common.running import RunningCallNote
-from bothends.system import processes
-from bothends.system.processes import this_process
-from bothends.worker import long_calls
-from bothends.worker.long_calls import LongCallRecorder
 from tests.waiting import HANG_S, until, until_none_left
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import publish, time_out, working
@@ -44,8 +44,8 @@ ELSEWHERE = "elsewhere/1:7:7"
 @pytest.fixture(autouse=True)
 def _at_once(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", desk.store.url)
-    monkeypatch.setattr("bothends.worker.heartbeat._TICK_S", 0.02)
-    monkeypatch.setattr("bothends.worker.worker._IDLE_POLL_S", 0.03)
+    monkeypatch.setattr("bothends.engine.worker.heartbeat._TICK_S", 0.02)
+    monkeypatch.setattr("bothends.engine.worker.worker._IDLE_POLL_S", 0.03)
     monkeypatch.setattr(long_calls, "LONG_S", 0.0)
 
 

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from bothends import NOT_DONE, event
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.stores.rows import ExternalCallKey
 from tests.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.worker.test_sessions import deliver_async

@@ -15,9 +15,9 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.ids import derived_id
+from bothends.base.ids import derived_id
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from tests.worker.conftest import Booked, Desk, Placed
 
 pytestmark = pytest.mark.filterwarnings("error:.*session.commit")

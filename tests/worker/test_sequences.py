@@ -17,17 +17,17 @@ from pika.adapters.thread_safe_connection import Connection
 from bothends import ConfigError, InvalidEvent, Permanent, Retry, Service, event
 from bothends.admin import consumers, keys
 from bothends.brokers import open_broker
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.repairs import redrive_jobs
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.redrive import redrive
+from bothends.engine.worker.registration import register
 from bothends.explorer import explore
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.message import Record
-from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter
-from bothends.repairs.errors import OperatorCommandRefused
-from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.testing import Harness
-from bothends.worker.registration import register
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import working

@@ -10,7 +10,7 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from bothends import ConfigError, Service
-from bothends.handling.running.sqlalchemy_orm import check_factory
+from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from tests.worker.conftest import Desk, Placed
 from tests.worker.test_sessions import Stock, amount, deliver_async, with_factory
 

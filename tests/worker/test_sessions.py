@@ -12,10 +12,10 @@ from sqlalchemy.ext.asyncio import AsyncSession, async_sessionmaker, create_asyn
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, sessionmaker
 
 from bothends import AsyncContext, ConfigError, Context, EffectNotAllowed, Retry
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.running.middleware import check_middleware
-from bothends.handling.running.sqlalchemy_orm import check_factory
-from bothends.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.middleware import check_middleware
+from bothends.engine.handling.running.sqlalchemy_orm import check_factory
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from tests.waiting import HANG_S
 from tests.worker.conftest import Booked, Desk, Placed
 from tests.worker.working import move_loop_clock

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from bothends.handling.transactions.delivery import WaitQueuePlacement
-from bothends.handling.transactions.gates import AdmissionGate
+from bothends.engine.handling.transactions.delivery import WaitQueuePlacement
+from bothends.engine.handling.transactions.gates import AdmissionGate
 from tests.worker.test_expired_requests import Cancel
 
 

@@ -8,7 +8,7 @@ import psycopg
 import pytest
 
 from bothends.core.consuming import HandlerTimeout
-from bothends.handling.transactions.verdict import UnattributedFailure, UnresponsiveSide, may_be_excused, verdict_at_end
+from bothends.engine.handling.transactions.verdict import UnattributedFailure, UnresponsiveSide, may_be_excused, verdict_at_end
 from bothends.runtime.lease_renewer import SupervisorLeaseRenewer, WorkerLeaseLocation
 from bothends.stores.leased import renew_all
 from bothends.stores.rows import ExternalCallKey

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from bothends import Retry
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.crash_suspects import CrashSuspects
+from bothends.base.system import processes
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.crash_suspects import CrashSuspects
 from bothends.stores.inbox_types import UnfinishedHandlerRun
-from bothends.system import processes
 from tests.worker.conftest import Desk
 
 

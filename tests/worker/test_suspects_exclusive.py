@@ -13,10 +13,10 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.handling.running.permit import HandlerRunPermit
-from bothends.handling.transactions.commands import ExclusiveRunAnswer
+from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer
+from bothends.engine.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 from bothends.stores import Store
-from bothends.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.working import Run, fast_time, lag, publish, working

@@ -6,8 +6,8 @@ import pytest
 
 from bothends import Retry
 from bothends.core.consuming import HandlerTimeout, decide_crash, decide_failure, fingerprint_of_reason
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
 from bothends.errors import Undecodable
-from bothends.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
 from bothends.message import Message, Record, RecordPosition
 
 

@@ -6,9 +6,9 @@ from datetime import timedelta
 import pytest
 
 from bothends import Retry, Service
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.ids import derived_id
+from bothends.base.ids import derived_id
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from tests.worker.conftest import Booked, Placed
 
 HOUR = timedelta(hours=1)

@@ -17,17 +17,17 @@ from typing import Any
 import pytest
 
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.commands import Command
+from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.worker import slot
+from bothends.engine.worker.events import BatchHandled
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.batch_sizer import BatchSizer
-from bothends.handling.transactions.commands import Command
-from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record
 from bothends.stores import open_store
 from bothends.stores.steps import Sql
-from bothends.worker import slot
-from bothends.worker.events import BatchHandled
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.test_crashes import each_death
@@ -237,7 +237,7 @@ def test_a_worker_commits_what_a_slow_handler_has_done_before_the_next_one(desk:
 def test_a_handler_that_holds_the_sqlite_file_for_long_is_named(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("bothends.worker.outcome_reports._HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.outcome_reports._HOLDS_S", 0.0)
 
     def reserve(event: Placed, ctx: Any) -> None:
         desk.note(ctx)

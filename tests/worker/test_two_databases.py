@@ -13,7 +13,7 @@ import pytest
 from bothends import ConfigError, Service
 from bothends.admin.consumers import detach
 from bothends.brokers.contract import Broker, DatabaseId
-from bothends.repairs.audit import AuditActor
+from bothends.engine.repairs.audit import AuditActor
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run

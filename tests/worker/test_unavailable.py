@@ -12,11 +12,11 @@ from bothends import NOT_DONE, ConfigError, Limit, NotSent, Retry, Unavailable
 from bothends.admin import consumers, health, keys, status
 from bothends.core.circuit import HOLD_S, TRIP_KEYS
 from bothends.core.times import rfc3339
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.outage_gate import OutageGate
-from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker
-from bothends.repairs.audit import AuditActor
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.engine.handling.transactions.outage_gate import OutageGate
+from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.repairs.audit import AuditActor
 from tests.worker.conftest import LEASE_S, Booked, Desk, go_on
 from tests.worker.test_expired_requests import Cancel
 

@@ -7,7 +7,7 @@ from contextlib import closing
 
 from bothends import Retry, Unavailable
 from bothends.brokers.memory import MemoryBroker
-from bothends.worker import wait_queue_maintenance
+from bothends.engine.worker import wait_queue_maintenance
 from tests.waiting import until, until_none_left
 from tests.worker.conftest import TOPIC, Desk
 from tests.worker.working import fast_time, lag, publish, working

@@ -13,13 +13,13 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Permanent, Service, Tombstone, downcast, event, upcast
-from bothends.app import of
+from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.brokers import open_broker
-from bothends.codecs.outbox_rows import outbox_row
 from bothends.core.redaction import Redactor
+from bothends.engine.worker import Worker
 from bothends.message import Record
+from bothends.service.application import of
 from bothends.testing import Harness
-from bothends.worker import Worker
 from tests.worker.conftest import TOPIC, Booked, Desk
 
 

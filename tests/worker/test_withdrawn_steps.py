@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from bothends import Limit, NotSent, Retry, Unavailable
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import BeginTransactionCommand, CallHandlerCommand, Released
-from bothends.handling.transactions.limit_gate import limit_gates
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import BeginTransactionCommand, CallHandlerCommand, Released
+from bothends.engine.handling.transactions.limit_gate import limit_gates
 from tests.worker.conftest import go_on
 from tests.worker.test_expired_requests import Cancel, set_clock
 from tests.worker.test_skipped_runs import Closed

@@ -14,11 +14,11 @@ import pytest
 from bothends import ConfigError, Retry, Transient
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
+from bothends.engine.worker import Worker
+from bothends.engine.worker.abandoned_threads import ABANDONED_MAX
+from bothends.engine.worker.events import MessageFailed
+from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.errors import PositionLost
-from bothends.worker import Worker
-from bothends.worker.abandoned_threads import ABANDONED_MAX
-from bothends.worker.events import MessageFailed
-from bothends.worker.in_flight import InFlightTracker, WorkerPhase
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC, Desk, Placed
 from tests.worker.looking import assigned, look, paused, unacknowledged
@@ -156,7 +156,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
 
 @real_time
 def test_with_four_stuck_handlers_the_process_retires(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.worker.abandoned_threads._GRACE_S", 0.1)
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 0.1)
     release = threading.Event()
     retirement = Retirement()
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -173,8 +173,8 @@ def test_many_timeouts_in_a_row_retire_the_process_before_their_threads_count_as
     broker: Broker,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.worker.abandoned_threads._GRACE_S", 1000.0)
-    monkeypatch.setattr("bothends.worker.abandoned_threads._ENDING_MAX", 2)
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._GRACE_S", 1000.0)
+    monkeypatch.setattr("bothends.engine.worker.abandoned_threads._ENDING_MAX", 2)
     release = threading.Event()
     retirement = Retirement()
     desk.declare(lambda event, ctx: release.wait(30), timeout_s=0.1, concurrency=1, retry=Retry(attempts=1))
@@ -395,7 +395,7 @@ def test_a_restart_does_not_let_a_paused_consumer_take_its_backlog(
     desk.sql(f"update {desk.table('consumers')} set paused = true where id = :id returning id", id=desk.config.number)
     publish(broker, desk, [("1", "a")])
     if not reports:
-        monkeypatch.setattr("bothends.worker.maintenance.ConsumerMaintenance.apply_poll_result", lambda *_, **__: None)
+        monkeypatch.setattr("bothends.engine.worker.maintenance.ConsumerMaintenance.apply_poll_result", lambda *_, **__: None)
     with working(desk, broker) as worker:
         until(lambda: bool(assigned(worker)))
         turn = worker.loop_count

@@ -12,9 +12,9 @@ import psycopg
 import pytest
 
 from bothends import Retry
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql
 from tests.waiting import HANG_S

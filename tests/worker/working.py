@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
-from bothends import wiring
 from bothends.brokers.contract import Broker, Outgoing
+from bothends.engine.worker import Worker
+from bothends.engine.worker.maintenance import ConsumerMaintenance
+from bothends.engine.worker.slot import HandlerSlot
+from bothends.engine.worker.slots import HandlerSlotScheduler
+from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
 from bothends.explorer.world.clock import install_sqlite_clock
+from bothends.features import wiring
 from bothends.message import RecordPosition
-from bothends.worker import Worker
-from bothends.worker.maintenance import ConsumerMaintenance
-from bothends.worker.slot import HandlerSlot
-from bothends.worker.slots import HandlerSlotScheduler
-from bothends.worker.suspect_isolation import CrashSuspectIsolation
 from tests.models.simulation import SimulatedStore
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import LEASE_S, TOPIC, Desk

@@ -17,10 +17,10 @@ from bothends.admin.health import HealthFinding, findings
 from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.admin.webhook import AlertWebhookSender
-from bothends.app import LoadedApplication
-from bothends.config.settings import Settings
+from bothends.base.config.settings import Settings
 from bothends.core.display import amount
 from bothends.core.terminal import escape_for_terminal
+from bothends.service.application import LoadedApplication
 from bothends.telemetry import logs
 
 LOOK_S = 10.0

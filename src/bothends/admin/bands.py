@@ -5,9 +5,9 @@ from __future__ import annotations
 from bothends.admin.status_types import ConsumerStatus
 from bothends.brokers.contract import Broker, queues_for
 from bothends.core.display import amount
+from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.topic_records import has_unread
 from bothends.errors import PublishError
-from bothends.repairs.audit import consumer_row
-from bothends.repairs.topic_records import has_unread
 from bothends.service import Consumer
 from bothends.stores.consumers import band_readers_are_gone
 from bothends.stores.contract import AdminSteps

@@ -6,17 +6,17 @@ from functools import partial
 
 from bothends.admin import resets
 from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.base.events import queue_of
+from bothends.base.system.processes import lives
 from bothends.brokers.contract import Broker, StartAt
-from bothends.events import queue_of
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.service import Service
 from bothends.stores.common.leases import broker_stamp
 from bothends.stores.coverage import note_recovery
 from bothends.stores.meta import BROKER
 from bothends.stores.operations.relay_processes import relay_processes
 from bothends.stores.steps import Steps
-from bothends.system.processes import lives
 
 
 def check_stopped(console: AdminSession, service: str | None) -> None:

@@ -10,14 +10,14 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from bothends.admin.status_types import DeadLetterCounts
-from bothends.config.durations import EXAMPLES, seconds_of
+from bothends.base.config.durations import EXAMPLES, seconds_of
 from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
 from bothends.core.message_names import TASK_TYPE, is_cause_of
+from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, selection_of
+from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError
-from bothends.repairs.audit import AuditActor, audit, consumer_row
-from bothends.repairs.dead_letters import DeadLetterFilter, selection_of
-from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import cause_rows
 from bothends.stores.operations.cause_rows import DeadLetterCauseKey

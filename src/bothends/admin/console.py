@@ -12,16 +12,16 @@ from typing import Any, TypeVar, cast
 from bothends.admin.dead_letters import owners
 from bothends.admin.names import as_declared
 from bothends.admin.time_limit import limited
-from bothends.app import LoadedApplication, load
+from bothends.base.config.resolving import app_name, need_broker, need_database
+from bothends.base.config.urls import mask
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.config.resolving import app_name, need_broker, need_database
-from bothends.config.urls import mask
 from bothends.core.redaction import NO_RULES, Redactor
+from bothends.engine.repairs.audit import AuditActor, os_user
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.errors import ConfigError, PublishError, StoreUnavailable
-from bothends.repairs.audit import AuditActor, os_user
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.service import Consumer, Service
+from bothends.service.application import LoadedApplication, load
 from bothends.stores import Store, open_store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer, by_name, recorded

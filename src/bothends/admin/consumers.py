@@ -10,9 +10,9 @@ from bothends.admin.console import AdminSession
 from bothends.admin.left_behind import is_replaced
 from bothends.admin.owed import REMEDY, describe_owed
 from bothends.core.display import amount
+from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError, PublishError
-from bothends.repairs.audit import AuditActor, audit, consumer_row
-from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
 from bothends.stores import coverage, outage_rows

@@ -14,16 +14,16 @@ from urllib.parse import quote
 from bothends.admin.console import AdminSession
 from bothends.admin.owed import describe_owed, read_all
 from bothends.admin.topics import find_events_in_source_files, modules_of
-from bothends.app import LoadedApplication
-from bothends.codecs.confluent import format_of, subject_of
-from bothends.codecs.schemas import json_schema
+from bothends.base.codecs.confluent import format_of, subject_of
+from bothends.base.codecs.schemas import json_schema
+from bothends.base.events import EventType, find_event_type
+from bothends.base.registry import ConfluentRegistryClient
+from bothends.base.versions import chain, check_upcasters
 from bothends.core.compatibility import Schema, SchemaCompatibilityMode, breaks
 from bothends.errors import ConfigError
-from bothends.events import EventType, find_event_type
-from bothends.jobs import JobRun
-from bothends.registry import ConfluentRegistryClient
 from bothends.service import Service
-from bothends.versions import chain, check_upcasters
+from bothends.service.application import LoadedApplication
+from bothends.service.jobs import JobRun
 
 _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 

@@ -1,4 +1,4 @@
-"""Lists and shows dead letters. ``repairs/dead_letters.py`` changes them."""
+"""Lists and shows dead letters. ``engine/repairs/dead_letters.py`` changes them."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from typing import Any
 
 import msgspec
 
-from bothends.asking.reply_rows import is_over
-from bothends.codecs import erased
-from bothends.codecs.requests import FAILED, REPLY_TO, EncodedReply, FailureReply
+from bothends.base.codecs import erased
+from bothends.base.codecs.requests import FAILED, REPLY_TO, EncodedReply, FailureReply
 from bothends.core.begun import failed_runs
 from bothends.core.display import as_text, shown
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, hex_of, letter_of, no_such_letter, selection_of, split_mark
 from bothends.message import Record
-from bothends.repairs.dead_letters import DeadLetterFilter, hex_of, letter_of, no_such_letter, selection_of, split_mark
+from bothends.service.requests.reply_rows import is_over
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log, dead_letter_rows, effect_rows, inbox_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter

@@ -10,23 +10,23 @@ from inspect import signature
 from bothends.admin import connections, queues
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.topics import in_use, needs_broker
-from bothends.app import LoadedApplication
+from bothends.base.codecs import manifests
+from bothends.base.config.resolving import unknown_variables
+from bothends.base.config.urls import mask
+from bothends.base.events import queue_of
+from bothends.base.registry import ConfluentRegistryClient
+from bothends.base.versions import chain, check_upcasters
 from bothends.brokers.contract import Broker
-from bothends.codecs import manifests
-from bothends.config.resolving import unknown_variables
-from bothends.config.urls import mask
 from bothends.core.error_texts import text_of
 from bothends.core.risks import ConfigurationRisk
+from bothends.engine.repairs.purge import keep_of
 from bothends.errors import BothendsError, ConfigError, RegistryError
-from bothends.events import queue_of
-from bothends.registry import ConfluentRegistryClient
-from bothends.repairs.purge import keep_of
 from bothends.service import Consumer, Service
+from bothends.service.application import LoadedApplication
 from bothends.service.handlers import TASK_TIMEOUT_S
 from bothends.stores import drift, schema
 from bothends.stores.faults import fault_of, sqlstate_of
 from bothends.stores.operations import dead_letter_counts
-from bothends.versions import chain, check_upcasters
 
 Examined = dict[str, list[ConfigurationRisk]]
 

@@ -9,17 +9,17 @@ from functools import partial
 
 from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerWithReplyOutbox
-from bothends.asking.reply_rows import reply_row
-from bothends.codecs.erased import NOT_BEGUN_REPLY
-from bothends.codecs.requests import REPLY_TO
+from bothends.base.codecs.erased import NOT_BEGUN_REPLY
+from bothends.base.codecs.requests import REPLY_TO
 from bothends.core.display import shown
 from bothends.core.limits import AppliedLimit
 from bothends.core.times import rfc3339
-from bothends.handling.transactions.delivery import DecodeResult, Delivery, read_stored
-from bothends.handling.transactions.limit_uses import find_applicable_limits, find_circuit_use
-from bothends.legacy.formats import as_carried
-from bothends.repairs.audit import AuditActor, audit, consumer_row
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_stored
+from bothends.engine.handling.transactions.limit_uses import find_applicable_limits, find_circuit_use
+from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.features.first_release.formats import as_carried
+from bothends.service.requests.reply_rows import reply_row
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.kept_events import now_s

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bothends.admin.status_types import JobStatus
 from bothends.core.schedule import JobSchedule
-from bothends.handling.transactions.job_runs import schedule_in_force
+from bothends.engine.handling.transactions.job_runs import schedule_in_force
 from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps

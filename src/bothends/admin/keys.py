@@ -6,18 +6,18 @@ from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminSession
 from bothends.admin.dead_letters import record_of
-from bothends.asking.reply_rows import reply_row
-from bothends.codecs.requests import REPLY_TO, EncodedReply, failure
-from bothends.config.resolving import need_source
+from bothends.base.codecs.requests import REPLY_TO, EncodedReply, failure
+from bothends.base.config.resolving import need_source
 from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
+from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
+from bothends.engine.repairs.dead_letters import edit
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.engine.repairs.redrive import redrive
 from bothends.message import Record
-from bothends.repairs.audit import AuditActor, audit, consumer_row
-from bothends.repairs.dead_letters import edit
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
-from bothends.repairs.redrive import redrive
 from bothends.service import Consumer
+from bothends.service.requests.reply_rows import reply_row
 from bothends.stores import outage_rows
 from bothends.stores.common.sequences import EntityVersionSteps, VersionedEntityKey
 from bothends.stores.contract import AdminSteps, OutboxSteps

@@ -13,11 +13,11 @@ from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.status_types import (
     ConsumerStatus,
 )
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, Lag
 from bothends.core.capacity import drain_s
 from bothends.core.display import rounded
 from bothends.errors import BothendsError, PositionLost, PublishError
-from bothends.events import queue_of
 from bothends.service import Consumer
 from bothends.stores.consumers import (
     SEEN_MAX,

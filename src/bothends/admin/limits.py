@@ -12,9 +12,9 @@ from bothends.admin.status_types import ConsumerStatus, LimitStatus, LimitWait, 
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
 from bothends.core.limits import STUCK_S, WAIT_QUEUE_PREFIX, AppliedLimit, Limit, RateAndConcurrencyBounds, RateLimit
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.common.limits import read_overrides, read_slots, remove_override, store_override

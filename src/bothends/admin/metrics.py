@@ -17,8 +17,8 @@ from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.limit_findings import find_stuck_wait_queues
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
-from bothends.app import LoadedApplication
 from bothends.core.thread_context import empty_context
+from bothends.service.application import LoadedApplication
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts, dead_letter_counts, saga_rows, start_markers

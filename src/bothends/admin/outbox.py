@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Literal
 
-from bothends.codecs.requests import failure
+from bothends.base.codecs.requests import failure
 from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import held_rows

@@ -9,21 +9,21 @@ from bothends.admin import troubles
 from bothends.admin.console import AdminSession
 from bothends.admin.status_types import ConsumerStatus
 from bothends.admin.topics import declared, has_manifests, in_use
+from bothends.base.codecs.manifests import group_for, topic_for
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.refusing import check_consumer, check_order
-from bothends.codecs.manifests import group_for, topic_for
 from bothends.core.risks import ConfigurationRisk
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.worker.wait_queue_maintenance import PAUSING_KEYS
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
-from bothends.events import queue_of
-from bothends.repairs.errors import OperatorCommandRefused
 from bothends.service import Consumer, Service
 from bothends.service.verifiable import manifest_topics
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.operations import outbox_counts
 from bothends.stores.troubles import HealthProblem, backlog_old
-from bothends.worker.wait_queue_maintenance import PAUSING_KEYS
 
 UNREAD_FIX = "delete it at the broker once no running release reads it, or let the consumer read that topic again"
 

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from bothends.admin.console import AdminSession
-from bothends.asking.reply_rows import is_over
-from bothends.repairs.redrive import READ_MAX, REFUSABLE, UnknownEffectDecision, refusal, sorting
+from bothends.engine.repairs.redrive import READ_MAX, REFUSABLE, UnknownEffectDecision, refusal, sorting
+from bothends.service.requests.reply_rows import is_over
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter

@@ -7,7 +7,7 @@ from typing import Any
 from bothends.admin.console import AdminSession
 from bothends.admin.health import HealthFinding
 from bothends.admin.topics import known_events
-from bothends.codecs.requests import FAILED
+from bothends.base.codecs.requests import FAILED
 from bothends.core.capped_counts import at_least
 from bothends.core.display import amount
 from bothends.stores.contract import AdminSteps

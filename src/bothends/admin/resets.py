@@ -11,16 +11,16 @@ from typing import NamedTuple
 
 from bothends.admin.console import AdminDatabase
 from bothends.admin.topics import has_manifests
+from bothends.base.codecs import resent
+from bothends.base.codecs.cloudevents import from_record
 from bothends.brokers.contract import Broker, Lag, Partition, StartAt
-from bothends.codecs import resent
-from bothends.codecs.cloudevents import from_record
 from bothends.core.liveness import FrozenSessionDetector
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, Undecodable
-from bothends.legacy.formats import as_carried
+from bothends.features.first_release.formats import as_carried
 from bothends.message import Message, Record, RecordPosition
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.errors import OperatorCommandRefused
-from bothends.repairs.topic_records import pages
 from bothends.service import Consumer
 from bothends.stores import Store, coverage
 from bothends.stores.carried_over import carried

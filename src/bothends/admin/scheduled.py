@@ -11,12 +11,12 @@ from typing import Literal, NamedTuple, TypedDict, get_args
 import msgspec
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.config.durations import EXAMPLES, seconds_of
+from bothends.base.config.durations import EXAMPLES, seconds_of
 from bothends.core.display import shown
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339, unix_of
+from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError
-from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.stores.common import tasks
 from bothends.stores.operations import scheduled_rows
 from bothends.stores.operations.queries import SCAN_MAX

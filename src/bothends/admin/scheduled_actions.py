@@ -15,8 +15,8 @@ from bothends.admin.scheduled import version_of
 from bothends.core.key_digests import key_digest
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339
-from bothends.repairs.audit import TEXT_MAX, AuditActor, audit
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.audit import TEXT_MAX, AuditActor, audit
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.stores import Store
 from bothends.stores.common import tasks
 from bothends.stores.common.timers import TimerName

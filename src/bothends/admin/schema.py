@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from contextlib import closing
 from typing import Any, NamedTuple
 
-from bothends.app import LoadedApplication
-from bothends.config.resolving import need_database
-from bothends.config.urls import mask
+from bothends.base.config.resolving import need_database
+from bothends.base.config.urls import mask
 from bothends.core.display import amount, size
+from bothends.service.application import LoadedApplication
 from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.table_contents import RowKind, count_lost_contents

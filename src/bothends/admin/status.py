@@ -26,9 +26,9 @@ from bothends.admin.status_types import (
     OutboxStatus,
     UnreadOutbox,
 )
+from bothends.base.codecs.manifests import group_for
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker
-from bothends.codecs.manifests import group_for
-from bothends.config.urls import mask
 from bothends.errors import BothendsError
 from bothends.service import Consumer, Service
 from bothends.stores.consumers import (

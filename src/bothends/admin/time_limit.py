@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Any, TypeVar
 
 from bothends.core.thread_context import empty_context
-from bothends.repairs.errors import TooSlow
+from bothends.engine.repairs.errors import TooSlow
 from bothends.stores.connection import Connection
 from bothends.stores.faults import fault_of
 from bothends.stores.steps import Steps

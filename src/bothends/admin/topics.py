@@ -10,16 +10,16 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bothends.admin.console import AdminSession
+from bothends.base.codecs import manifests
+from bothends.base.codecs.cloudevents import from_record
+from bothends.base.events import EventType, find_event_type
 from bothends.brokers.contract import Broker
-from bothends.codecs import manifests
-from bothends.codecs.cloudevents import from_record
 from bothends.core.display import amount
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
-from bothends.events import EventType, find_event_type
-from bothends.jobs import JobRun
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Service
+from bothends.service.jobs import JobRun
 from bothends.stores.operations.waiting_events import count_by_topic
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000

@@ -15,15 +15,15 @@ from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import traced
 from bothends.admin.scheduled_actions import fate
 from bothends.admin.topics import readable
-from bothends.codecs.cloudevents import from_record
-from bothends.codecs.requests import is_reply_topic
+from bothends.base.codecs.cloudevents import from_record
+from bothends.base.codecs.requests import is_reply_topic
+from bothends.base.ids import derived_id, instance_id, saga_event_id
 from bothends.core.display import as_text, shown
+from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
-from bothends.ids import derived_id, instance_id, saga_event_id
-from bothends.legacy.formats import as_carried
+from bothends.features.first_release.formats import as_carried
 from bothends.message import Message, Record
-from bothends.repairs.audit import consumer_row
-from bothends.repairs.topic_records import newest as newest_records
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
 from bothends.stores.consumers import StoredConsumer, recorded

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from bothends.admin.health import HealthFinding
-from bothends.deprecated.retry_mode import asks_to_block
+from bothends.compat.retry_mode import asks_to_block
 from bothends.service import Consumer
 from bothends.stores import warnings
 from bothends.stores.contract import AdminSteps

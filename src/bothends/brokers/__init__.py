@@ -5,9 +5,9 @@ from __future__ import annotations
 import importlib.util
 from typing import Any
 
+from bothends.base.config.schemes import SCHEMES
+from bothends.base.config.urls import normal_broker
 from bothends.brokers.contract import Broker
-from bothends.config.schemes import SCHEMES
-from bothends.config.urls import normal_broker
 from bothends.errors import MissingExtra
 
 __all__ = ["open_broker"]

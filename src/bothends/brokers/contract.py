@@ -11,11 +11,11 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
+from bothends.base.events import queue_of
+from bothends.compat import warn_at_reading
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
-from bothends.deprecated import warn_at_reading
 from bothends.errors import PublishError
-from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 

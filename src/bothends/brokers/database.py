@@ -17,6 +17,7 @@ from typing import Any, cast
 
 import msgspec
 
+from bothends.base.config.urls import mask, parts_of
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.database_listener import NewRecordListener
 from bothends.brokers.database_readers import ReadConnectionPool
@@ -27,7 +28,6 @@ from bothends.brokers.log.refusing import refusals, refused_topics
 from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller
 from bothends.brokers.notes import read_note
 from bothends.brokers.time_limit import time_left
-from bothends.config.urls import mask, parts_of
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError, PositionLost, PublishError

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
+from bothends.base.config.urls import mask
 from bothends.brokers.time_limit import is_polling, may_begin, time_left
-from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
 from bothends.stores.log_tables import BrokerTables
 from bothends.telemetry import logs

@@ -25,6 +25,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import msgspec
 
+from bothends.base.system import sqlite_wal as wal
+from bothends.base.system.processes import boot_clock
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.embedded_formats import prepare
 from bothends.brokers.embedded_watcher import EndOffsetWatcher, Ends
@@ -38,8 +40,6 @@ from bothends.message import Headers, Record, RecordPosition
 from bothends.stores.executors import SqliteExecutor
 from bothends.stores.groups import sqlite_groups
 from bothends.stores.steps import Steps, run
-from bothends.system import sqlite_wal as wal
-from bothends.system.processes import boot_clock
 from bothends.telemetry import logs
 
 T = TypeVar("T")

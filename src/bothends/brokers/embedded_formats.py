@@ -7,9 +7,9 @@ import sqlite3
 import time
 import uuid
 
+from bothends.base.system.processes import boot_clock, boot_id
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores.groups import sqlite_tables
-from bothends.system.processes import boot_clock, boot_id
 
 FORMAT = 3
 _APPLICATION_ID = 0x626F7468

@@ -19,7 +19,7 @@ from bothends.service import Consumer
 
 def check_readable(consumer: Consumer | None, record: Record, body: bytes | None) -> None:
     """Raises CliUsageError if the consumer could not decode ``record`` with this body."""
-    from bothends.handling.transactions.delivery import problem_with
+    from bothends.engine.handling.transactions.delivery import problem_with
 
     if (problem := problem_with(consumer, record, body)) is not None:
         raise CliUsageError(f"with this body the message cannot be read, so nothing was changed: {problem}; correct the body")

@@ -98,7 +98,7 @@ def check(
     application whose cases are marked with @bothends.explorer.case. Exit 1 where something is found, 2 where there is no
     case, and 3 where nothing is found but something could not be checked.
     """
-    from bothends.config.resolving import app_name
+    from bothends.base.config.resolving import app_name
     from bothends.explorer.check_targets import CheckTargetResolver
     from bothends.explorer.databases import abandon_scratch
     from bothends.explorer.files.scratch_folders import abandon_folders
@@ -164,10 +164,10 @@ def exit_status(reports: Sequence[Report]) -> int:
 
 
 def _checks_for_cases(name: str, names: Sequence[str], options: dict[str, Any]) -> list[Callable[[], Report]]:
-    from bothends.app import load
     from bothends.explorer.check_targets import cases_of
     from bothends.explorer.check_targets import check as explored
     from bothends.explorer.sagas import check_samples
+    from bothends.service.application import load
 
     services = load(name).services
     checks: list[tuple[str, Callable[[], Report]]] = [

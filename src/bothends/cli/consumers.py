@@ -13,16 +13,16 @@ from bothends.admin.console import actor, console
 from bothends.admin.owed import left_by, read_all
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
+from bothends.base.config.urls import mask
 from bothends.cli.consumers_drop import drop_
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, say, table
-from bothends.config.urls import mask
 from bothends.core.capped_counts import with_capped
 from bothends.core.display import amount
+from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.purge import PurgeStatistics, purge_forgotten
 from bothends.errors import hint
-from bothends.repairs.audit import consumer_row
-from bothends.repairs.errors import OperatorCommandRefused
-from bothends.repairs.purge import PurgeStatistics, purge_forgotten
 from bothends.stores.operations.dropped_rows import extent
 
 app = typer.Typer(no_args_is_help=True)

@@ -34,14 +34,14 @@ from bothends.cli.output import (
     say,
     table,
 )
+from bothends.compat import json_fields
 from bothends.core.display import amount, describe_dead_letters
-from bothends.deprecated import json_fields
+from bothends.engine.repairs import redrive_jobs
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
+from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.engine.repairs.redrive import Outcome, decision, redrive, sort
 from bothends.errors import ConfigError
-from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
-from bothends.repairs.errors import OperatorTargetNotFound
-from bothends.repairs.redrive import Outcome, decision, redrive, sort
 from bothends.stores.steps import Steps
 
 app = typer.Typer(no_args_is_help=True)

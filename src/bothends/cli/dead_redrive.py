@@ -15,10 +15,10 @@ from bothends.admin.dead_letters import letters, seen_now
 from bothends.admin.redrive_preview import RedrivePreview, preview
 from bothends.cli.output import as_json, ask, complain, copyable, note, progress, say
 from bothends.core.display import describe_dead_letters
-from bothends.repairs import redrive_jobs
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter
-from bothends.repairs.redrive import UnknownEffectDecision
+from bothends.engine.repairs import redrive_jobs
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs.redrive import UnknownEffectDecision
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps, run
 

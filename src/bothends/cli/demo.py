@@ -116,7 +116,7 @@ def _audited(as_json: bool, options: DemoOptions) -> None:
 def _server_url(url: str | None, option: str, example: str) -> str | None:
     """Returns the URL with a normalised scheme. Raises BadParameter if it is invalid, or names a file or memory instead of a
     server."""
-    from bothends.config.urls import normal_broker, normal_database
+    from bothends.base.config.urls import normal_broker, normal_database
     from bothends.errors import ConfigError
 
     if url is None:

@@ -10,12 +10,12 @@ import typer
 
 from bothends.admin.console import console
 from bothends.admin.doctor import examine
+from bothends.base.config.durations import EXAMPLES, seconds_of
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import CliUsageError, as_json, copyable, duration, paint, say
-from bothends.config.durations import EXAMPLES, seconds_of
 from bothends.core.capacity import drain_s
 from bothends.core.display import amount, size
-from bothends.verification.advice import advise
+from bothends.features.lost_events.advice import advise
 
 _COLOURS = {"error": "red", "warning": "yellow", "unknown": "blue"}
 _RATE_MAX = 1e9

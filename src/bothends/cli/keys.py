@@ -11,12 +11,12 @@ import typer
 from bothends.admin import keys as operations
 from bothends.admin import outbox
 from bothends.admin.console import actor, console
+from bothends.base.events import SEQUENCE_MAX
 from bothends.cli.bodies import check_readable, read_body
 from bothends.cli.dead import ConsumerOption, Limit, OutboxOption
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, columns_for_rows, duration, fields, note_cut, say, table
 from bothends.core.display import parse
-from bothends.events import SEQUENCE_MAX
 from bothends.stores.steps import Steps
 
 app = typer.Typer(no_args_is_help=True)

@@ -13,12 +13,12 @@ import typer
 from bothends.admin.console import console
 from bothends.admin.metrics import DatabaseMetrics, gauges
 from bothends.admin.status import read
-from bothends.app import LoadedApplication
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, note
+from bothends.features.wiring import status_hooks
+from bothends.service.application import LoadedApplication
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import OF_DATABASES, text
-from bothends.wiring import status_hooks
 
 Port = Annotated[int | None, typer.Option("--port", min=0, max=65535, help="Serve /metrics on this port, and send alerts.")]
 Host = Annotated[str | None, typer.Option("--host", help="Listen on this address; default: metrics_host, or 127.0.0.1.")]

@@ -11,7 +11,7 @@ from bothends.admin.console import actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, columns_for_rows, echo, say, table, with_app
 from bothends.core.display import amount
-from bothends.verification import missing_events
+from bothends.features.lost_events import missing_events
 
 app = typer.Typer(no_args_is_help=True)
 

@@ -11,8 +11,8 @@ from bothends.admin.console import actor, console
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, note, progress, say, table
 from bothends.core.display import amount
-from bothends.verification import resend_request
-from bothends.verification.resend import RATE, ResendOptions, resend
+from bothends.features.lost_events import resend_request
+from bothends.features.lost_events.resend import RATE, ResendOptions, resend
 
 app = typer.Typer(no_args_is_help=True)
 _TIME = "a time with its zone, or a duration before now such as 2h"

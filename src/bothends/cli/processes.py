@@ -9,8 +9,8 @@ from typing import Annotated, Any, Literal
 
 import typer
 
+from bothends.base.config.resolving import app_name, resolve
 from bothends.cli.options import AppArgument, AppOption, ServiceOption, duration_option
-from bothends.config.resolving import app_name, resolve
 from bothends.runtime.child_link import CANNOT, WORKS, SpareProcess, spawn
 from bothends.runtime.supervisor import ChildProcessAssignment, Supervisor
 from bothends.telemetry import logs
@@ -198,7 +198,7 @@ def _supervise(
     handles = _prepare(early, assignments, name, flags, check)
     logs.setup(settings.log_format, settings.log_level, role="supervisor", pid=os.getpid())
     if workers and not handles:
-        from bothends.app import warn_without_handlers
+        from bothends.service.application import warn_without_handlers
 
         assignments = assignments[:1]  # `run` for an application that only produces events
         warn_without_handlers(name)
@@ -230,7 +230,7 @@ def _prepare(
         spare.prepare({**assignment.payload, "check": check})
     answer = early[-1].answer() if early else CANNOT
     if answer == CANNOT:
-        from bothends.app import load
+        from bothends.service.application import load
 
         return load(name, flags).check(**check)
     return answer == WORKS

@@ -12,9 +12,9 @@ from bothends.admin.topics import needs_broker
 from bothends.brokers.contract import expire
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, say
-from bothends.repairs import purge as operations
-from bothends.repairs.audit import audit
-from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.engine.repairs import purge as operations
+from bothends.engine.repairs.audit import audit
+from bothends.engine.repairs.retentions import retentions_sharing_tables
 
 
 def purge(

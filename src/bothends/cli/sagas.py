@@ -13,8 +13,8 @@ from bothends.cli.check import exit_status
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.core.display import amount
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
-from bothends.sagas.instances import SagaInstanceAdmin, chosen
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.features.sagas.instances import SagaInstanceAdmin, chosen
 from bothends.service.sagas.definition import AbortRequested
 
 app = typer.Typer(no_args_is_help=True)

@@ -14,8 +14,8 @@ from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, copyable, duration, echo, fields, note, progress, table
 from bothends.core.display import as_text, indented, parse, shown
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorTargetNotFound
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.stores.operations.scheduled_rows import ScheduledEventRow
 
 app = typer.Typer(no_args_is_help=True)

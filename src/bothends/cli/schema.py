@@ -7,11 +7,11 @@ from typing import Annotated
 import typer
 
 from bothends.admin import schema as operations
-from bothends.app import load
+from bothends.base.config.resolving import app_name
+from bothends.base.config.urls import mask
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import CliUsageError, as_json, ask, note, progress, say, table
-from bothends.config.resolving import app_name
-from bothends.config.urls import mask
+from bothends.service.application import load
 from bothends.stores import schema
 
 app = typer.Typer(no_args_is_help=True)

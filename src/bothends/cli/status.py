@@ -13,15 +13,15 @@ from bothends.admin.health import findings
 from bothends.admin.requests import command_findings
 from bothends.admin.status import read
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
-from bothends.app import load
+from bothends.base.config.resolving import app_name, shown, unknown_variables
 from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
 from bothends.cli.running import print_long_runs
-from bothends.config.resolving import app_name, shown, unknown_variables
+from bothends.compat import json_fields
 from bothends.core.display import amount, size
-from bothends.deprecated import json_fields
-from bothends.wiring import status_hooks
+from bothends.features.wiring import status_hooks
+from bothends.service.application import load
 
 _TYPES_SHOWN = 5
 

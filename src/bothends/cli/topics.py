@@ -11,9 +11,9 @@ from bothends.admin import broker_recovery
 from bothends.admin import topics as operations
 from bothends.admin.console import AdminSession, actor, console
 from bothends.admin.queues import UNREAD_FIX, check_no_relay, consumer_queues, manifest_queues, resources, unread
+from bothends.base.config.urls import mask
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, copyable, note, say, table
-from bothends.config.urls import mask
 
 app = typer.Typer(no_args_is_help=True)
 _SHAPES = {"service": '["{}"]', "event": '(["{}"])', "consumer": '[["{}"]]'}

@@ -10,8 +10,8 @@ from bothends.admin.console import console
 from bothends.admin.trace import of_event, of_key
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import CliUsageError, as_json, copyable, echo, note, progress, say
+from bothends.compat import json_fields
 from bothends.core.display import parse
-from bothends.deprecated import json_fields
 
 SHOWN_MAX = 20
 """Largest number of a key's events that are shown. The latest are chosen."""

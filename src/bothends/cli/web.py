@@ -6,10 +6,10 @@ from typing import Annotated
 
 import typer
 
-from bothends.app import load
+from bothends.base.config.resolving import app_name
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json
-from bothends.config.resolving import app_name
+from bothends.service.application import load
 from bothends.telemetry import logs
 
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
+from bothends.compat.retry_mode import NOT_GIVEN, with_mode
 from bothends.core.backoff import Backoff
 from bothends.core.limits import find_mistake_in_by
-from bothends.deprecated.retry_mode import NOT_GIVEN, with_mode
 
 if TYPE_CHECKING:
     from bothends.core.limits import By

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from bothends.admin.status import consumer_status
 from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
-from bothends.repairs.audit import consumer_row
+from bothends.engine.repairs.audit import consumer_row
 from bothends.stores import kept_events, received_manifests
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps, run

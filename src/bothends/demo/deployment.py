@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
+from bothends.base.codecs import manifests
+from bothends.base.config.schemes import SCHEMES
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
-from bothends.codecs import manifests
-from bothends.config.schemes import SCHEMES
 from bothends.demo import names
 from bothends.demo.audit import Sums
 from bothends.demo.money import ZERO

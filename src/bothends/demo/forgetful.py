@@ -96,12 +96,12 @@ class RelayCrashFault:
 
 
 def main() -> None:
-    from bothends import wiring
-    from bothends.app import load
+    from bothends.base.config.resolving import need_broker
     from bothends.brokers import open_broker
-    from bothends.config.resolving import need_broker
-    from bothends.relay import Relay
-    from bothends.relay.settings import RelaySettings
+    from bothends.engine.relay import Relay
+    from bothends.engine.relay.settings import RelaySettings
+    from bothends.features import wiring
+    from bothends.service.application import load
     from bothends.stores import open_store
 
     outbox = load("bothends.demo.app").outboxes(sys.argv[1])[0]

@@ -16,8 +16,8 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from bothends.base.codecs import manifests, resent
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.codecs import manifests, resent
 from bothends.demo.lossy import LossyPublisher
 
 
@@ -78,12 +78,12 @@ class LossyBroker:
 
 
 def main() -> None:
-    from bothends import wiring
-    from bothends.app import load
+    from bothends.base.config.resolving import need_broker
     from bothends.brokers import open_broker
-    from bothends.config.resolving import need_broker
-    from bothends.relay import Relay
-    from bothends.relay.settings import RelaySettings
+    from bothends.engine.relay import Relay
+    from bothends.engine.relay.settings import RelaySettings
+    from bothends.features import wiring
+    from bothends.service.application import load
     from bothends.stores import open_store
     from bothends.telemetry import logs
 

@@ -91,12 +91,12 @@ class LostQueueAckFault:
 
 
 def main() -> None:
-    from bothends import wiring
-    from bothends.app import load
+    from bothends.base.config.resolving import need_broker, need_database
     from bothends.brokers import open_broker
-    from bothends.config.resolving import need_broker, need_database
+    from bothends.engine.worker import Worker
+    from bothends.features import wiring
+    from bothends.service.application import load
     from bothends.stores import open_store
-    from bothends.worker import Worker
 
     app = load("bothends.demo.app")
     consumer = next(declared for declared in app.declared() if declared.name == sys.argv[1])

@@ -25,11 +25,11 @@ from pathlib import Path
 from bothends import Service, running
 from bothends.admin.console import console
 from bothends.admin.consumers import set_paused
-from bothends.app import load
 from bothends.demo.processes import STOP_S, terminate_with_parent
 from bothends.demo.troubled_shop import COUNTRIES, MAIL_DOWN, TABLES, OrderPacked, OrderPlaced, ProductViewed
+from bothends.engine.repairs.audit import AuditActor
 from bothends.errors import BothendsError, ConfigError
-from bothends.repairs.audit import AuditActor
+from bothends.service.application import load
 from bothends.stores import open_store
 from bothends.stores.rows import pack_headers, unpack_headers
 from bothends.stores.schema import apply

@@ -9,7 +9,7 @@ import django
 from django.apps import apps
 from django.db.backends.signals import connection_created
 
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.django.conf import keeps_own_topics, project_service
 from bothends.django.threads import watch_thread
 

@@ -11,7 +11,7 @@ from typing import Any
 from django.db import connections, transaction
 
 from bothends.errors import StoreUnavailable
-from bothends.handling.running.django_writes import JUDGE
+from bothends.integrations.django_writes import JUDGE
 from bothends.stores.django_connections import is_left_open
 
 

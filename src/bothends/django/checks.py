@@ -9,7 +9,7 @@ from typing import Any
 from django.core import checks
 from django.db import connections, router
 
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.django import tasks
 from bothends.django.conf import configured, project_service
 from bothends.errors import ConfigError, hint
@@ -90,7 +90,7 @@ def check_servers(databases: Sequence[str] | None = None, **_: Any) -> list[chec
         return []
     from bothends.admin.console import AdminSession
     from bothends.admin.doctor import examine
-    from bothends.app import observed
+    from bothends.service.application import observed
 
     with closing(AdminSession(observed(project_service()))) as console:
         examined = examine(console, None, _OUTAGE_S)

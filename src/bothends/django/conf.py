@@ -12,7 +12,7 @@ from django.apps import apps
 from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service

@@ -15,20 +15,20 @@ from django.db import connections, transaction
 from django.db.backends.signals import connection_created
 from django.urls import set_script_prefix
 
-from bothends.contexts import RUNNING
+from bothends.base.contexts import RUNNING
+from bothends.base.system.thread_end import at_thread_end
 from bothends.django.autocommit import new_connections
 from bothends.django.leftovers import ConnectionAttributesSnapshot, changed_ones_replaced
+from bothends.engine.handling.running.handler_scope import HandlerScope
+from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.errors import EffectNotAllowed
-from bothends.handling.running.django_writes import JUDGE, is_setting, is_write, warn
-from bothends.handling.running.handler_scope import HandlerScope
-from bothends.handling.running.orm import OrmAdapter
+from bothends.integrations.django_writes import JUDGE, is_setting, is_write, warn
 from bothends.service import Consumer, name_of
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, lent, typed
 from bothends.stores.faults import StoreFault, fault_of, within
 from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
-from bothends.system.thread_end import at_thread_end
 from bothends.telemetry import logs
 
 T = TypeVar("T")

@@ -12,7 +12,7 @@ from django.conf import settings
 from django.db import connections
 from django.utils import timezone
 
-from bothends.contexts import Context
+from bothends.base.contexts import Context
 from bothends.django import task_bands, task_logging, task_modules, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, project_service

@@ -8,11 +8,11 @@ from typing import cast
 
 from django.db import connections
 
-from bothends.contexts import RUNNING, Context
+from bothends.base.contexts import RUNNING, Context
 from bothends.django.conf import configured, keeps_own_topics, project_service
 from bothends.django.orm import HANDLER, is_before_begin
+from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.errors import ConfigError
-from bothends.handling.running.handler_scope import HandlerScope
 from bothends.service import Consumer
 from bothends.stores import Store, open_store
 from bothends.stores.consumers import topics_of

@@ -11,9 +11,9 @@ from typing import Any
 
 import msgspec
 
+from bothends.base.events import event
 from bothends.django.task_interface import Task
 from bothends.errors import Undecodable
-from bothends.events import event
 from bothends.message import Message
 
 

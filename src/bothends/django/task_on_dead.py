@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, cast
 
-from bothends.contexts import RUNNING
+from bothends.base.contexts import RUNNING
 from bothends.core.begun import failed_runs
 from bothends.django import task_modules
 from bothends.django.task_calls import TaskCall, extras_of
 from bothends.django.task_interface import Task, TaskResultStatus
 from bothends.django.task_results import errors_of, in_order, now_text, ready
-from bothends.handling.running.handler_scope import HandlerScope
+from bothends.engine.handling.running.handler_scope import HandlerScope
 
 
 def call_on_dead(function: Callable[[Any], object], call: TaskCall, *, backend: str, queue: str) -> object:

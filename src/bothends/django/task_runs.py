@@ -16,7 +16,9 @@ from typing import Any, cast
 from asgiref.sync import async_to_sync, iscoroutinefunction
 from django.db import connections, transaction
 
-from bothends.contexts import RUNNING
+from bothends.base.contexts import RUNNING
+from bothends.base.events import describe
+from bothends.base.system.processes import this_process
 from bothends.core.begun import failed_runs
 from bothends.core.consuming import class_path
 from bothends.django import task_logging, task_modules
@@ -26,16 +28,14 @@ from bothends.django.task_calls import TaskCall, TaskCallExtras, extras_of
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import in_order, now_text, ready, worker_id
+from bothends.engine.handling.running.handler_scope import HandlerScope
+from bothends.engine.handling.transactions.skipped_runs import skip_run
 from bothends.errors import Permanent
-from bothends.events import describe
-from bothends.handling.running.handler_scope import HandlerScope
-from bothends.handling.transactions.skipped_runs import skip_run
 from bothends.message import Message
 from bothends.service import Handler
 from bothends.stores.common import tasks
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.system.processes import this_process
 from bothends.telemetry import logs
 
 _VALUE_MAX = 900_000

@@ -13,13 +13,13 @@ from typing import Any, TypeVar
 
 from django.db import DatabaseError, connections, transaction
 
-from bothends.contexts import RUNNING
+from bothends.base.contexts import RUNNING
 from bothends.django.leftovers import ConnectionAttributesSnapshot
 from bothends.django.orm import DjangoOrm, call_after_commit
 from bothends.django.threads import other_threads_watched
+from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.errors import EffectNotAllowed
-from bothends.handling.running.django_writes import JUDGE, is_write
-from bothends.handling.running.handler_scope import HandlerScope
+from bothends.integrations.django_writes import JUDGE, is_write
 from bothends.stores import open_store, steps
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import DjangoExecutor, dialect_of, forget_session

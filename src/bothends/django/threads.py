@@ -10,7 +10,7 @@ from typing import Any
 
 from django.db.backends.signals import connection_created
 
-from bothends.handling.running.django_writes import JUDGE, is_write, warn, watch
+from bothends.integrations.django_writes import JUDGE, is_write, warn, watch
 
 
 def _from_a_thread(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:

@@ -12,10 +12,10 @@ from django.urls import path
 from django.utils.encoding import escape_uri_path, iri_to_uri
 from django.views.decorators.csrf import csrf_protect
 
-from bothends.app import observed
 from bothends.django.conf import project_service
 from bothends.django.exchange import query_of, response_of
 from bothends.errors import ConfigError
+from bothends.service.application import observed
 from bothends.web import User
 from bothends.web.hosted import SyncDashboardAdapter
 from bothends.web.inputs import REQUEST_MAX

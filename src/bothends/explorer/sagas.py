@@ -18,7 +18,7 @@ from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import FindingStoryLine
 from bothends.explorer.rehearsal import SandboxRehearsal, as_reason
-from bothends.sagas.search import SagaCheckResult, SagaFlaw, search_from_row, search_from_samples
+from bothends.features.sagas.search import SagaCheckResult, SagaFlaw, search_from_row, search_from_samples
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.machine import SagaEventSignal, SagaReplySignal
 from bothends.service.sagas.saga import Saga

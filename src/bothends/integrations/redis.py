@@ -10,8 +10,8 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from bothends.codecs.json import body_hash
-from bothends.codecs.outbox_rows import check_text
+from bothends.base.codecs.json import body_hash
+from bothends.base.codecs.outbox_rows import check_text
 from bothends.errors import ConfigError, InProgress, PayloadConflict
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from sqlalchemy import URL, Connection, event
 from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, SessionTransaction
 
-from bothends.config.urls import addresses
+from bothends.base.config.urls import addresses
+from bothends.base.system.wakeup import database_of, notify, postgresql_of
 from bothends.integrations.connections import not_awaited
-from bothends.system.wakeup import database_of, notify, postgresql_of
 from bothends.telemetry import logs
 
 _KEY = "bothends.outbox"

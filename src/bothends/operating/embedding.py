@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from typing import TYPE_CHECKING
 
-from bothends.deprecated import moved, starred, warn
+from bothends.compat import moved, starred, warn
 
 if TYPE_CHECKING:
     from bothends.runtime.embedded import running as running

@@ -11,24 +11,24 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from bothends import wiring
 from bothends.admin.topics import declared, needs_broker, partitions_of
-from bothends.app import LoadedApplication, OutboxWithServices
+from bothends.base.codecs.manifests import group_for
+from bothends.base.config.resolving import need_broker, need_database, need_source
+from bothends.base.config.settings import Settings
+from bothends.base.config.urls import mask
+from bothends.base.registry import ConfluentRegistryClient
+from bothends.base.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.brokers.database import DatabaseBroker
-from bothends.codecs.manifests import group_for
-from bothends.config.resolving import need_broker, need_database, need_source
-from bothends.config.settings import Settings
-from bothends.config.urls import mask
 from bothends.core.capacity import ParkingCapacity
 from bothends.core.thread_context import empty_context
+from bothends.engine.relay import Relay
+from bothends.engine.relay.events import TopicBecameUnavailable
+from bothends.engine.relay.settings import RelaySettings
+from bothends.engine.repairs.retentions import retentions_sharing_tables
 from bothends.errors import ConfigError
-from bothends.registry import ConfluentRegistryClient
-from bothends.relay import Relay
-from bothends.relay.events import TopicBecameUnavailable
-from bothends.relay.settings import RelaySettings
-from bothends.repairs.retentions import retentions_sharing_tables
+from bothends.features import wiring
 from bothends.runtime.child_link import ChildStatusReport
 from bothends.runtime.counters import MessageCountLogger
 from bothends.runtime.debezium_timers import DebeziumTimers
@@ -39,16 +39,16 @@ from bothends.runtime.replacement import WorkerProcessRecycler
 from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
 from bothends.runtime.topic_maker import TopicCreator
 from bothends.service import Consumer, Service
+from bothends.service.application import LoadedApplication, OutboxWithServices
 from bothends.service.lifespans import call_lifespan
 from bothends.service.verifiable import manifest_topics
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
-    from bothends.worker import Worker
-    from bothends.worker.host import WorkerHost
+    from bothends.engine.worker import Worker
+    from bothends.engine.worker.host import WorkerHost
 
 
 _log = logs.get("assembly")
@@ -211,7 +211,7 @@ class RelayAndWorkerBuilder:
         return self._hosts[key].connect_briefly(name=name) if key in self._hosts else self._stores[key].connect(name=name)
 
     def host(self, settings: Settings, schema: str) -> WorkerHost:
-        from bothends.worker.host import WorkerHost
+        from bothends.engine.worker.host import WorkerHost
 
         key = (need_database(settings), schema)
         if key not in self._hosts:
@@ -289,7 +289,7 @@ class RelayAndWorkerBuilder:
     ) -> list[BackgroundComponent]:
         """Returns the components for one consumer: its worker, and the helper threads that it needs and the process does not
         have yet."""
-        from bothends.worker import Worker
+        from bothends.engine.worker import Worker
 
         settings = self._app.settings[consumer.service.name]
         by_message = need_source(settings) == "message"
@@ -448,4 +448,4 @@ def prepare(app: LoadedApplication) -> None:
             _ = store.relay  # imports the driver
             store.guard_class(is_async=False)  # a worker connects with it before its first message
             if store.dialect.has_log:
-                import_module("bothends.relay.wal.source")
+                import_module("bothends.engine.relay.wal.source")

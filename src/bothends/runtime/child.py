@@ -20,8 +20,8 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from bothends.app import LoadedApplication, load
-from bothends.config.resolving import need_database
+from bothends.base.config.resolving import need_database
+from bothends.base.system.processes import this_process
 from bothends.core.stop_times import whole_stop_s
 from bothends.errors import BothendsError, ConfigError
 from bothends.runtime.assembly import RelayAndWorkerBuilder, prepare
@@ -31,8 +31,8 @@ from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
 from bothends.runtime.replacement import ProcessReplacementLimits, WorkerProcessRecycler
 from bothends.runtime.supervisor import BEAT_S
+from bothends.service.application import LoadedApplication, load
 from bothends.stores import open_store
-from bothends.system.processes import this_process
 from bothends.telemetry import logs, sentry
 
 EXIT_BROKEN, EXIT_WRONG_USE = 1, 2

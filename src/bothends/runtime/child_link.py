@@ -4,7 +4,7 @@ The parent sends JSON lines. The last one is the child's assignment. An earlier 
 the application in advance, so that it can start its assignment at once. The child answers whether the application can do the
 work that ``check`` in that line describes. A child sends single bytes: that answer, heartbeats, and once that it is ready. If
 metrics are on, a ``ChildStatusReport`` follows each heartbeat, as a JSON line. A worker's first report names its databases. The
-two processes also share the memory of ``system/deadline.py``.
+two processes also share the memory of ``base/system/deadline.py``.
 
 To allow a replacement (``replacement.py``), the parent sends one byte. The child then sends ``RETIRES``, a report with
 ``handover``, and ``DONE``.
@@ -25,8 +25,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
+from bothends.base.system import deadline
 from bothends.core.thread_context import empty_context
-from bothends.system import deadline
 
 WORKS, IDLE, CANNOT = b"w", b"i", b"x"
 """Answers to ``check``: workers have consumers; only relays are needed; the application is misconfigured or fails."""

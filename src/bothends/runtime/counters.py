@@ -12,9 +12,9 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 
-from bothends.relay import events as relayed
+from bothends.engine.relay import events as relayed
+from bothends.engine.worker.events import BatchHandled, MessageFailed
 from bothends.telemetry import logs, sentry
-from bothends.worker.events import BatchHandled, MessageFailed
 
 _log = logs.get("counters")
 FAILURE_EVERY_S = 10.0

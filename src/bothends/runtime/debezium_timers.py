@@ -7,8 +7,8 @@ import time
 from contextlib import closing
 from functools import partial
 
+from bothends.engine.relay.timer_firing import TimerFiring
 from bothends.errors import StoreUnavailable
-from bothends.relay.timer_firing import TimerFiring
 from bothends.stores import Store
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of

@@ -38,9 +38,9 @@ async def running(service: Service, *, relay: bool = True, workers: bool = True,
         raise ConfigError("running(relay=False, workers=False) has nothing to run")
     if service.embedded is not None:
         raise ConfigError(f"service {service.name} is running in this process already; enter running() once")
-    from bothends.app import of, warn_without_handlers
     from bothends.runtime.assembly import RelayAndWorkerBuilder
     from bothends.runtime.meter import of_application
+    from bothends.service.application import of, warn_without_handlers
 
     app = of(service)
     if workers and relay and not service.consumers:

@@ -118,7 +118,7 @@ class SupervisorLeaseRenewer:
 def _prepare(database: WorkerLeaseLocation) -> Store:
     """Returns the database's store, after importing everything that connecting needs. These imports can take longer than a
     lease lasts, so they are done in advance."""
-    from bothends.config import passwords
+    from bothends.base.config import passwords
     from bothends.stores import leased, open_store  # noqa: F401
 
     store = open_store(database.url, database.schema)

@@ -11,10 +11,10 @@ from datetime import datetime
 from functools import cache
 
 from bothends.core.states import DeliveryOutcome
-from bothends.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
+from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
+from bothends.engine.worker.events import BatchHandled
 from bothends.service import Consumer, name_of
 from bothends.telemetry.metrics import BUCKETS_S, OTHER, MetricsAccumulator, PrometheusCollector, Series, Values, client
-from bothends.worker.events import BatchHandled
 
 _EMPTY = (0.0,) * (len(BUCKETS_S) + 2)
 

@@ -7,10 +7,10 @@ import time
 from collections.abc import Sequence
 from contextlib import closing
 
+from bothends.base.config.settings import Settings
 from bothends.brokers.contract import Broker, expire
-from bothends.config.settings import Settings
+from bothends.engine.repairs.purge import PurgeStatistics, keep_of, keeps_of, purge, with_old_rows
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
-from bothends.repairs.purge import PurgeStatistics, keep_of, keeps_of, purge, with_old_rows
 from bothends.service import Consumer
 from bothends.stores import Store, warnings
 from bothends.stores.common.hosts import ConnectionFactory

@@ -17,13 +17,13 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from bothends.config.settings import Settings
-from bothends.system.processes import resident_mb
+from bothends.base.config.settings import Settings
+from bothends.base.system.processes import resident_mb
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
+    from bothends.engine.worker import Worker
     from bothends.runtime.threads import BackgroundComponent
-    from bothends.worker import Worker
 
 
 Timed = Callable[..., None]

@@ -19,13 +19,13 @@ import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from bothends.base.system.deadline import QUIET_S, SharedDeadlineMemory
+from bothends.base.system.orphans import children, reap_orphans
+from bothends.base.system.processes import is_stopped
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
 from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, ChildStatusReport, SpareProcess, spawn, split
 from bothends.runtime.lease_renewer import SupervisorLeaseRenewer, WorkerLeaseLocation
-from bothends.system.deadline import QUIET_S, SharedDeadlineMemory
-from bothends.system.orphans import children, reap_orphans
-from bothends.system.processes import is_stopped
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import MetricsAccumulator, text
 

@@ -12,27 +12,28 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
 
-from bothends.asking.caller import DatabaseRequestReplyClient, RequestReplyClient
-from bothends.asking.replies import declare_replies
-from bothends.asking.request import PendingRequest
-from bothends.codecs.confluent import format_of
-from bothends.config.resolving import broker_url
-from bothends.config.settings import Source
+from bothends.base.codecs.confluent import format_of
+from bothends.base.codecs.foreign import ForeignJson
+from bothends.base.config.resolving import broker_url
+from bothends.base.config.settings import Source
+from bothends.base.events import check_consumer_name
+from bothends.base.versions import chain, check_upcasters
+from bothends.compat import successor, upcasters, warn
 from bothends.core.limits import Limit, limits_of
 from bothends.core.redaction import Redactor, Rule
 from bothends.core.retention import retry_horizon_s
 from bothends.core.retry import Retry
-from bothends.deprecated import successor, upcasters, warn
 from bothends.errors import ConfigError
-from bothends.events import check_consumer_name
-from bothends.foreign import ForeignJson
 from bothends.inbox import Inbox
-from bothends.jobs import JobRun
 from bothends.outbox import Outbox
 from bothends.service.handlers import BatchHandlerDecorator, Handler, HandlerDecorator, JobDecorator, gives_coroutines, name_of
+from bothends.service.jobs import JobRun
 from bothends.service.lifespans import Lifespan
 from bothends.service.limits import check_limits_agree, check_limits_of_handler
 from bothends.service.on_dead import build_on_dead_decorator
+from bothends.service.requests.caller import DatabaseRequestReplyClient, RequestReplyClient
+from bothends.service.requests.replies import declare_replies
+from bothends.service.requests.request import PendingRequest
 from bothends.service.rules import (
     check_command,
     check_functions,
@@ -44,9 +45,8 @@ from bothends.service.rules import (
     names_of,
     whole,
 )
+from bothends.service.timers import Timers
 from bothends.telemetry import logs
-from bothends.timers import Timers
-from bothends.versions import chain, check_upcasters
 
 if TYPE_CHECKING:
     from sqlalchemy.ext.asyncio import AsyncSession

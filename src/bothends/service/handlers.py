@@ -8,16 +8,16 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, get_origin, overload
 
+from bothends.base.events import EventType, describe
+from bothends.compat.sync_wrappers import runs_coroutines
 from bothends.core.limits import By, Limit, read_field
 from bothends.core.retry import Retry
-from bothends.deprecated.sync_wrappers import runs_coroutines
 from bothends.errors import ConfigError
-from bothends.events import EventType, describe
-from bothends.jobs import JobRun
 from bothends.message import Message
+from bothends.service.jobs import JobRun
 
 if TYPE_CHECKING:
-    from bothends.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
+    from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
     from bothends.core.consuming import FailureDecision
     from bothends.stores import Store
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 
+from bothends.base.events import has_attribute
 from bothends.core.limits import Limit, RateAndConcurrencyBounds
 from bothends.core.retry import Retry
 from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
-from bothends.events import has_attribute
 from bothends.service.handlers import Handler
 
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
+from bothends.base.events import describe
 from bothends.errors import ConfigError
-from bothends.events import describe
 from bothends.service.handlers import Handler, is_async_handler, is_required, name_of, refuse_uncallable
 
 F = TypeVar("F", bound=Callable[..., object])

@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from typing import Any, Literal, Protocol, SupportsIndex
 
+from bothends.base.codecs.foreign import ForeignJson
+from bothends.base.events import is_topic, queue_of
 from bothends.core.retry import Retry
 from bothends.core.signatures import check_function
 from bothends.errors import ConfigError
-from bothends.events import is_topic, queue_of
-from bothends.foreign import ForeignJson
 from bothends.service.handlers import Handler
 
 GAP_PATIENCE_MAX = timedelta(days=7)

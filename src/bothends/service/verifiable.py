@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from bothends.codecs import manifests
+from bothends.base.codecs import manifests
 from bothends.service import Consumer
 
 

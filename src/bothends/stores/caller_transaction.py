@@ -43,7 +43,7 @@ _HANDLES = {
     "django.db.backends.base.base.BaseDatabaseWrapper": CallerConnectionKind("django", False),
     "django.utils.connection.ConnectionProxy": CallerConnectionKind("django", False),
     "sqlite3.Connection": CallerConnectionKind("sqlite3", False),
-    "bothends.contexts.Context": CallerConnectionKind("context", False),
+    "bothends.base.contexts.Context": CallerConnectionKind("context", False),
     "sqlalchemy.ext.asyncio.session.AsyncSession": CallerConnectionKind("session", True),
     "sqlalchemy.ext.asyncio.scoping.async_scoped_session": CallerConnectionKind("registry", True),
     "sqlalchemy.ext.asyncio.engine.AsyncConnection": CallerConnectionKind("sqlalchemy", True),
@@ -51,7 +51,7 @@ _HANDLES = {
     "asyncpg.connection.Connection": CallerConnectionKind("asyncpg", True),
     "asyncpg.pool.PoolConnectionProxy": CallerConnectionKind("asyncpg", True),
     "aiosqlite.core.Connection": CallerConnectionKind("aiosqlite", True),
-    "bothends.contexts.AsyncContext": CallerConnectionKind("context", True),
+    "bothends.base.contexts.AsyncContext": CallerConnectionKind("context", True),
 }
 _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pysqlite", "aiosqlite")
 _NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # SQLSTATEs of an undefined table, column, schema and function

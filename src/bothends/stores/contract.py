@@ -51,7 +51,7 @@ from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.groups import GroupRows
 
 if TYPE_CHECKING:
-    from bothends.codecs.outbox_rows import OutboxRow
+    from bothends.base.codecs.outbox_rows import OutboxRow
     from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, LaneProgress, OutboxRowToHold
     from bothends.stores.connection import AsyncConnection, Connection
     from bothends.stores.guard import Guard

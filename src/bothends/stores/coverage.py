@@ -17,8 +17,8 @@ from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from bothends.codecs import manifests
-from bothends.codecs.cloudevents import is_name
+from bothends.base.codecs import manifests
+from bothends.base.codecs.cloudevents import is_name
 from bothends.core.times import plausible_time
 from bothends.stores import dated_rows, meta
 from bothends.stores.consumers import seen

@@ -55,7 +55,7 @@ DIGESTS = f"""select 'live', group_name, token, case when topics like '%"{_BUSY}
 
 
 class GroupMemberLoad(enum.Enum):
-    """Whether a consumer group member can take more work. ``worker/load_reporter.py`` decides that."""
+    """Whether a consumer group member can take more work. ``engine/worker/load_reporter.py`` decides that."""
 
     FREE = enum.auto()
     BUSY = enum.auto()

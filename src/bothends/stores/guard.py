@@ -23,14 +23,14 @@ from operator import attrgetter
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from bothends.contexts import RUNNING
+from bothends.base.contexts import RUNNING
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction, StoreUnavailable
 from bothends.stores.connection import DriverTransactionState
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
-    from bothends.codecs.outbox_rows import OutboxRow
+    from bothends.base.codecs.outbox_rows import OutboxRow
 
 
 NOBODY = object()

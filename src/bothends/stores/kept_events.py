@@ -11,11 +11,11 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import astuple
 
-from bothends.codecs import manifests
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs import manifests
+from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.ids import uuid7
 from bothends.core.lanes import LANES, lane
 from bothends.core.times import rfc3339
-from bothends.ids import uuid7
 from bothends.stores import json_rows, meta
 from bothends.stores.common.held import FIELDS, FenceableStatement, HeldEventSteps
 from bothends.stores.common.outbox import columns

@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from bothends.codecs.cloudevents import unpack_attributes
+from bothends.base.codecs.cloudevents import unpack_attributes
 from bothends.core.message_names import TASK_TYPE, name_from
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.rows import unpack_headers

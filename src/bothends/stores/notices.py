@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import json
 
+from bothends.base.system.processes import lives, this_process
 from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.system.processes import lives, this_process
 
 _ROWS_MAX = 1_000
 _NOTIFY_TIMEOUT_S = 120.0

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from bothends.codecs import manifests
-from bothends.codecs.cloudevents import is_name
-from bothends.codecs.manifests import Page, PublishedEventsManifest
+from bothends.base.codecs import manifests
+from bothends.base.codecs.cloudevents import is_name
+from bothends.base.codecs.manifests import Page, PublishedEventsManifest
 from bothends.core.gaps import MissingNumberRange, filled, opened
 from bothends.core.times import plausible_time
 from bothends.stores.dialect import SqlBuilder

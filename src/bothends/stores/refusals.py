@@ -6,7 +6,7 @@ import time
 import uuid
 from contextlib import closing
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
 from bothends.errors import BothendsError
 from bothends.stores import Store, troubles
 from bothends.stores.common.hosts import ConnectionFactory

@@ -16,7 +16,8 @@ from contextlib import closing
 from time import sleep
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
+from bothends.base.system.processes import lives
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores import left_positions, meta
 from bothends.stores.common.hosts import ConnectionFactory
@@ -26,7 +27,6 @@ from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
 from bothends.stores.schema_detection import DetectedSchemaState, shape_of, tables_absent_from_first_release
 from bothends.stores.steps import Sql, Steps, run
-from bothends.system.processes import lives
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:

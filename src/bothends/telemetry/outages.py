@@ -13,7 +13,7 @@ import time
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
 from bothends.errors import PublishError
 from bothends.telemetry import logs
 

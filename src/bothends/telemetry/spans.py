@@ -12,8 +12,8 @@ from opentelemetry.context import Context
 from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanKind, StatusCode
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from bothends.codecs.cloudevents import carrier_of
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.cloudevents import carrier_of
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import FailureDecision
 from bothends.core.error_texts import describe_error, plain, traceback_of
 from bothends.core.message_names import task_from, task_of

@@ -6,7 +6,7 @@ import re
 import sys
 from typing import TYPE_CHECKING
 
-from bothends.codecs.cloudevents import carrier_of
+from bothends.base.codecs.cloudevents import carrier_of
 
 if TYPE_CHECKING:
     from bothends.message import Message

@@ -9,10 +9,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from bothends.deprecated import moved, starred
+from bothends.compat import moved, starred
 
 if TYPE_CHECKING:
-    from bothends.deprecated.explorer_types import *  # noqa: F403  # pyright: ignore[reportMissingModuleSource]
+    from bothends.compat.explorer_types import *  # noqa: F403  # pyright: ignore[reportMissingModuleSource]
     from bothends.testing.harness import Dead as Dead
     from bothends.testing.harness import Harness as Harness
     from bothends.testing.scenario import Scenario as Scenario

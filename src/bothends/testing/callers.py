@@ -6,11 +6,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn
 
-from bothends.asking.caller import RequestReplyClient
-from bothends.asking.request import PendingRequest
-from bothends.codecs.requests import EncodedReply
+from bothends.base.codecs.requests import EncodedReply
 from bothends.errors import ConfigError
 from bothends.service import Service
+from bothends.service.requests.caller import RequestReplyClient
+from bothends.service.requests.request import PendingRequest
 from bothends.stores.common.requests import ended_requests
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase

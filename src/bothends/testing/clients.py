@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from types import MethodType
 from typing import Any
 
-from bothends.system import wakeup
+from bothends.base.system import wakeup
 from bothends.testing.guard import SideEffectGuard, SideEffectKind, is_user_file
 from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.native import native_watched

@@ -8,21 +8,21 @@ from datetime import datetime
 from typing import Any
 
 from bothends.brokers.contract import Broker, StartAt, Subscription
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.running.middleware import check_middleware
-from bothends.handling.running.orm import OrmAdapter
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.running.sqlalchemy_orm import check_factory
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import Commands
-from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import Delivery, read
-from bothends.handling.transactions.job_runs import plan
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.limit_gate import limit_gates
-from bothends.handling.transactions.wait_queue_waker import WaitQueueWaker, WokenKeys
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.middleware import check_middleware
+from bothends.engine.handling.running.orm import OrmAdapter
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.running.sqlalchemy_orm import check_factory
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import Commands
+from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.delivery import Delivery, read
+from bothends.engine.handling.transactions.job_runs import plan
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker, WokenKeys
+from bothends.features.sagas.deadlines import SagaDeadlineEmitter
 from bothends.message import Record
-from bothends.sagas.deadlines import SagaDeadlineEmitter
 from bothends.service import Consumer
 from bothends.stores.common.sagas import find_due
 from bothends.stores.inbox_types import BlockedKeyLease

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from bothends.core.on_dead import last_report
-from bothends.handling.transactions.delivery import read
+from bothends.engine.handling.transactions.delivery import read
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store

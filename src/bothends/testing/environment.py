@@ -11,9 +11,9 @@ from typing import Any
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.transactions.commands import Commands
 from bothends.errors import ConfigError
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.transactions.commands import Commands
 from bothends.service import Service, check_receivers
 from bothends.service.lifespans import call_lifespan
 from bothends.telemetry import logs

@@ -23,7 +23,7 @@ from typing import Any, NoReturn
 from urllib.parse import unquote, urlsplit
 from weakref import WeakSet
 
-from bothends.config.urls import normal_database
+from bothends.base.config.urls import normal_database
 from bothends.stores.sqlite.connection import location
 from bothends.testing.leftovers import AbortableThreadJob, end_pools
 from bothends.testing.open_descriptors import path_of

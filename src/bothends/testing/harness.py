@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Self
 
 from typing_extensions import TypeVar
 
+from bothends.base.codecs.casts import DROPPED, event_of
+from bothends.base.codecs.cloudevents import from_record
+from bothends.base.events import describe
 from bothends.brokers.contract import Broker
-from bothends.codecs.casts import DROPPED, event_of
-from bothends.codecs.cloudevents import from_record
 from bothends.errors import ConfigError
-from bothends.events import describe
 from bothends.service import Service
 from bothends.testing.callers import HarnessRequestCaller
 from bothends.testing.databases import memory_url

@@ -6,10 +6,10 @@ import math
 from collections.abc import Sequence
 
 from bothends.core.states import DeliveryOutcome
-from bothends.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.handling.transactions.delivery import Delivery
-from bothends.handling.transactions.gates import WaitQueueCapacity
-from bothends.handling.transactions.outage_gate import OutageFailure, OutageGate
+from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.handling.transactions.gates import WaitQueueCapacity
+from bothends.engine.handling.transactions.outage_gate import OutageFailure, OutageGate
 from bothends.stores.steps import Steps
 
 _TRIES_MAX = 30

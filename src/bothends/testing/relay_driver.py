@@ -7,14 +7,14 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 
-from bothends import wiring
+from bothends.base.codecs.cloudevents import unpack_attributes, unpack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.brokers.contract import Broker
-from bothends.codecs.cloudevents import unpack_attributes, unpack_headers
-from bothends.codecs.outbox_rows import OutboxRow
 from bothends.core.retry import Retry
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
+from bothends.features import wiring
 from bothends.message import Record
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table

@@ -14,10 +14,10 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self
 
-from bothends.codecs.cloudevents import from_record
+from bothends.base.codecs.cloudevents import from_record
 from bothends.core.states import DeliveryOutcome
+from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import ConfigError, Transient
-from bothends.handling.transactions.delivery import Delivery
 from bothends.message import Record
 from bothends.service import Handler, Service
 from bothends.testing.clock import retry_now

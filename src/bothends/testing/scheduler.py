@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Generator
 from typing import NamedTuple, TypeAlias
 
-from bothends.handling.transactions.commands import Commands
+from bothends.engine.handling.transactions.commands import Commands
 from bothends.message import Record
 from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.environment import HarnessEnvironment

@@ -12,10 +12,10 @@ from typing import Any, Literal, overload
 
 from typing_extensions import TypeVar
 
-from bothends.codecs.json import codec_for
-from bothends.codecs.outbox_rows import outbox_row, reply_row
-from bothends.codecs.timer_calls import SetTimerArguments
-from bothends.contexts import (
+from bothends.base.codecs.json import codec_for
+from bothends.base.codecs.outbox_rows import outbox_row, reply_row
+from bothends.base.codecs.timer_calls import SetTimerArguments
+from bothends.base.contexts import (
     AsyncBatchContext,
     AsyncContext,
     BatchCausationTracker,
@@ -24,10 +24,10 @@ from bothends.contexts import (
     not_allowed,
     second_reply,
 )
+from bothends.base.events import NOT_DONE, EventId
+from bothends.base.ids import derived_id
+from bothends.engine.handling.running.once import KEY_MAX, NAME_MAX, effect_key
 from bothends.errors import EffectNotAllowed
-from bothends.events import NOT_DONE, EventId
-from bothends.handling.running.once import KEY_MAX, NAME_MAX, effect_key
-from bothends.ids import derived_id
 from bothends.inbox import MustAwaitCoroutine
 from bothends.message import Message
 from bothends.testing.unit_timers import InMemoryTimers, TimerRecordingMixin

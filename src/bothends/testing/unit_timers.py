@@ -6,7 +6,7 @@ import math
 import time
 from datetime import UTC, datetime, timedelta
 
-from bothends.codecs.timer_calls import SetTimerArguments
+from bothends.base.codecs.timer_calls import SetTimerArguments
 from bothends.core.timers import TimerSet, due_and_latest
 
 _NEVER = (math.inf, math.inf)

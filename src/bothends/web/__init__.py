@@ -13,9 +13,9 @@ if not all(map(find_spec, ("starlette", "jinja2"))):
 
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from bothends.app import observed
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.service import Service
+from bothends.service.application import observed
 from bothends.web.access import DashboardAuthenticator, Login, User, tokens_of
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard

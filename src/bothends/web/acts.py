@@ -9,15 +9,15 @@ from typing import NamedTuple
 from bothends.admin import causes, consumers, keys, outbox
 from bothends.admin.dead_letters import record_of, show
 from bothends.core.display import amount, parse
+from bothends.engine.repairs import dead_letters, redrive_jobs
+from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
+from bothends.engine.repairs.redrive import decision
+from bothends.engine.repairs.redrive import redrive as redrive_letter
 from bothends.errors import ConfigError
-from bothends.repairs import dead_letters, redrive_jobs
-from bothends.repairs.audit import consumer_row
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
-from bothends.repairs.redrive import decision
-from bothends.repairs.redrive import redrive as redrive_letter
+from bothends.features.lost_events import missing_events
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.verification import missing_events
 from bothends.web import inputs, views
 from bothends.web import resend as resending
 from bothends.web.backend import DashboardRequestContext

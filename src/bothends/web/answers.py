@@ -19,7 +19,7 @@ from bothends.admin.status_types import (
     UnreadOutbox,
     VerifiedSource,
 )
-from bothends.verification.missing_events import MissingEvent
+from bothends.features.lost_events.missing_events import MissingEvent
 
 Rows = list[dict[str, Any]]
 

@@ -24,12 +24,12 @@ from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
 from bothends.admin.requests import command_findings
 from bothends.admin.status_types import ConsumerStatus
-from bothends.app import LoadedApplication
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorTargetNotFound
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.features.wiring import status_hooks
+from bothends.service.application import LoadedApplication
 from bothends.web.access import User
 from bothends.web.answers import StatusWithTrends
-from bothends.wiring import status_hooks
 
 T = TypeVar("T")
 QUERY_S = 5.0

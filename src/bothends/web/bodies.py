@@ -11,10 +11,10 @@ from bothends.admin.console import AdminSession
 from bothends.admin.diffs import diff
 from bothends.core.display import as_text, indented
 from bothends.core.redaction import Redactor
+from bothends.engine.handling.transactions.delivery import problem_with
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError
-from bothends.handling.transactions.delivery import problem_with
 from bothends.message import Record
-from bothends.repairs.errors import OperatorCommandRefused
 
 SHOWN_MAX = 100_000
 _HEX_MAX = 2_048

@@ -18,8 +18,8 @@ from starlette.types import Receive, Scope, Send
 
 from bothends.admin.console import AdminSession
 from bothends.core.command_texts import what_and_fix
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound, TooSlow
 from bothends.errors import Blame, BothendsError, MissingExtra, hint
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound, TooSlow
 from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE

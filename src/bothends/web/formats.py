@@ -20,7 +20,7 @@ from urllib.parse import urlencode
 
 import jinja2
 
-from bothends.config.settings import DECLARED
+from bothends.base.config.settings import DECLARED
 from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import size
 from bothends.core.terminal import escape_for_terminal

@@ -16,8 +16,8 @@ from starlette.requests import Request
 from starlette.types import Message
 
 from bothends.admin.console import AdminSession
-from bothends.app import LoadedApplication
 from bothends.endpoints.calls import ReplayableResponse
+from bothends.service.application import LoadedApplication
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import BUSY, QUERY_S, THREADS, DashboardBackend
 from bothends.web.dashboard import Dashboard

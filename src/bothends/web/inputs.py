@@ -11,9 +11,9 @@ from msgspec import Meta, Struct
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-from bothends.codecs.cloudevents import ATTRIBUTE_MAX
-from bothends.repairs.redrive_jobs import JOB_MAX
-from bothends.verification.resend import RATE
+from bothends.base.codecs.cloudevents import ATTRIBUTE_MAX
+from bothends.engine.repairs.redrive_jobs import JOB_MAX
+from bothends.features.lost_events.resend import RATE
 
 I = TypeVar("I", bound=Struct)  # noqa: E741
 REQUEST_MAX = 1_000_000

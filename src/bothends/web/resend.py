@@ -15,17 +15,17 @@ from typing import Any, NamedTuple, TypeVar
 
 from bothends.admin.console import AdminDatabase
 from bothends.admin.time_limit import limited
-from bothends.app import LoadedApplication
-from bothends.config.durations import seconds_of
+from bothends.base.config.durations import seconds_of
 from bothends.core.display import parse, shown
+from bothends.engine.repairs.errors import OperatorCommandRefused, TooSlow
 from bothends.errors import ConfigError, hint
-from bothends.repairs.errors import OperatorCommandRefused, TooSlow
+from bothends.features.lost_events import resend_request
+from bothends.features.lost_events.resend import RATE, ResendOptions, resend
+from bothends.features.lost_events.resend_selection import ResendSelection
+from bothends.service.application import LoadedApplication
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.resends import has_resend_after, latest_audit
 from bothends.stores.steps import Steps, run
-from bothends.verification import resend_request
-from bothends.verification.resend import RATE, ResendOptions, resend
-from bothends.verification.resend_selection import ResendSelection
 from bothends.web import inputs
 from bothends.web.backend import DashboardRequestContext
 

@@ -13,8 +13,8 @@ from bothends.admin.console import AdminDatabase
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import parse, shown
 from bothends.core.times import rfc3339
-from bothends.repairs.errors import OperatorTargetNotFound
-from bothends.sagas.instances import SagaInstanceAdmin
+from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.features.sagas.instances import SagaInstanceAdmin
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.stores.operations import saga_phases, saga_rows
 from bothends.web import answers, inputs

@@ -10,9 +10,9 @@ from bothends.admin import scheduled_actions
 from bothends.admin.console import AdminDatabase
 from bothends.admin.scheduled import ScheduledEventFilter, ScheduledEventMatch
 from bothends.core.display import as_text, parse, shown
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError, hint
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorTargetNotFound
 from bothends.stores.operations.scheduled_rows import ScheduledEventRow
 from bothends.web import inputs
 from bothends.web.acts import OperatorActionResult

@@ -10,9 +10,9 @@ import socket
 from collections.abc import Callable
 from contextlib import closing
 
-from bothends.app import LoadedApplication
+from bothends.engine.repairs.audit import os_user
 from bothends.errors import ConfigError, MissingExtra
-from bothends.repairs.audit import os_user
+from bothends.service.application import LoadedApplication
 from bothends.telemetry import logs
 from bothends.web.access import DashboardAuthenticator, User, tokens_of
 from bothends.web.backend import DashboardBackend

@@ -18,15 +18,15 @@ from bothends.admin.consumers import workers
 from bothends.admin.redrive_preview import expired_requests, preview
 from bothends.admin.running import longest_first, runs, traced
 from bothends.admin.status_types import Comparison, ConsumerStatus
-from bothends.config.resolving import shown, unknown_variables
+from bothends.base.config.resolving import shown, unknown_variables
 from bothends.core.display import parse
+from bothends.engine.repairs import redrive_jobs
+from bothends.engine.repairs.dead_letters import DeadLetterFilter
+from bothends.engine.repairs.errors import OperatorTargetNotFound, TooSlow
+from bothends.engine.repairs.redrive import sorting
 from bothends.errors import ConfigError, hint
-from bothends.repairs import redrive_jobs
-from bothends.repairs.dead_letters import DeadLetterFilter
-from bothends.repairs.errors import OperatorTargetNotFound, TooSlow
-from bothends.repairs.redrive import sorting
+from bothends.features.lost_events import missing_events
 from bothends.stores.operations.audit_log import audit_rows
-from bothends.verification import missing_events
 from bothends.web import answers, inputs, resend
 from bothends.web.backend import DashboardRequestContext, count_missing
 from bothends.web.bodies import body_of, editable

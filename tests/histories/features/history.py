@@ -4,7 +4,7 @@ import traceback
 from collections import Counter
 from typing import NamedTuple
 
-from bothends import ids
+from bothends.base import ids
 from tests.histories.clock import Clock
 from tests.histories.features import acts, promises
 from tests.histories.features.plans import draw_plan

@@ -2,8 +2,8 @@
 
 from contextlib import ExitStack, closing
 
+from bothends.base.codecs import manifests
 from bothends.brokers import open_broker
-from bothends.codecs import manifests
 from tests.histories.application import TOPIC_OF
 
 EVENT_TOPICS = sorted(set(TOPIC_OF.values()))

@@ -4,7 +4,7 @@ import time
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from bothends.verification.event_archiver import OFF_S
+from bothends.features.lost_events.event_archiver import OFF_S
 from tests.histories import excuses, oracle, repairs
 from tests.histories.application import Consumer
 from tests.histories.steps.step import require, step

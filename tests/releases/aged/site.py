@@ -7,7 +7,7 @@ from pathlib import Path
 import psycopg
 
 from bothends.brokers import open_broker
-from bothends.repairs.topic_records import pages
+from bothends.engine.repairs.topic_records import pages
 from bothends.stores import open_store
 from tests.acceptance.aged import DAY_S, AgedServer
 from tests.programs.processes import running

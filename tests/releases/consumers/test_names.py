@@ -5,12 +5,12 @@ import pytest
 from bothends import ForeignJson
 from bothends.admin.consumers import detach
 from bothends.admin.trace import trace
+from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
+from bothends.engine.handling.running.once import effect_key
+from bothends.engine.repairs.audit import AuditActor
 from bothends.errors import PositionLost
-from bothends.handling.running.once import effect_key
-from bothends.ids import derived_id
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import AuditActor
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.transactions import in_transaction
 from tests.releases.consumers.conftest import body, both_brokers, cloud_event

@@ -6,12 +6,12 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import ForeignJson
+from bothends.engine.handling.running.once import effect_key
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.redrive import redrive
 from bothends.errors import Blame, PositionLost, PublishError
-from bothends.handling.running.once import effect_key
-from bothends.legacy.carry_over import LegacyConsumerMigration
+from bothends.features.first_release.carry_over import LegacyConsumerMigration
 from bothends.message import Record, RecordPosition
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.redrive import redrive
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.rows import ExternalCallKey
@@ -93,7 +93,7 @@ def test_a_retry_waits_for_its_time(old):
 
 @pytest.mark.parametrize("inbox", [True, False])
 def test_workers_that_take_turns_or_die_park_each_retry_once(old, inbox, monkeypatch):
-    monkeypatch.setattr("bothends.repairs.topic_records._PAGE", 2)
+    monkeypatch.setattr("bothends.engine.repairs.topic_records._PAGE", 2)
     declare(old, inbox=inbox)
     for n in range(7):
         old.forwarded("a", n, cloud_event(str(n)))

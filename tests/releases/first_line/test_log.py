@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from bothends.base.system.processes import boot_id
 from bothends.brokers import embedded, embedded_formats
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.errors import Blame, PublishError
-from bothends.system.processes import boot_id
 from tests.releases.listed import RELEASES
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import Site

@@ -10,10 +10,10 @@ import psycopg
 import pytest
 
 from bothends import ConfigError, DuplicateEventId, Service, running
+from bothends.base.system.processes import this_process
 from bothends.stores import drift, open_store, schema
 from bothends.stores.migration_files import newest, statements
 from bothends.stores.steps import Sql, run
-from bothends.system.processes import this_process
 from tests.releases.listed import RELEASES
 from tests.releases.stored import rows
 from tests.releases.stored.record import load

@@ -17,8 +17,8 @@ import pytest
 from fastapi.encoders import jsonable_encoder
 
 from bothends import AsyncContext, ConfigError, ForeignJson, Message, Retry, Service, event, running
+from bothends.base.config.settings import DECLARED
 from bothends.brokers import open_broker
-from bothends.config.settings import DECLARED
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
 from bothends.stores.schema import apply

@@ -15,7 +15,7 @@ import pytest
 from rich.pretty import pretty_repr
 
 import bothends.testing
-from bothends import Message, Retry, Service, deprecated, event
+from bothends import Message, Retry, Service, compat, event
 from bothends.brokers.contract import Features
 from bothends.errors import Blame
 from bothends.stores import open_store
@@ -84,11 +84,11 @@ def test_an_old_use_works_and_warns_once(use, said):
     assert run_with_one_warning(f"result = {use}", said)["result"] is True
 
 
-@pytest.mark.parametrize(("old", "new"), deprecated.MOVED.items())
+@pytest.mark.parametrize(("old", "new"), compat.MOVED.items())
 def test_a_moved_name_is_its_successor(old, new):
     module, _, name = old.rpartition(".")
     variables = run_with_one_warning(f"from {module} import {name}", f"{old} is deprecated; use {new}")
-    assert variables[name] is deprecated.successor(new)
+    assert variables[name] is compat.successor(new)
 
 
 def test_a_name_that_never_was_is_not_found():

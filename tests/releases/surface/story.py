@@ -23,8 +23,8 @@ import msgspec
 import psycopg
 
 import bothends
+from bothends.base.ids import derived_id
 from bothends.demo import result
-from bothends.ids import derived_id
 from tests.releases.surface import shop
 from tests.releases.surface.documents import Documents
 from tests.releases.surface.lines import Surface

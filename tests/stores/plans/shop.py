@@ -15,8 +15,9 @@ from urllib.parse import urlsplit
 from starlette.testclient import TestClient
 
 from bothends import Permanent, Retry, Service, StepFailed, TimedOut, command, event, running
-from bothends.app import of
+from bothends.engine.worker.heartbeat import HeartbeatThread
 from bothends.runtime.purger import RetentionPurger
+from bothends.service.application import of
 from bothends.stores import open_store, schema
 from bothends.stores.operations import saga_rows
 from bothends.stores.operations.queries import counted
@@ -25,7 +26,6 @@ from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from bothends.worker.heartbeat import HeartbeatThread
 from tests.verifying.ends import QUICK
 from tests.waiting import HANG_S, until
 
@@ -119,7 +119,7 @@ class Shop:
     """The consumers ``full`` and ``empty`` get the same events. The rows that fill the tables belong to the first."""
 
     def __init__(self, monkeypatch, database, broker):
-        monkeypatch.setattr("bothends.verification.missing_events._RECENT_MAX", COUNTED)
+        monkeypatch.setattr("bothends.features.lost_events.missing_events._RECENT_MAX", COUNTED)
         for name, value in _SHORT.items():
             monkeypatch.setattr(f"bothends.{name}", value)
         for module in [module for name, module in sys.modules.items() if name.startswith(_OPERATORS)]:

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from bothends.relay.settings import RelaySettings
+from bothends.engine.relay.settings import RelaySettings
 from bothends.stores import open_store, schema
 from bothends.stores.steps import Sql
 from tests.stores.plans import filling, meter

@@ -11,7 +11,7 @@ import pytest
 from starlette.testclient import TestClient
 
 from bothends import Service, event, running
-from bothends.app import of
+from bothends.service.application import of
 from bothends.stores import open_store, schema
 from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
 from bothends.web.access import DashboardAuthenticator, User

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 
-from bothends.handling.transactions.wait_queue_waker import WAIT_QUEUES_MAX
+from bothends.engine.handling.transactions.wait_queue_waker import WAIT_QUEUES_MAX
 from bothends.stores import open_store, schema
 from bothends.stores.common.limits import read_slots
 from bothends.stores.inbox_types import BlockedKeyLease

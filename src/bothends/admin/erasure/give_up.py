@@ -22,8 +22,8 @@ from bothends.admin.erasure.survey import (
     grouped,
 )
 from bothends.admin.keys import ConsumerWithReplyOutbox, answer, receiver_of
-from bothends.codecs import erased
-from bothends.repairs.dead_letters import release_held_key
+from bothends.base.codecs import erased
+from bothends.engine.repairs.dead_letters import release_held_key
 from bothends.stores import Store, outage_rows
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.contract import AdminSteps

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from bothends.admin.console import AdminDatabase
 from bothends.admin.erasure.search import ErasureKeySearch
 from bothends.admin.erasure.topic_search import ErasureTopicSearch
+from bothends.base.config.resolving import need_source
 from bothends.brokers.contract import KeepsUnreadRecords
-from bothends.config.resolving import need_source
 from bothends.core.retention import CHECK_S
 from bothends.core.times import rfc3339
 from bothends.errors import ConfigError, PublishError

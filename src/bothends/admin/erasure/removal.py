@@ -13,8 +13,8 @@ from bothends.admin.console import AdminDatabase
 from bothends.admin.erasure.give_up import give_up, mark_versions_handled
 from bothends.admin.erasure.search import ErasureKeySearch
 from bothends.admin.erasure.survey import ErasableMessageRow, ErasureSearchResult, UnhandledMessageToErase, chunks, grouped
-from bothends.repairs.audit import AuditActor, audit
-from bothends.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.audit import AuditActor, audit
+from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import erased_rows
 from bothends.stores.operations.resends import release_lease, try_lease

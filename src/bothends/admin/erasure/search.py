@@ -30,16 +30,17 @@ from bothends.admin.erasure.survey import (
 from bothends.admin.erasure.topic_search import ErasureTopicSearch
 from bothends.admin.running import runs
 from bothends.admin.topics import needs_broker, uses
-from bothends.codecs import erased, manifests
-from bothends.codecs.cloudevents import is_name
-from bothends.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
+from bothends.base.codecs import erased, manifests
+from bothends.base.codecs.cloudevents import is_name
+from bothends.base.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
+from bothends.base.system.processes import lives
 from bothends.core.display import shown
 from bothends.core.lanes import LANES, lane
 from bothends.core.sagas import instance_of
-from bothends.legacy.formats import as_carried
+from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.features.first_release.formats import as_carried
 from bothends.message import Record, RecordPosition
-from bothends.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
-from bothends.repairs.errors import OperatorCommandRefused
 from bothends.stores import received_manifests
 from bothends.stores.carried_over import carried
 from bothends.stores.common import tasks
@@ -59,7 +60,6 @@ from bothends.stores.operations.key_search import (
     RowMentioningKey,
 )
 from bothends.stores.steps import Steps
-from bothends.system.processes import lives
 
 NEWEST = 1_000_000
 ROWS_MAX = 1_000_000

@@ -12,8 +12,8 @@ from bothends.admin.console import AdminDatabase
 from bothends.core.display import shown
 from bothends.core.key_digests import key_digest
 from bothends.core.sagas import SagaStepState, message_id
-from bothends.handling.transactions import dead_letter_topic
-from bothends.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
+from bothends.engine.handling.transactions import dead_letter_topic
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores.carried_over import MigratedConsumerState

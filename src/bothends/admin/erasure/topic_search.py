@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from bothends.admin.console import AdminSession
 from bothends.admin.erasure.calls import TaskArgumentSearch
 from bothends.admin.erasure.survey import ConsumerEventView, ErasureTarget, StartedConsumer, TaskCallMentioningKey, name_of
+from bothends.base.codecs.debezium import unpacked
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker
-from bothends.codecs.debezium import unpacked
+from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
-from bothends.repairs.topic_records import pages
 from bothends.service import Service
 from bothends.stores.common.parked_messages import Name
 

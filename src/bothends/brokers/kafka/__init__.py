@@ -21,6 +21,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 from confluent_kafka.cimpl import NewTopic
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Features, Lag, Partition, StartAt, TopicState
 from bothends.brokers.kafka import event_hubs
 from bothends.brokers.kafka.batch_size import AdaptiveBatchSize
@@ -49,7 +50,6 @@ from bothends.brokers.kafka.records import record_of
 from bothends.brokers.kafka.risks import topic_risks, window_of
 from bothends.brokers.kafka.subscription import KafkaSubscription
 from bothends.brokers.log.refusing import check_claim
-from bothends.config.urls import mask
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.core.thread_context import empty_context

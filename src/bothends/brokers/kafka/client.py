@@ -12,8 +12,8 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 from confluent_kafka import Consumer, KafkaError, KafkaException
 
+from bothends.base.config.urls import mask
 from bothends.brokers.time_limit import time_left
-from bothends.config.urls import mask
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import logs

@@ -8,9 +8,9 @@ from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException
 
+from bothends.base.config.urls import addresses, mask
 from bothends.brokers.contract import DatabaseId
 from bothends.brokers.kafka.client import error_of
-from bothends.config.urls import addresses, mask
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 

@@ -10,8 +10,8 @@ import threading
 import time
 from typing import Any
 
-from bothends.config import passwords
-from bothends.config.urls import mask
+from bothends.base.config import passwords
+from bothends.base.config.urls import mask
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages

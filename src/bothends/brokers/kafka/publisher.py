@@ -14,6 +14,7 @@ from typing import Any
 
 from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import BatchReport, Checked, Outgoing
 from bothends.brokers.kafka.batch_size import AdaptiveBatchSize
 from bothends.brokers.kafka.client import (
@@ -28,7 +29,6 @@ from bothends.brokers.kafka.client import (
 )
 from bothends.brokers.kafka.event_hubs import throttled
 from bothends.brokers.log.refusing import not_sent
-from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
 
 PUSH_S, PUSH_MAX = 0.001, 256

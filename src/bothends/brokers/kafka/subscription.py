@@ -18,6 +18,7 @@ from typing import Any, cast
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
 from bothends.brokers.kafka.client import (
     CONSUMER,
@@ -34,7 +35,6 @@ from bothends.brokers.kafka.positions import GroupOffsetStore, TopicRecreationDe
 from bothends.brokers.kafka.records import records_of
 from bothends.brokers.log.subscription import STORE_EVERY_S, OffsetSubscription
 from bothends.brokers.time_limit import poll_limit
-from bothends.config.urls import mask
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, BothendsError, ConfigError, PositionLost, PublishError
 from bothends.message import Record, RecordPosition

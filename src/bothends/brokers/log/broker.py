@@ -12,6 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
 from bothends.brokers.log.groups import ConsumerDatabaseGroupStore
 from bothends.brokers.log.idle_waker import IdlePollWaker
@@ -29,7 +30,6 @@ from bothends.brokers.log.log import (
 from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.log.publisher import LogPublisher
 from bothends.brokers.log.subscription import LogSubscription
-from bothends.config.urls import mask
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError

@@ -8,10 +8,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Container, Sequence
 from typing import TypeVar
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
 from bothends.brokers.log.log import LEASE_S, ConsumerGroupMember, PartitionAssignment, PartitionClaim, Records, first_offsets
 from bothends.brokers.log.refusing import check_claim, fenced
-from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.message import RecordPosition
 from bothends.stores import Store, schema

@@ -11,6 +11,7 @@ from itertools import groupby
 from operator import attrgetter, itemgetter
 from typing import cast
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import Partition
 from bothends.brokers.log.caught_up import CaughtUpPartitions
 from bothends.brokers.log.group_membership import GroupMembership
@@ -19,7 +20,6 @@ from bothends.brokers.log.log import ConsumerGroupMember, GroupCoordinator, Part
 from bothends.brokers.log.refusing import is_fatal_for_member
 from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller, SupportsSharedPolling
 from bothends.brokers.time_limit import may_begin, poll_limit
-from bothends.config.urls import mask
 from bothends.core.positions import OffsetTracker
 from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable
 from bothends.message import Record, RecordPosition

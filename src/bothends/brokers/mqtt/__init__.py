@@ -13,6 +13,8 @@ from functools import cache, partial
 from typing import Any, cast
 from urllib.parse import parse_qsl, unquote
 
+from bothends.base.config.urls import addresses, mask, parts_of
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Subscription
 from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.mqtt.connection import WINDOW, MqttConnectionSettings
@@ -23,9 +25,7 @@ from bothends.brokers.mqtt.server import MqttAdmin
 from bothends.brokers.mqtt.subscription import MqttSubscription
 from bothends.brokers.queue.broker import ConsumerQueueManager, QueueBroker
 from bothends.brokers.queue.contract import ConsumerQueueId, SendBatchSettings
-from bothends.config.urls import addresses, mask, parts_of
 from bothends.errors import ConfigError
-from bothends.events import queue_of
 from bothends.stores import Store
 
 _PROBE, _PROBE_MAX = 1_100, 1_000_000

@@ -12,13 +12,13 @@ from typing import NamedTuple
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.log.refusing import RECORD_BYTES_MAX
 from bothends.brokers.mqtt.arrival import IncomingMqttMessage
 from bothends.brokers.mqtt.connection import properties_of
 from bothends.brokers.queue.contract import EncodedMessage, digest_of, offset_of
 from bothends.errors import Blame, PublishError
-from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
 _KEY, _TIME, _TOMBSTONE = "bothends-key", "bothends-time", "bothends-tombstone"

@@ -11,6 +11,7 @@ from urllib.parse import unquote
 
 from msgspec.structs import replace
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.mqtt.connection import MqttConnection, MqttConnectionSettings
 from bothends.brokers.mqtt.notes import IDENTITY, RetainedMetadata, RetainedMetadataStore, level, queue_note, topic_note
@@ -19,7 +20,6 @@ from bothends.brokers.mqtt.risks import changed_names, queue_limit, server_risks
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 from bothends.telemetry import logs
 
 _DOUBTED_READS = 4

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, cast
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Partition, QueueState, StartAt
 from bothends.brokers.log.log import ConsumerGroupMember, Records, TopicMetadata
 from bothends.brokers.log.memberships import GroupMembershipManager
@@ -22,7 +23,6 @@ from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, PublishError, StoreUnavailable
-from bothends.events import queue_of
 from bothends.telemetry import logs
 
 _AGAIN_S = 0.5

@@ -22,11 +22,11 @@ from google.pubsub_v1 import PublisherClient, SubscriberClient
 from google.pubsub_v1.services.publisher.transports import PublisherGrpcTransport
 from google.pubsub_v1.services.subscriber.transports import SubscriberGrpcTransport
 
+from bothends.base.config.urls import mask, parts_of
+from bothends.base.events import queue_of
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.time_limit import time_left
-from bothends.config.urls import mask, parts_of
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 
 GLOBAL = "pubsub.googleapis.com"
 CALL_S = 5.0

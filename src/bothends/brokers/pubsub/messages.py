@@ -17,9 +17,9 @@ from typing import Any
 import msgspec
 from google.pubsub_v1 import PubsubMessage
 
+from bothends.base.codecs.cloudevents import STRUCTURED
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.queue.contract import EncodedMessage, offset_of
-from bothends.codecs.cloudevents import STRUCTURED
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 

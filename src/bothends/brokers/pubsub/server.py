@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.pubsub.client import CALL_S, GLOBAL, PubSubClient, PubSubSettings
 from bothends.brokers.pubsub.pulling import ID, PubSubQueue
@@ -15,7 +16,6 @@ from bothends.brokers.queue.contract import ConsumerQueueId, QueueReceiveSetting
 from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 from bothends.telemetry import logs
 
 KEEP_S = 31 * 86_400

@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import ClassVar, NoReturn
 
+from bothends.base.config.urls import mask
+from bothends.base.events import queue_of
 from bothends.brokers.contract import (
     Broker,
     DatabaseId,
@@ -24,11 +26,9 @@ from bothends.brokers.contract import (
 from bothends.brokers.queue.contract import ConsumerQueueId, SendBatchSettings, Sender, Server
 from bothends.brokers.queue.publisher import QueuePublisher
 from bothends.brokers.queue.subscription import QueueSubscription
-from bothends.config.urls import mask
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
-from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 

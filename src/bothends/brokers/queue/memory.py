@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueState, Resource, TopicState
 from bothends.brokers.log.refusing import refusals
 from bothends.brokers.memory import RECORDS_MAX
@@ -30,7 +31,6 @@ from bothends.brokers.queue.contract import (
 from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
 _WAIT_S = 0.05

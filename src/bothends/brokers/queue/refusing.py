@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Protocol
 
+from bothends.base.codecs.foreign import ForeignJson
+from bothends.base.config.urls import mask
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, QueueState
-from bothends.config.urls import mask
 from bothends.errors import ConfigError
-from bothends.events import queue_of
-from bothends.foreign import ForeignJson
 
 DELIVERIES_MIN = 100
 """The lowest delivery limit for an ordered consumer: each kill of a worker counts for all messages that it had taken."""

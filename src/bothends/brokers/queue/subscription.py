@@ -12,13 +12,13 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
+from bothends.base.events import QUEUE_DELETED, queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState
 from bothends.brokers.log.refusing import check_claim
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost, Reader, StoppableQueueReader, SupportsMessageRelease
 from bothends.brokers.queue.refusing import check_order, has_low_limit
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import QUEUE_DELETED, queue_of
 from bothends.message import Record, RecordPosition
 from bothends.telemetry import logs, outages
 

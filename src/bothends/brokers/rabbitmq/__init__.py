@@ -15,6 +15,9 @@ from urllib.parse import parse_qsl, urlencode
 
 import pika
 
+from bothends.base.codecs.requests import TO_QUEUES
+from bothends.base.config.urls import mask, parts_of
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Features, Lag, Partition, StartAt, Subscription, TopicState
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector
@@ -22,12 +25,9 @@ from bothends.brokers.rabbitmq.identity import has_had
 from bothends.brokers.rabbitmq.queues import RabbitQueues
 from bothends.brokers.rabbitmq.records import RabbitRecordLog
 from bothends.brokers.rabbitmq.topics import StreamRetentionSettings
-from bothends.codecs.requests import TO_QUEUES
-from bothends.config.urls import mask, parts_of
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 from bothends.message import Record, RecordPosition
 
 _HEARTBEAT_S = 15

@@ -13,8 +13,8 @@ from typing import Any
 
 import pika
 
+from bothends.base.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUES, is_reply_topic
 from bothends.brokers.contract import Outgoing, Partition
-from bothends.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUES, is_reply_topic
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 

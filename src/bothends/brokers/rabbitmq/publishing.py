@@ -14,13 +14,13 @@ from typing import Any
 import pika
 from pika.exceptions import ChannelClosedByBroker
 
+from bothends.base.codecs.requests import TO_QUEUES
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.log.log import TopicMetadata
 from bothends.brokers.log.refusing import not_sent, refused_topics
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.seals import ExchangeDeletionDetector
 from bothends.brokers.rabbitmq.wire import EncodedAmqpMessage, frames_of
-from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 

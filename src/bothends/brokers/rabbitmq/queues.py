@@ -16,6 +16,7 @@ from typing import Any
 
 from pika.exceptions import ChannelClosedByBroker
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, Subscription
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueDelivery, QueueLost, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
@@ -24,7 +25,6 @@ from bothends.brokers.rabbitmq.messages import record_of
 from bothends.brokers.rabbitmq.reading import RabbitChannelReceiver
 from bothends.brokers.time_limit import may_begin
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 
 PREFETCH = 100
 """The largest prefetch count of a worker. Other workers can take the rest."""

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 import msgspec
 from pika.exceptions import ChannelClosedByBroker
 
+from bothends.base.codecs.requests import TO_QUEUES
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import TopicMetadata
 from bothends.brokers.log.refusing import not_sent, refusals, refused_topics
@@ -28,7 +29,6 @@ from bothends.brokers.rabbitmq.topics import (
     unless_denied,
 )
 from bothends.brokers.time_limit import is_polling
-from bothends.codecs.requests import TO_QUEUES
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
 

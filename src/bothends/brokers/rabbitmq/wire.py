@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 from pika.spec import BasicProperties
 
+from bothends.base.codecs.requests import REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.rabbitmq.messages import ATTRIBUTES, COMMANDS, KEY, OFFSET, PARTITION, STAMP, YEAR_10000_MS, message_of
-from bothends.codecs.requests import REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.errors import Blame, PublishError
 from bothends.message import Headers
 

@@ -12,8 +12,8 @@ from redis.backoff import NoBackoff
 from redis.exceptions import NoPermissionError
 from redis.retry import Retry
 
+from bothends.base.config.urls import mask
 from bothends.brokers.time_limit import time_left
-from bothends.config.urls import mask
 from bothends.errors import Blame, PublishError
 
 ANSWER_S = 2.0

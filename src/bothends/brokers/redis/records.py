@@ -12,6 +12,7 @@ from typing import Any
 import redis
 from redis.exceptions import NoPermissionError
 
+from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Partitions, Seconds, TopicMetadata
 from bothends.brokers.log.refusing import refusals, refused_topics
@@ -23,7 +24,6 @@ from bothends.brokers.redis.removals import RedisStreamInfo, RedisStreamTrimmer
 from bothends.brokers.redis.risks import errors_of, info_of, server_ms
 from bothends.brokers.redis.tails import StreamChangeDetector
 from bothends.brokers.time_limit import may_begin, poll_limit
-from bothends.config.urls import mask
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record
 from bothends.telemetry import logs

@@ -8,6 +8,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any, TypeVar
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.servicebus import changes
@@ -16,7 +17,6 @@ from bothends.brokers.servicebus.reader import ServiceBusQueueInfo, ServiceBusSe
 from bothends.brokers.servicebus.risks import DUPLICATE_WINDOW, FOREVER, disorder_of, queue_risks, topic_risks
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
-from bothends.events import queue_of
 
 T = TypeVar("T")
 

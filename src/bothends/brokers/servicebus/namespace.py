@@ -16,12 +16,12 @@ from azure.identity import DefaultAzureCredential
 from azure.servicebus import ServiceBusClient, exceptions
 from azure.servicebus.management import ServiceBusAdministrationClient
 
+from bothends.base.config.urls import addresses, mask, parts_of
+from bothends.base.events import queue_of
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.servicebus.sdk import tls_context
 from bothends.brokers.servicebus.tokens import CachingTokenCredential
-from bothends.config.urls import addresses, mask, parts_of
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 
 __all__ = ["ServiceBusEntityPath", "Namespace", "address_of", "topic_name", "translated"]
 

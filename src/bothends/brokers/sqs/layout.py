@@ -8,9 +8,9 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import Resource
 from bothends.brokers.queue.contract import ConsumerQueueId
-from bothends.events import queue_of
 
 KEEP_S = 14 * 86_400
 TOPIC = {"FifoTopic": "true", "FifoThroughputScope": "MessageGroup"}

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, unquote
 
-from bothends.config.urls import mask, parts_of
+from bothends.base.config.urls import mask, parts_of
 from bothends.errors import ConfigError
 
 _FORMS = {

@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from urllib.parse import quote, unquote
 
+from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.log.refusing import size_risk
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueReceiveSettings, Reader
@@ -22,7 +23,6 @@ from bothends.brokers.sqs.traffic import BATCH_MAX, SqsQueue
 from bothends.brokers.time_limit import is_polling
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.events import queue_of
 from bothends.telemetry import logs
 
 _TOPIC, _OWNER, _OWNER_NAME = "bothends-topic", "bothends-database-id", "bothends-database"

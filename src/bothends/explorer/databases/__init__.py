@@ -7,8 +7,8 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, Protocol, TypeVar
 
-from bothends.config.resolving import resolve
-from bothends.config.urls import normal_database
+from bothends.base.config.resolving import resolve
+from bothends.base.config.urls import normal_database
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.saved_states import SavedRunState
 from bothends.explorer.world.brokers import FaultInjectingBroker

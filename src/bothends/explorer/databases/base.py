@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from bothends.base.events import describe
 from bothends.errors import ConfigError
-from bothends.events import describe
-from bothends.jobs import JobRun
 from bothends.service import Service
+from bothends.service.jobs import JobRun
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Steps, run
 

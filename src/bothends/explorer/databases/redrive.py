@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.engine.repairs.redrive import redrive
 from bothends.explorer.databases import ScratchDatabase
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.errors import OperatorCommandRefused
-from bothends.repairs.redrive import redrive
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table

@@ -17,8 +17,8 @@ from decimal import Decimal
 from functools import cache
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from bothends.codecs.cloudevents import from_record
-from bothends.codecs.requests import is_reply_topic
+from bothends.base.codecs.cloudevents import from_record
+from bothends.base.codecs.requests import is_reply_topic
 from bothends.errors import Undecodable
 from bothends.explorer.databases.constants import MASKED, ColumnConstantFinder, ColumnValuePart, with_constants
 from bothends.explorer.databases.unstable_values import ColumnValuesAfterRun, change, is_steady

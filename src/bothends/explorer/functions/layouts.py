@@ -17,9 +17,9 @@ from types import ModuleType
 from typing import NoReturn
 from unittest import mock
 
-from bothends.app import imported
 from bothends.errors import BothendsError, ConfigError
 from bothends.explorer.functions.django_requests import has_django
+from bothends.service.application import imported
 from bothends.testing.guard import is_user_file
 
 _SETTINGS = "DJANGO_SETTINGS_MODULE"

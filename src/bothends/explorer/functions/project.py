@@ -20,7 +20,7 @@ from typing import Any, NoReturn
 from unittest import mock
 from urllib.parse import urlsplit
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.snapshots import UserDatabaseSnapshot

@@ -13,7 +13,7 @@ from contextlib import ExitStack
 from importlib.metadata import version
 from typing import Any
 
-from bothends.codecs.json import encode
+from bothends.base.codecs.json import encode
 from bothends.errors import ConfigError
 from bothends.explorer.functions.plain_caller import FunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments

@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple, NoReturn
 
+from bothends.base.events import find_event_type
 from bothends.errors import ConfigError, PayloadConflict, Permanent
-from bothends.events import find_event_type
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.saved_states import SavedRunState, texts
 from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import FrameType
 from typing import Any, NamedTuple
 
-from bothends.codecs.json import encode
+from bothends.base.codecs.json import encode
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.loops.code import StandaloneCodeRunner, StandaloneUserCode
 from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault

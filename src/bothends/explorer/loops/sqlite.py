@@ -12,7 +12,7 @@ from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
 from typing import Any
 
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.errors import ConfigError
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.service import Service

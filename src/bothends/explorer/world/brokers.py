@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from bothends.base.codecs.cloudevents import from_record
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.log.log import Records
 from bothends.brokers.memory import MemoryLog
-from bothends.codecs.cloudevents import from_record
 from bothends.errors import Blame, PublishError, Undecodable
 from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from bothends.explorer.world.recorder import RunRecording

@@ -24,7 +24,7 @@ from datetime import UTC, date, datetime, tzinfo
 from types import ModuleType
 from typing import Any
 
-from bothends import ids
+from bothends.base import ids
 from bothends.explorer.world.sleeps import AsyncSleepSimulator
 from bothends.telemetry import outages
 from bothends.testing.guard import is_user_file

@@ -16,20 +16,13 @@ from collections.abc import Callable, Coroutine, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
-from bothends import wiring
 from bothends.brokers.contract import StartAt, Subscription
 from bothends.core.retry import Retry
 from bothends.core.states import DeliveryOutcome
-from bothends.errors import Permanent, StoreUnavailable, Transient
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
-from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
-from bothends.explorer.world.clock import SimulatedClock
-from bothends.explorer.world.frameworks import framework_of
-from bothends.explorer.world.recorder import EndlessRun, RecordedDeadLetter, RunRecording
-from bothends.handling.running.async_runner import AsyncHandlerRunner
-from bothends.handling.running.runner import SyncHandlerRunner
-from bothends.handling.transactions.batch import NewMessageBatch
-from bothends.handling.transactions.commands import (
+from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
     Commands,
     CommitCommand,
@@ -37,13 +30,20 @@ from bothends.handling.transactions.commands import (
     HandlerResult,
     Released,
 )
-from bothends.handling.transactions.consumer_config import ConsumerConfig
-from bothends.handling.transactions.delivery import Delivery, read
-from bothends.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.handling.transactions.outage_gate import OutageGate
+from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.delivery import Delivery, read
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.outage_gate import OutageGate
+from bothends.engine.relay import Relay
+from bothends.engine.relay.settings import RelaySettings
+from bothends.errors import Permanent, StoreUnavailable, Transient
+from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
+from bothends.explorer.world.clock import SimulatedClock
+from bothends.explorer.world.frameworks import framework_of
+from bothends.explorer.world.recorder import EndlessRun, RecordedDeadLetter, RunRecording
+from bothends.features import wiring
 from bothends.message import Record
-from bothends.relay import Relay
-from bothends.relay.settings import RelaySettings
 from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection

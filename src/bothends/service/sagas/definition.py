@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from bothends.codecs.cloudevents import is_name
+from bothends.base.codecs.cloudevents import is_name
+from bothends.base.events import EventType
+from bothends.base.versions import check_upcasters
 from bothends.errors import ConfigError, Permanent
-from bothends.events import EventType
-from bothends.versions import check_upcasters
 
 KEY_BYTES_MAX = 1_000
 

@@ -11,13 +11,13 @@ from typing import Any, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from bothends.codecs.outbox_rows import OutboxRow
-from bothends.codecs.requests import REPLY_TO, WITHDRAW_AFTER
+from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.requests import REPLY_TO, WITHDRAW_AFTER
+from bothends.base.events import event
+from bothends.base.ids import instance_id, saga_event_id
 from bothends.core.sagas import SagaInstanceState, SagaTimelineEntry, instance_of, message_id
 from bothends.core.times import rfc3339
 from bothends.errors import Transient
-from bothends.events import event
-from bothends.ids import instance_id, saga_event_id
 from bothends.message import Message
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.machine import SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, Signal, advance

@@ -7,13 +7,13 @@ import inspect
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 
-from bothends.codecs.casts import DROPPED
-from bothends.codecs.requests import WITHDRAWN, FailureReply
-from bothends.contexts import PURE_CALL
+from bothends.base.codecs.casts import DROPPED
+from bothends.base.codecs.requests import WITHDRAWN, FailureReply
+from bothends.base.contexts import PURE_CALL
+from bothends.base.events import describe
 from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.core.sagas import SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError, NotAwaited, Permanent
-from bothends.events import describe
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange
 from bothends.service.sagas.step_index import SagaStepIndex

@@ -8,9 +8,9 @@ from typing import Any, Generic
 
 from typing_extensions import TypeVar
 
-from bothends.codecs.requests import FailureReply, is_reply_topic
+from bothends.base.codecs.requests import FailureReply, is_reply_topic
+from bothends.base.events import EventType, describe, find_event_type, is_event_like
 from bothends.errors import ConfigError
-from bothends.events import EventType, describe, find_event_type, is_event_like
 from bothends.service.handlers import Handler, gives_coroutines, name_of
 from bothends.service.sagas.definition import NOTICES, SagaDefinition, SagaSampleMessages, SagaStepDeclaration
 from bothends.service.sagas.handler import SagaDeadlineMessage, handle

@@ -9,10 +9,10 @@ from typing import Any, Generic, Literal, NamedTuple
 from msgspec.structs import replace
 from typing_extensions import TypeVar
 
-from bothends.codecs.outbox_rows import LIMITS
+from bothends.base.codecs.outbox_rows import LIMITS
+from bothends.base.events import describe
 from bothends.core.sagas import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError, Permanent
-from bothends.events import describe
 from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedOut
 from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import pack_outgoing

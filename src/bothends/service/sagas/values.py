@@ -7,13 +7,13 @@ from typing import Any
 
 import msgspec
 
-from bothends.codecs.binary import mark_of, marked
-from bothends.codecs.casts import DROPPED, event_of, readings
-from bothends.codecs.json import encode
-from bothends.codecs.outbox_rows import LIMITS, outbox_row
+from bothends.base.codecs.binary import mark_of, marked
+from bothends.base.codecs.casts import DROPPED, event_of, readings
+from bothends.base.codecs.json import encode
+from bothends.base.codecs.outbox_rows import LIMITS, outbox_row
+from bothends.base.events import EventType, describe
 from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import InvalidEvent, Transient, Undecodable
-from bothends.events import EventType, describe
 from bothends.message import Message
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import ClassVar, NamedTuple, Protocol
 
-from bothends.codecs.manifests import PublishedEventsManifest
+from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.stores import received_manifests
 from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.common.inbox import InboxSteps

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from bothends.events import QUEUE_DELETED
+from bothends.base.events import QUEUE_DELETED
+from bothends.base.system.processes import lives
 from bothends.stores.common.limits import RateLimitSteps
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, StoredConsumer, applications, by_name, recorded
@@ -24,7 +25,6 @@ from bothends.stores.inbox_types import (
 from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps
-from bothends.system.processes import lives
 
 _OPEN_RUNS_MAX = 10_000
 

@@ -7,13 +7,13 @@ from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from bothends.base.system.processes import lives
 from bothends.core.limit_turns import SharedLimitTurns
 from bothends.core.limits import RateAndConcurrencyBounds
 from bothends.stores import meta
 from bothends.stores.common.wait_queues import WaitQueueSteps
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
-from bothends.system.processes import lives
 
 _OVERRIDES_MAX = 10_000
 _SWEPT_MAX = 20_000

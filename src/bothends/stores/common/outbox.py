@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from bothends.codecs.cloudevents import pack_attributes, pack_headers
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.cloudevents import pack_attributes, pack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.errors import DuplicateEventId
 
 

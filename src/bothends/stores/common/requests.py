@@ -5,9 +5,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.codecs import erased
-from bothends.codecs.json import codec_for
-from bothends.codecs.requests import FAILED, EncodedReply, FailureReply
+from bothends.base.codecs import erased
+from bothends.base.codecs.json import codec_for
+from bothends.base.codecs.requests import FAILED, EncodedReply, FailureReply
 from bothends.errors import PayloadConflict
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import ExternalCallKey

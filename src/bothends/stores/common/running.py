@@ -6,11 +6,11 @@ import json
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
+from bothends.base.system.processes import lives
 from bothends.core.start_markers import StartMarkerCallInfo, StartMarkerInboxStatus
 from bothends.stores.common.sessions import Session
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.system.processes import lives
 
 MARKERS_MAX = 10_000
 _BEGUN = """

@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from datetime import UTC, datetime
 from typing import ClassVar, NamedTuple
 
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.timers import BATCH_MAX, EVER_S, RequestedTimerTimes, TimerSet
 from bothends.stores.common.held import FIELDS
 from bothends.stores.common.outbox import columns

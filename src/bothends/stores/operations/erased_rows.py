@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
-from bothends.codecs import erased
+from bothends.base.codecs import erased
 from bothends.core.times import rfc3339
 from bothends.stores import Store
 from bothends.stores.common import tasks

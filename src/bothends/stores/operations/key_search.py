@@ -15,7 +15,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from bothends.codecs import erased
+from bothends.base.codecs import erased
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.errors import ConfigError

@@ -23,7 +23,7 @@ class DeadLetterCutoff(NamedTuple):
 
 class DeadLetterSelection(NamedTuple):
     """The conditions that select dead letters; all given ones must match. It is a ``DeadLetterFilter`` of
-    ``repairs/dead_letters.py``, which explains the fields, with its consumer looked up and its mark parsed."""
+    ``engine/repairs/dead_letters.py``, which explains the fields, with its consumer looked up and its mark parsed."""
 
     ids: Sequence[int] = ()
     consumer: int | None = None

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bothends.codecs.manifests import Page, decode_pages
+from bothends.base.codecs.manifests import Page, decode_pages
 from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.received_manifests import FORGOTTEN
 from bothends.stores.steps import Steps

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from bothends.base.system.processes import lives, this_process
 from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.steps import Steps
-from bothends.system.processes import lives, this_process
 
 LEASE_S = 30.0
 """Seconds for which a resend command keeps its exclusive lease without renewing it."""

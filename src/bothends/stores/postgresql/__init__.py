@@ -7,8 +7,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 from urllib.parse import parse_qsl
 
-from bothends.config import passwords
-from bothends.config.urls import mask, parts_of
+from bothends.base.config import passwords
+from bothends.base.config.urls import mask, parts_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 from bothends.stores.connection import AsyncConnection, Connection, is_pooled

@@ -18,8 +18,8 @@ from operator import call
 from typing import Any
 from urllib.parse import parse_qsl
 
-from bothends.config import passwords
-from bothends.config.urls import mask, normal_database, parts_of
+from bothends.base.config import passwords
+from bothends.base.config.urls import mask, normal_database, parts_of
 from bothends.errors import ConfigError, MissingExtra, StoreUnavailable
 from bothends.stores.connection import CommitRefused, NoAnswer
 from bothends.stores.guard import Guard

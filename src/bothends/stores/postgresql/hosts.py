@@ -6,7 +6,7 @@ import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
-from bothends.codecs.manifests import PublishedEventsManifest
+from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.core.times import unix_of
 from bothends.stores import received_manifests
 from bothends.stores.common.hosts import ConsumerProgressReport, HostSteps, PendingHourlyCounts

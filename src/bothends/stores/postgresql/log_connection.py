@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import psycopg
 from psycopg.pq import DiagnosticField, ExecStatus, Format
 
-from bothends.config.urls import parts_of
+from bothends.base.config.urls import parts_of
 from bothends.stores.connection import is_pooled
 from bothends.stores.postgresql.connection import UNANSWERED, as_text, connect
 from bothends.stores.postgresql.round_trips import result_of

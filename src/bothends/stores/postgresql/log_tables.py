@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from importlib.resources import files
 from typing import Any
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.stores.faults import fault_of, is_refusal, sqlstate_of

@@ -7,8 +7,8 @@ from typing import Any
 
 from msgspec.structs import asdict, astuple
 
-from bothends.codecs.cloudevents import pack_attributes, pack_headers
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.cloudevents import pack_attributes, pack_headers
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, Steps

@@ -13,6 +13,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import Sequence
 
+from bothends.base.system.processes import this_process
 from bothends.core.liveness import SessionHeartbeat
 from bothends.core.risks import ConfigurationRisk
 from bothends.stores.common.sessions import HEARTBEATS_MAX, Session, SessionSteps
@@ -20,7 +21,6 @@ from bothends.stores.faults import sqlstate_of
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, texts
 from bothends.stores.postgresql.pooler import pooler_of
 from bothends.stores.steps import Sql, Steps
-from bothends.system.processes import this_process
 
 _NOT_ALLOWED = "42501"
 _NAME = "a.pid || '@' || to_char(a.backend_start at time zone 'UTC', 'YYYYMMDDHH24MISSUS')"

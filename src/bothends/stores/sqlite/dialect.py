@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, ClassVar
 
+from bothends.base.system.processes import boot_clock, boot_id
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.steps import Sql
-from bothends.system.processes import boot_clock, boot_id
 
 SQLITE = Dialect(
     name="sqlite",

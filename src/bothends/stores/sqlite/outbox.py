@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any
 
-from bothends.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.lanes import lane
 from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.sqlite.dialect import NOW

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, TypeVar
 
 import pytest
 
-from bothends.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
+from bothends.compat import moved, warn
 from bothends.core.lanes import LANES
 from bothends.core.relay_rules import (
     FetchedOutboxPage,
@@ -22,7 +23,6 @@ from bothends.core.relay_rules import (
     mask_of,
     merge,
 )
-from bothends.deprecated import moved, warn
 from bothends.stores import Store
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import Connection

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from bothends.admin import causes, dead_letters
-from bothends.repairs import redrive, redrive_jobs
-from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
+from bothends.engine.repairs import redrive, redrive_jobs
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.steps import Steps
 from bothends.testing.clock import table

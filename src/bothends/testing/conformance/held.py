@@ -11,8 +11,8 @@ import pytest
 from bothends.admin import outbox
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import BLOCKED, EVERY_LANE, HeldEventsSummary, OutboxRowToHold
-from bothends.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
-from bothends.repairs.audit import AuditActor
+from bothends.engine.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
+from bothends.engine.repairs.audit import AuditActor
 from bothends.stores.common.held import FenceableStatement
 from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added
 

@@ -9,8 +9,9 @@ from collections.abc import Callable
 import pytest
 
 from bothends.admin import consumers
+from bothends.base.system.processes import this_process
 from bothends.core.liveness import FrozenSessionDetector
-from bothends.repairs.audit import AuditActor
+from bothends.engine.repairs.audit import AuditActor
 from bothends.stores import Store
 from bothends.stores.connection import CommitRefused
 from bothends.stores.consumers import SEEN_MAX, by_name, recorded, seen
@@ -18,7 +19,6 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.inbox_types import WAITING_MAX, NewInboxEntry, StartMarkerGone
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import run_async
-from bothends.system.processes import this_process
 from bothends.testing.clock import table
 from bothends.testing.conformance.bench import (
     KEY,

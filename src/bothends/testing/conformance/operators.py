@@ -9,14 +9,14 @@ from datetime import timedelta
 import pytest
 
 from bothends.admin import causes, consumers, dead_letters, keys, status, trace
-from bothends.codecs.requests import EncodedReply
+from bothends.base.codecs.requests import EncodedReply
 from bothends.core.relay_rules import OutboxRowToHold
+from bothends.engine.relay.records import SEQ
+from bothends.engine.repairs import purge, redrive
+from bothends.engine.repairs.audit import AuditActor
+from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
+from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.errors import DuplicateEventId
-from bothends.relay.records import SEQ
-from bothends.repairs import purge, redrive
-from bothends.repairs.audit import AuditActor
-from bothends.repairs.dead_letters import DeadLetterFilter, discard, edit
-from bothends.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.stores.common import requests
 from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.rows import BlockedKey, ExternalCallKey

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from bothends.codecs.outbox_rows import outbox_row
+from bothends.base.codecs.outbox_rows import outbox_row
+from bothends.base.events import Tombstone
 from bothends.core.lanes import LANES, lane
 from bothends.core.relay_rules import LaneGroupCursor
+from bothends.engine.relay.records import KEY
 from bothends.errors import DuplicateEventId
-from bothends.events import Tombstone
-from bothends.relay.records import KEY
 from bothends.testing.clock import table
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, added
 

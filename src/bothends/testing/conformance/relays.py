@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from bothends.core.lanes import LANES, lane
 from bothends.core.relay_rules import BODY_MAX, DELAYED, PAGE_BYTES, TOO_LARGE, OutboxRowToHold
-from bothends.relay.records import BODY, FLAG, SEQ
+from bothends.engine.relay.records import BODY, FLAG, SEQ
 from bothends.stores.meta import IDENTITY
 from bothends.testing.conformance.bench import (
     RELAY_LEASE_S,

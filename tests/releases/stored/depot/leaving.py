@@ -5,9 +5,9 @@ import socket
 from contextlib import closing
 from unittest.mock import patch
 
+from bothends.base.config.resolving import resolve
 from bothends.brokers import open_broker
 from bothends.brokers.contract import StartAt
-from bothends.config.resolving import resolve
 from bothends.stores import open_store
 from tests.releases.stored.depot import app, story
 from tests.releases.stored.depot.story import command, send, sql, wait_for, while_running

@@ -9,7 +9,7 @@ from typing import Any, TypeVar, cast
 
 import psycopg
 
-from bothends.config.resolving import resolve
+from bothends.base.config.resolving import resolve
 from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.postgresql import kept, server_clock

@@ -15,7 +15,7 @@ from psycopg import pq, sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.pq import ExecStatus
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S, dsn
 from bothends.stores.postgresql.pooler import has_fake_backend_pid

@@ -13,7 +13,7 @@ from typing import Any
 import psycopg
 from psycopg.rows import tuple_row
 
-from bothends.config.urls import mask
+from bothends.base.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
 from bothends.explorer.databases.snapshots import UserDatabaseSnapshot, check_size

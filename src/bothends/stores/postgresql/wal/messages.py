@@ -12,10 +12,10 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from bothends.codecs.cloudevents import pack_attributes, pack_headers
-from bothends.codecs.outbox_rows import LIMITS, OutboxRow
+from bothends.base.codecs.cloudevents import pack_attributes, pack_headers
+from bothends.base.codecs.outbox_rows import LIMITS, OutboxRow
+from bothends.base.events import VERSION_MAX
 from bothends.errors import InvalidEvent
-from bothends.events import VERSION_MAX
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.postgresql.outbox import lock_keys, statements
 from bothends.stores.steps import Sql, Steps

@@ -1,0 +1,1 @@
+"""What every layer uses: the declaration of events, handler contexts, codecs, settings and the operating system."""

@@ -1,0 +1,117 @@
+"""Checks, normalises and masks the URLs of databases and brokers."""
+
+from __future__ import annotations
+
+import os
+import re
+from urllib.parse import parse_qsl, unquote, urlencode
+
+from bothends.base.config.libpq import for_libpq
+from bothends.base.config.schemes import SCHEMES, STORES
+from bothends.errors import ConfigError
+
+DATABASES = tuple(STORES)
+BROKERS = tuple(SCHEMES)
+_ALIASES = {alias: name for name, store in STORES.items() for alias in store.aliases}
+_SCHEME = re.compile(r"([a-z][a-z0-9]*)(?:\+[a-z0-9_]+)?://", re.IGNORECASE)
+_SECRET = re.compile(r"pass|secret|token|credential|api_?key|sasl\.jaas|private", re.IGNORECASE)
+
+
+def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[str, str]:
+    url = url.lstrip()
+    match = _SCHEME.match(url)
+    scheme = match[1].lower() if match else ""
+    scheme = _ALIASES.get(scheme, scheme)
+    if match is None or scheme not in known:
+        names = " or ".join(f"{name}://" for name in known)
+        raise ConfigError(f"{what} is {mask(url)!r}, which does not begin with {names}; write it like {example}")
+    rest = url[match.end() :]
+    return scheme, _file(rest, what) if scheme in ("sqlite", "embedded") else rest.rstrip()
+
+
+def _file(rest: str, what: str) -> str:
+    """Strips trailing white space from the file path of a URL, unless a file with exactly that name exists, since it may hold
+    events. Raises ConfigError if both files exist."""
+    path = rest.removeprefix("/")
+    if path == path.rstrip() or not os.path.isfile(path):
+        return rest.rstrip()
+    if os.path.exists(path.rstrip()):
+        raise ConfigError(
+            f"{what} ends with white space, and both {path!r} and {path.rstrip()!r} exist; see which has your data, give it "
+            f"the name {path.rstrip()!r}, and move the other away"
+        )
+    return rest
+
+
+def normal_database(url: str) -> str:
+    """Returns ``url`` with a plain scheme: ``postgres://`` and ``postgresql+asyncpg://`` become ``postgresql://``, and the
+    parameters of other drivers get libpq's names.
+
+    Raises ConfigError for other schemes, with any password masked.
+    """
+    scheme, rest = _split(url, DATABASES, "the database URL", "postgresql://user@host/name or sqlite:///shop.db")
+    url = f"{scheme}://{rest}"
+    query = parts_of(url)[3] if scheme == "postgresql" else ""
+    return (url.removesuffix(query) + for_libpq(query)).removesuffix("?") if query else url
+
+
+def normal_broker(url: str) -> str:
+    """Returns ``url`` with its scheme in lower case. Raises ConfigError if no broker has that scheme."""
+    scheme, rest = _split(url, BROKERS, "the broker URL", "kafka://localhost:9092 or embedded:///events.db")
+    return f"{scheme}://{rest}"
+
+
+def normal_registry(url: str) -> str:
+    """Returns ``url`` with its scheme in lower case. Raises ConfigError unless that is http or https."""
+    scheme, rest = _split(url, ("http", "https"), "the registry URL", "http://localhost:8081")
+    if "@" in address_of(url) or "?" in url:  # the rest of a password would count as the address, which errors show
+        raise ConfigError("the registry URL is ambiguous; write @ as %40, / as %2F and ? as %3F in its password")
+    return f"{scheme}://{rest}"
+
+
+def parts_of(url: str) -> tuple[str, str, str, str]:
+    """Splits ``url`` into user with password, hosts with ports, path, and query, by the rules of libpq.
+
+    User and password may contain any character except a slash; ``#`` has no special meaning. If the ``@`` only comes after
+    a slash, the text before it still counts as the password, so that it is masked.
+    """
+    rest = url.partition("://")[2]
+    before = rest.partition("/")[0]
+    if not url.startswith("postgres"):
+        before = before.partition("?")[0]
+    within = before if "@" in before or ":" not in before else rest.partition("?")[0]
+    user, at, _ = within.rpartition("@")
+    place, _, query = rest[len(user + at) :].partition("?")
+    hosts, slash, path = place.partition("/")
+    return user, hosts, slash + path, query
+
+
+def addresses(hosts: str) -> list[tuple[str, str]]:
+    """Returns host and port of each address in ``a:5432,b,[::1]:5433``. The port is empty if there is none."""
+    pairs = []
+    for address in hosts.split(","):
+        bracket, closing, rest = address.partition("]")
+        host, port = (bracket.removeprefix("["), rest.removeprefix(":")) if closing else address.partition(":")[::2]
+        pairs.append((unquote(host).lower(), port))
+    return pairs
+
+
+def address_of(url: str) -> str:
+    """Returns ``url`` without user, password and parameters, so that it can be sent to other systems."""
+    _, hosts, path, _ = parts_of(url)
+    return f"{url.partition('://')[0].lower()}://{hosts}{path}"
+
+
+def mask(url: str) -> str:
+    """Returns ``url`` for display and logs: ``***`` replaces passwords, and query parameters whose names suggest a secret."""
+    if "://" not in url:
+        return "***" if "@" in url or "=" in url else url
+    if url.count("[") != url.count("]"):
+        return "***"
+    user, hosts, path, query = parts_of(url)
+    name, colon, _password = user.partition(":")
+    shown = f"{name}{':***' if colon else ''}@" if user else ""
+    if query:
+        pairs = [(k, "***" if _SECRET.search(k) else v) for k, v in parse_qsl(query, keep_blank_values=True)]
+        query = "?" + urlencode(pairs, safe="*/:,")
+    return f"{url.partition('://')[0].lower()}://{shown}{hosts}{path}{query}"

@@ -1,0 +1,360 @@
+"""Implements the ORM adapter for SQLAlchemy, which creates sessions from the user's factory on the worker's own connection.
+
+SQLAlchemy gets the worker's connection, on which a transaction is already open. A session joins that transaction, so its
+``commit`` only flushes; the worker commits.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Callable, Hashable
+from functools import cache
+from types import FrameType
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+
+from bothends.base.config.schemes import STORES
+from bothends.base.contexts import RUNNING
+from bothends.engine.handling.running.missing_awaits import watch
+from bothends.engine.handling.running.orm import OrmAdapter
+from bothends.errors import ConfigError, MissingExtra
+from bothends.stores.dialect import Dialect
+from bothends.stores.guard import guard_of, too_late
+
+if TYPE_CHECKING:
+    from sqlalchemy import Connection, Engine
+    from sqlalchemy.engine import ExceptionContext
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession
+    from sqlalchemy.orm import Session, SessionTransaction
+
+    from bothends.service import Consumer
+
+
+_LIBRARY_PACKAGES = ("bothends", "sqlalchemy", "contextlib")
+_FLUSHES_MAX = 100
+"""The maximum number of flushes before a commit, as in SQLAlchemy's own ``commit``."""
+
+
+def check_factory(consumer: Consumer) -> None:
+    """Raises ConfigError if the factory does not fit the handlers, or binds sessions to several databases."""
+    factory = consumer.service.session_factory
+    if factory is None or consumer.is_bare:
+        return
+    try:
+        from sqlalchemy.ext.asyncio import AsyncSession
+    except ImportError as error:  # pragma: no cover - the extras are installed in our tests
+        raise MissingExtra("session_factory=", "sqlalchemy") from error
+    options = getattr(factory, "kw", {})
+    if options.get("binds"):
+        raise ConfigError(
+            f"service {consumer.service.name}: session_factory has binds=, several databases; a handler's effects must be in "
+            f"the database of its inbox: give a factory without binds="
+        )
+    session = factory()
+    if session is factory():
+        raise ConfigError(
+            f"service {consumer.service.name}: session_factory returns the same session each time, but each run needs its "
+            f"own: give it the sessionmaker, not a scoped_session"
+        )
+    is_async = isinstance(session, AsyncSession)
+    if is_async and not consumer.is_async:
+        raise ConfigError(f"consumer {consumer.name}: its handlers are not coroutines; give the service a sessionmaker()")
+    if not is_async and consumer.is_async:
+        raise ConfigError(f"consumer {consumer.name}: its handlers are coroutines; give the service an async_sessionmaker()")
+
+
+def _flush_as_before_commit(session: Session, connection: Connection) -> None:
+    """Does what ``commit`` does before it commits: calls the ``before_commit`` hooks, releases open savepoints, and flushes
+    until hooks add nothing more. Closing the session would drop all that."""
+    session.info["bothends_finishing"] = True
+    while (savepoint := session.get_nested_transaction()) is not None:
+        savepoint.commit()
+    if session.in_transaction():
+        session.dispatch.before_commit(session)
+    for _ in range(_FLUSHES_MAX):
+        session.flush()
+        if not (session.new or session.dirty or session.deleted):
+            break
+    else:
+        raise ConfigError(f"the session still has changes after {_FLUSHES_MAX} flushes: find the hook that adds one each time")
+    # Release any savepoint that is still open. The next session would otherwise join it, and could roll it back.
+    while (open_savepoint := connection.get_nested_transaction()) is not None:
+        open_savepoint.commit()
+
+
+def _set_up_engine(engine: Engine) -> None:
+    from sqlalchemy import event
+
+    from bothends.integrations.sqlalchemy import explicit_begin
+
+    explicit_begin(engine)
+    event.listen(engine, "handle_error", _prevent_disconnect_on_cancel)
+
+
+def _prevent_disconnect_on_cancel(context: ExceptionContext) -> None:
+    """Stops SQLAlchemy from closing the worker's connection when a statement is cancelled. The drivers leave the connection
+    usable."""
+    if not isinstance(context.original_exception, context.dialect.loaded_dbapi.Error):
+        context.is_disconnect = False
+
+
+def _refuse_other_connections(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
+    if session.info.get("bothends_handler", connection) is not connection:
+        raise ConfigError(
+            "ctx.session uses another connection than the worker's, where nothing would be committed: session_factory must "
+            "pass bind= on, and get_bind() must return that bind"
+        )
+
+
+def _send_savepoint_at_once(session: Session, transaction: SessionTransaction) -> None:
+    """Sends SAVEPOINT when ``begin_nested`` is called. SQLAlchemy sends it with the next statement, so an event that is emitted
+    before that would not belong to it."""
+    if transaction.nested and session.info.get("bothends_handler", False):
+        session.connection()
+
+
+def _call_commit_hook(session: Session) -> None:
+    """Calls the commit hook of a session, if it is a handler's session. This listens to all sessions, because registering a
+    listener for each would cost a twentieth of a small handler's time."""
+    if (on_commit := vars(session).get("_bothends_on_commit")) is not None:
+        on_commit(session)
+
+
+def _warn_own_commit(_connection: Connection) -> None:
+    """Warns, once per line of code, if a handler commits a connection of its own, outside the worker's transaction.
+    ``ctx.session`` never commits."""
+    run = RUNNING.get()
+    if run is not None and run.begun:
+        warnings.warn_explicit(
+            "a handler commits a connection or session of its own, outside the worker's transaction: these rows are written "
+            "again at each retry; write with ctx.session, or to another database with ctx.once",
+            RuntimeWarning,
+            *_find_calling_line(),
+            registry=globals().setdefault("__warningregistry__", {}),
+        )
+
+
+def listen() -> None:
+    """Watches the sessions of handlers from now on, if the application uses SQLAlchemy."""
+    if "sqlalchemy" in sys.modules:
+        _register_listeners()
+
+
+@cache
+def _register_listeners() -> None:
+    from sqlalchemy import Engine, event
+    from sqlalchemy.orm import Session
+
+    event.listen(Session, "after_transaction_create", _send_savepoint_at_once)
+    event.listen(Session, "before_commit", _call_commit_hook)
+    event.listen(Engine, "commit", _warn_own_commit)
+    event.listen(Session, "after_begin", _refuse_other_connections)
+
+
+def _find_calling_line() -> tuple[str, int]:
+    """Returns file and line of the code that has called SQLAlchemy."""
+    frame = sys._getframe(1)
+    while frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
+        before = frame.f_back or _find_parent_greenlet_frame()
+        if before is None:
+            break
+        frame = before
+    return frame.f_code.co_filename, frame.f_lineno
+
+
+def _find_parent_greenlet_frame() -> FrameType | None:
+    """Returns the frame in which a coroutine waits for its session. ``AsyncSession`` runs a plain session in a greenlet,
+    which has a stack of its own."""
+    greenlet: Any = sys.modules.get("greenlet")
+    parent = None if greenlet is None else greenlet.getcurrent().parent
+    return None if parent is None else parent.gr_frame
+
+
+def orm_kind(consumer: Consumer) -> Hashable:
+    """Returns a value that identifies a consumer's ORM setup. Consumers with the same value can use the same connection, one
+    after the other."""
+    service = consumer.service
+    return None if consumer.is_bare or (service.orm is None and service.session_factory is None) else service
+
+
+def orm_of(consumer: Consumer, dialect: Dialect, *, is_async: bool) -> OrmAdapter:
+    """Returns the ORM for one runner of this consumer."""
+    if consumer.service.orm is not None and not consumer.is_bare:
+        return cast("OrmAdapter", consumer.service.orm(consumer))
+    factory = consumer.service.session_factory
+    if factory is None or consumer.is_bare:
+        return OrmAdapter()
+    _register_listeners()
+    if not is_async:
+        return SqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy)
+    return AsyncSqlalchemyOrm(consumer.name, factory, STORES[dialect.name].sqlalchemy_async)
+
+
+class _ConnectionSnapshot:
+    """Saves and restores the state of SQLAlchemy's connection as the first handler of a transaction finds it: its ``info``, its
+    listeners, and its own and its engine's execution options, such as ``schema_translate_map``. All messages of the transaction
+    share that connection, and SQLAlchemy has no public way to undo options or to remove unknown listeners."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._options = connection._execution_options
+        self._engine_options = connection.engine._execution_options
+        self._info = connection.info
+        self._entries = dict(connection.info)
+        connection._has_events = False  # a listener on this connection sets it; those of the engine are called in any case
+
+    def restore(self) -> None:
+        connection = self._connection
+        connection._execution_options = self._options
+        connection.engine._execution_options = self._engine_options
+        self._info.clear()
+        self._info.update(self._entries)
+        if connection._has_events:
+            del connection.dispatch
+            connection.dispatch = connection.dispatch._join(connection.engine.dispatch)
+            connection._has_events = False
+
+
+class _SqlalchemyOrmBase(OrmAdapter):
+    """The base class of the SQLAlchemy adapters, which create sessions on the worker's connection. Warns once when a handler
+    calls ``session.commit()``, which only flushes there."""
+
+    _engine: Any
+    _snapshot: _ConnectionSnapshot
+
+    def __init__(self, consumer: str, factory: Callable[..., Any], url: str) -> None:
+        self._consumer = consumer
+        self._factory = factory
+        self._url = url
+        self._warned = False
+
+    def attachment(self) -> object:
+        return self._engine
+
+    def borrow(self, driver: object, attachment: object) -> None:
+        self._engine = attachment
+
+    def given(self, driver: object) -> object:
+        return self.session()
+
+    def _prepare_session(self, session: Session, connection: Connection | None) -> None:
+        session.info["bothends_handler"] = connection
+        session.join_transaction_mode = "rollback_only"  # in the other modes, closing the session rolls its writes back
+        vars(session)["close"] = lambda: None  # `with session:` must not drop the changes that are not flushed yet
+        vars(session)["_bothends_on_commit"] = self._warn_of_session_commit
+
+    def _disable_session(self, session: Session) -> None:
+        """Makes a closed session unusable. Otherwise a later use would join the transaction again, during another message's
+        run."""
+        vars(session)["get_bind"] = self._refuse_late_use
+        self._snapshot.restore()
+
+    def _refuse_late_use(self, *_: Any, **__: Any) -> NoReturn:
+        raise too_late(
+            "a session is used after the handler has returned, or after its block of ctx.reading(): take ctx.session anew in "
+            "each run, and wait in the handler for the tasks and threads that it starts",
+            consumer=self._consumer,
+        )
+
+    def _warn_of_session_commit(self, session: Session) -> None:
+        if not (self._warned or session.in_nested_transaction() or "bothends_finishing" in session.info):
+            self._warned = True
+            warnings.warn_explicit(
+                f"consumer {self._consumer}: a handler calls session.commit(), which only flushes here: the worker commits "
+                f"after the handler has returned; remove the call, or the `with session.begin()` that makes it",
+                RuntimeWarning,
+                *_find_calling_line(),
+            )
+
+
+class SqlalchemyOrm(_SqlalchemyOrmBase):
+    """Gives synchronous handlers a ``Session``. It joins the transaction when a handler first asks for it."""
+
+    _engine: Engine
+    _joined_connection: Connection | None = None
+    _session: Session | None = None
+
+    def attach(self, driver: object) -> None:
+        from sqlalchemy import StaticPool, create_engine
+
+        self._engine = create_engine(self._url, creator=lambda: driver, poolclass=StaticPool)
+        _set_up_engine(self._engine)
+        with guard_of(driver).noting_setup():
+            self._engine.connect().close()  # SQLAlchemy asks for the server's version and settings, outside of any transaction
+
+    def session(self) -> Session:
+        if self._session is None:
+            if self._joined_connection is None:
+                self._joined_connection = self._engine.connect()
+                self._joined_connection.begin()
+                self._snapshot = _ConnectionSnapshot(self._joined_connection)
+            session: Session = self._factory(bind=self._joined_connection)
+            self._prepare_session(session, self._joined_connection)
+            self._session = session
+        return self._session
+
+    def finish(self) -> None:
+        if self._session is not None and self._joined_connection is not None:
+            _flush_as_before_commit(self._session, self._joined_connection)
+
+    def release(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            del session.close
+            session.close()
+            self._disable_session(session)
+
+    def leave(self, *, committed: bool) -> None:
+        joined, self._joined_connection = self._joined_connection, None
+        if joined is not None:
+            joined.close()
+
+
+class AsyncSqlalchemyOrm(_SqlalchemyOrmBase):
+    """Gives coroutines an ``AsyncSession``. It joins the transaction in ``enter``, since ``ctx.session`` cannot wait."""
+
+    _engine: AsyncEngine
+    _joined_connection: AsyncConnection | None = None
+    _session: AsyncSession | None = None
+
+    async def attach(self, driver: object) -> None:
+        from sqlalchemy import StaticPool
+        from sqlalchemy.ext.asyncio import create_async_engine
+
+        async def creator() -> object:
+            return driver
+
+        self._engine = create_async_engine(self._url, async_creator=creator, poolclass=StaticPool)
+        _set_up_engine(self._engine.sync_engine)
+        with guard_of(driver).noting_setup():
+            await (await self._engine.connect()).close()
+
+    async def enter(self) -> None:
+        if self._joined_connection is None:
+            self._joined_connection = watch(await self._engine.connect(), "connection")
+            await self._joined_connection.begin()
+            self._snapshot = _ConnectionSnapshot(self._joined_connection.sync_connection)
+
+    def session(self) -> AsyncSession:
+        if self._session is None:
+            assert self._joined_connection is not None
+            session: AsyncSession = self._factory(bind=self._joined_connection)
+            self._prepare_session(session.sync_session, self._joined_connection.sync_connection)
+            self._session = watch(session, "ctx.session")
+        return self._session
+
+    async def finish(self) -> None:
+        if self._session is not None and self._joined_connection is not None:
+            await self._session.run_sync(_flush_as_before_commit, cast("Connection", self._joined_connection.sync_connection))
+
+    async def release(self) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            del session.sync_session.close
+            await session.close()
+            self._disable_session(session.sync_session)
+
+    async def leave(self, *, committed: bool) -> None:
+        joined, self._joined_connection = self._joined_connection, None
+        if joined is not None:
+            await joined.close()

@@ -1,0 +1,117 @@
+"""Defines the settings and state that all handler transactions of one consumer share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING
+
+from bothends.base.registry import ConfluentRegistryClient
+from bothends.core.retry import Retry
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.engine.handling.transactions.crash_suspects import CrashSuspects
+from bothends.engine.handling.transactions.outage_gate import OutageGate
+from bothends.engine.handling.transactions.uncharged_failures import UnchargedFailures
+from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.stores import Store
+from bothends.stores.coverage import LostPositionRecovery
+
+if TYPE_CHECKING:
+    from bothends.engine.handling.transactions.gates import AdmissionGate
+    from bothends.service import Consumer, Handler
+    from bothends.stores.contract import OutboxSteps
+    from bothends.stores.inbox_types import UnfinishedHandlerRun
+    from bothends.stores.steps import Steps
+
+
+_NO_RETRY = Retry(attempts=1)
+
+
+@dataclass(frozen=True, slots=True)
+class ConsumerConfig:
+    """Configures the handler transactions of one consumer on one store."""
+
+    consumer: Consumer
+    number: int
+    """The consumer's number in the database, from ``register``."""
+    group: str
+    """The consumer's group name, which stays the same when the consumer is renamed."""
+    store: Store
+    worker: str
+    """Names this process in its start markers."""
+    lease_s: float
+    now: Callable[[], str]
+    """Returns the database's time (RFC 3339), as far as this process knows it."""
+    random: Callable[[], float]
+    suspects: CrashSuspects = field(default_factory=CrashSuspects)
+    excuses: UnchargedFailures = field(default_factory=UnchargedFailures)
+    waiting_calls: list[None] = field(default_factory=list)
+    """Has one entry for each ``ctx.once`` call that is waiting for another worker's lease. It is a list instead of a number
+    because several threads change it."""
+    batch_sizer: BatchSizer = field(default_factory=BatchSizer)
+    watch: Callable[[], Callable[[], UnresponsiveSide]] = lambda: lambda: UnresponsiveSide.NONE
+    """Starts watching this process and the database for long pauses. Returns a function that reports which of them has paused
+    since then."""
+    by_message: bool = False
+    """Whether emitted events are written only to PostgreSQL's write-ahead log (``relay_source`` is ``message``)."""
+    registry: ConfluentRegistryClient | None = None
+    """Set if the consumer reads Avro."""
+    pipeline: bool = False
+    """Whether handlers with ``pipeline=True`` get a pipeline. Without one they run like all others."""
+    former_id_name: str | None = None
+    """The ``id_name`` that the consumer has inherited from an earlier release."""
+    prefix: str = ""
+    """The setting ``group_prefix``."""
+    on_queues: bool = False
+    """Whether the broker has queues instead of a log with positions."""
+    recovered: Mapping[str, LostPositionRecovery] = field(default_factory=dict)
+    """By topic, the records that the consumer reads again because the broker has lost its position."""
+    former_types: Mapping[str, float] = field(default_factory=dict)
+    """The event types that only another release of the consumer had a handler for, each with the Unix time at which that
+    handler was removed."""
+    gates: Sequence[AdmissionGate] = ()
+    """The gates that may make the consumer's messages wait without using a retry, in the order in which they are asked."""
+    outages: OutageGate = field(default_factory=OutageGate)
+    """The gate for outages of other systems. It becomes the first gate, so that a message that it parks uses up no limit."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "gates", (self.outages, *(gate for gate in self.gates if not isinstance(gate, OutageGate))))
+
+    @property
+    def id_name(self) -> str:
+        """The name from which ids of emitted events and keys of ``ctx.once`` are derived."""
+        return self.group if self.former_id_name is None else self.former_id_name
+
+    @property
+    def outbox(self) -> OutboxSteps:
+        """The steps that add emitted events."""
+        return self.store.messages if self.by_message else self.store.outbox
+
+    @property
+    def silent_s(self) -> float:
+        """Seconds without traffic after which the worker or the server gives up a connection by itself. This is the last resort
+        for a frozen worker that no other process ends, and for a network that drops packets."""
+        return self.consumer.timeout_s + self.lease_s
+
+    @property
+    def claim_s(self) -> float:
+        """The age in seconds after which other workers stop waiting for a start marker's run, even if its worker is alive. That
+        is long enough for a run that fails after others in its transaction, and then runs again alone."""
+        return 2 * self.silent_s
+
+    @property
+    def retry(self) -> Retry:
+        """The consumer's retry policy. With ``at_most_once`` no message runs a second time."""
+        return _NO_RETRY if self.consumer.at_most_once else self.consumer.retry
+
+    def retry_of(self, handler: Handler | None) -> Retry:
+        return self.retry if handler is None or handler.retry is None else handler.retry
+
+    def timeout_of(self, handler: Handler | None) -> float:
+        """Returns the timeout in seconds for one run of this handler."""
+        return self.consumer.timeout_s if handler is None or handler.timeout_s is None else handler.timeout_s
+
+    def open_runs(self) -> Steps[list[UnfinishedHandlerRun]]:
+        """Reads the start markers of other workers, for ``suspects``."""
+        inbox = self.store.inbox
+        return (inbox.open_runs if self.consumer.inbox else inbox.open_runs_without_inbox)(self.number, self.worker)

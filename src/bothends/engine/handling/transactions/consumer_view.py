@@ -1,0 +1,37 @@
+"""Declares the part of ``ConsumerConfig`` that gates and replies read. They cannot import that class, because it refers to the
+gates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from bothends.core.retry import Retry
+from bothends.engine.handling.transactions.batch_sizer import BatchSizer
+from bothends.service import Consumer, Handler
+from bothends.stores import Store
+from bothends.stores.contract import OutboxSteps
+
+
+class ConsumerConfigView(Protocol):
+    """The read-only part of ``ConsumerConfig`` that gates and replies use."""
+
+    @property
+    def consumer(self) -> Consumer: ...
+    @property
+    def number(self) -> int: ...
+    @property
+    def lease_s(self) -> float: ...
+    @property
+    def prefix(self) -> str: ...
+    @property
+    def store(self) -> Store: ...
+    @property
+    def outbox(self) -> OutboxSteps: ...
+    @property
+    def batch_sizer(self) -> BatchSizer: ...
+    @property
+    def now(self) -> Callable[[], str]: ...
+    @property
+    def random(self) -> Callable[[], float]: ...
+    def retry_of(self, handler: Handler | None) -> Retry: ...

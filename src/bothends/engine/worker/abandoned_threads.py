@@ -1,0 +1,156 @@
+"""Watches the abandoned threads of one consumer, whose handlers have run past their timeout.
+
+If the run has a transaction, that is rolled back, so the retry may run while the old thread still exists. Such threads matter
+only when they pile up. A run without a transaction must not overlap its retry, so the slot that has taken over the work item
+waits until the thread has ended or counts as stuck. A thread that is stuck inside ``ctx.once`` is left to finish that call, and
+``if_unknown`` decides about its retry.
+
+    abandoned ─▶ interrupted ─▶ ends
+        └─ the grace period is over ─▶ stuck ─▶ the process retires, and keeps the key's lease until it ends
+                                          └─ it cannot retire ─▶ dead letter
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Set
+from dataclasses import dataclass
+from functools import partial
+
+from bothends.base.system.interrupts import interrupt
+from bothends.core.consuming import HandlerStuck, HandlerTimeout
+from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.worker.host_state import KeyHeldByStuckThread
+from bothends.engine.worker.shared_state import WorkerSharedState
+from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
+from bothends.stores.rows import ExternalCallKey, OrderingKey
+from bothends.telemetry import logs
+
+ABANDONED_MAX = 4
+"""A consumer stops taking messages once this many of its abandoned threads are stuck."""
+_GRACE_S = 5.0
+"""Seconds that an abandoned thread gets to end before it counts as stuck. Its start marker must remain a claim for so long."""
+_STEP_MAX_S = 0.5
+"""At most this many seconds of the grace period are counted between two checks. A longer gap means that this process was
+frozen."""
+_ENDING_MAX = 32
+"""A consumer also stops taking messages once its abandoned threads outnumber its slots by this many. Short timeouts add such
+threads quickly."""
+_REMEDY = "give the handlers' calls to other systems timeouts of their own"
+_log = logs.get("worker")
+
+
+@dataclass(eq=False, slots=True)
+class AbandonedThread:
+    """A thread that was abandoned because its handler ran past its timeout. The host's lock guards the fields, but the slot
+    that has taken over its work item reads them without the lock."""
+
+    thread_id: int
+    key: OrderingKey | None
+    """The key whose retry must not overlap the thread. None if the run has a transaction."""
+    effects: Set[ExternalCallKey]
+    """The ``ctx.once`` calls that the thread is making now."""
+    cause: str
+    checked_at_s: float
+    waited_s: float = 0.0
+    is_interrupted: bool = False
+    has_ended: bool = False
+    stuck_error: HandlerStuck | None = None
+    """Set when a thread with a ``key`` is stuck."""
+
+    def is_awaited(self) -> bool:
+        return self.key is not None and not self.has_ended and self.stuck_error is None
+
+    def choose_error(self) -> HandlerTimeout:
+        return HandlerTimeout(self.cause) if self.stuck_error is None or self.has_ended else self.stuck_error
+
+
+class AbandonedThreadWatcher:
+    """Interrupts a consumer's abandoned handler threads, and reacts when they do not end.
+
+    Only a new process frees what a stuck thread holds. ``retire_process`` requests one and returns whether this process is
+    going to end; it may be called repeatedly. It is None if the process belongs to the application.
+    """
+
+    def __init__(self, shared: WorkerSharedState, retire_process: Callable[[], bool] | None) -> None:
+        self.problem: str | None = None
+        """Why the worker takes no new work."""
+        self.by_slot: dict[object, AbandonedThread] = {}
+        """The threads that have not ended. The host's lock guards this."""
+        self._shared = shared
+        self._host = shared.host
+        self._retire_process = retire_process
+
+    def add(self, slot: object, thread_id: int, effects: Set[ExternalCallKey], timed_out: TimedOutWorkItem) -> AbandonedThread:
+        """Starts watching a thread whose handler has timed out, and interrupts it. Like ``note_ended``, this must be called
+        under the host's lock. That guarantees that the thread is still alive, and that its id has not been reused."""
+        culprit = timed_out.culprits[0]
+        cause = f"the handler ran longer than timeout_s={self._shared.config.timeout_of(culprit.handler):g}"
+        key = culprit.queue if culprit.effects else None
+        late = self.by_slot[slot] = AbandonedThread(thread_id, key, effects, cause, time.monotonic())
+        late.is_interrupted = interrupt(thread_id)
+        return late
+
+    def note_ended(self, slot: object) -> None:
+        if (late := self.by_slot.pop(slot, None)) is not None:
+            late.has_ended = True
+            self._host.withheld_keys.pop(late, None)
+
+    def check(self) -> None:
+        """Checks which abandoned threads are stuck, and retires the process or stops taking messages if necessary. The clock
+        thread calls this on each tick, without the lock."""
+        with self._shared.in_flight_lock as in_flight:
+            self._interrupt_and_count_time()
+            abandoned = len(self.by_slot)
+            stuck = [late for late in self.by_slot.values() if late.waited_s >= _GRACE_S]
+            for late in stuck:
+                if late.effects:  # ending the process would cut off its ``ctx.once`` call
+                    late.key = None
+            too_many = len(stuck) >= ABANDONED_MAX or abandoned >= in_flight.slot_count + _ENDING_MAX
+        must_retire = too_many or any(late.key is not None for late in stuck)
+        retires = must_retire and self._retire_process is not None and self._retire_process()
+        with self._host.lock:
+            for late in stuck:
+                if late.is_awaited():
+                    self._stop_waiting(late, retires=retires)
+        if too_many != (self.problem is not None):
+            self._change_intake(abandoned, too_many=too_many, retires=retires)
+
+    def _interrupt_and_count_time(self) -> None:
+        """Interrupts each abandoned thread once, and adds the elapsed time to its grace period. Time does not count if this
+        process was frozen, or if the database, which the threads may be waiting for, did not answer."""
+        now_s = time.monotonic()
+        is_silent = self._host.clock.watch_for_silence()() is not UnresponsiveSide.NONE
+        for late in self.by_slot.values():
+            late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
+            late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
+            late.checked_at_s = now_s
+
+    def _stop_waiting(self, late: AbandonedThread, *, retires: bool) -> None:
+        assert late.key is not None
+        config = self._shared.config
+        cause = f"{late.cause}, and its thread has not ended"
+        if retires:
+            self._host.withheld_keys[late] = KeyHeldByStuckThread(config.number, late.key, config.worker, config.lease_s)
+            # The retry is delayed by one lease, which gives the heartbeat time to lease the key.
+            late.stuck_error = HandlerStuck(f"{cause}; its process is replaced before any retry", config.lease_s)
+        else:
+            late.stuck_error = HandlerStuck(f"{cause}; a retry could overlap it, so restart its process before a redrive", None)
+
+    def _change_intake(self, abandoned: int, *, too_many: bool, retires: bool) -> None:
+        self.problem = f"too many handlers are stuck, so it takes no messages; {_REMEDY}" if too_many else None
+        with self._shared.in_flight_lock as in_flight:
+            in_flight.set_stuck(None if self.problem is None else WorkStall(time.monotonic(), self.problem))
+        if too_many:
+            waits = "this consumer takes no messages until they end, or the process restarts"
+            effect = "this process is replaced" if retires else waits
+            # Log on another thread. A log handler may block, for example to send mail, and the clock thread must not.
+            with self._host.lock:
+                self._host.threads.submit(
+                    partial(self._log_too_many, abandoned, effect), lambda _: self._log_too_many(abandoned, effect)
+                )
+        else:
+            _log.info("stuck_handlers_ended", consumer=self._shared.group)
+
+    def _log_too_many(self, abandoned: int, effect: str) -> None:
+        _log.critical("too_many_handlers_stuck", consumer=self._shared.group, abandoned=abandoned, effect=effect, do=_REMEDY)

@@ -1,0 +1,208 @@
+"""Records the coverage *period* of each handler when a worker starts: the part of a topic whose events the consumer must have
+handled, because it had that handler at the time. A period is stored as a ``HandlerCoveragePeriod`` (``stores/coverage.py``)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Container, Sequence
+from typing import NamedTuple
+
+from bothends.base.codecs.cloudevents import from_record
+from bothends.brokers.contract import Broker, StartAt
+from bothends.engine.repairs.topic_records import pages
+from bothends.engine.worker.inherited_handlers import MovedHandlerFinder
+from bothends.errors import ConfigError, PositionLost, PublishError, Undecodable
+from bothends.message import Record
+from bothends.service import Consumer, name_of
+from bothends.service.verifiable import cannot_verify
+from bothends.stores import coverage as answered
+from bothends.stores import received_manifests
+from bothends.stores.consumers import StoredConsumer, functions_of, seen
+from bothends.stores.contract import AdminSteps
+from bothends.stores.coverage import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
+from bothends.stores.steps import StepFunctionRunner, Steps
+from bothends.telemetry import logs
+
+_TAIL, _PARTITIONS_MAX = 200, 256
+"""The number of records before the consumer's position that are read from each partition, and the maximum number of partitions
+for which that is done."""
+_log = logs.get("worker")
+
+
+class _LastConsumedRecords(NamedTuple):
+    """Describes the last records that a consumer read from a topic before it got a new handler. ``until`` is their latest
+    timestamp."""
+
+    until: float
+    names: list[tuple[str, str]]
+    """The source and id of each of these records that had no handler. They were published too close to ``until`` to be
+    identified by their time."""
+
+
+class HandlerCoverageRecorder:
+    """Records, at a worker's start, from when on each handler of a consumer covers the events of each topic. ``own`` is the
+    consumer's row before this start, and ``there`` are the rows of all consumers."""
+
+    def __init__(
+        self, admin: AdminSteps, consumer: Consumer, prefix: str, own: StoredConsumer | None, there: Sequence[StoredConsumer]
+    ) -> None:
+        self._admin = admin
+        self._consumer = consumer
+        self._own_row = own
+        self._functions = {type_: name_of(handler.function) for type_, handler in consumer.handlers.items()}
+        others = [row for row in there if row is not own and row.service == consumer.service.name]
+        self._inherited_handlers = MovedHandlerFinder(admin, consumer.service, prefix, others, self._functions)
+        self._is_verifiable = cannot_verify(consumer) is None
+        self._on_queues = False
+        self._tails: dict[str, _LastConsumedRecords] = {}
+        self._retention_starts: dict[str, float | None] = {}
+
+    def read_broker_positions(self, broker: Broker, group: str, run: StepFunctionRunner) -> None:
+        """Reads the consumer's position from the broker, for each topic that is new or has a new handler. Must be called
+        outside a transaction."""
+        self._on_queues = not broker.features.positions
+        if self._on_queues or not self._is_verifiable or not self._consumer.topics:
+            return
+        number = 0 if self._own_row is None else self._own_row.id
+        coverage = run(answered.answered(self._admin, number))
+        handled_types = run(_read_handled_types(self._admin, number))
+        try:
+            for topic in self._consumer.topics:
+                if topic not in coverage.topics and not self._has_read_topic(topic):
+                    self._retention_starts[topic] = _read_retention_start(broker, topic)
+                    continue
+                new = {
+                    type_
+                    for type_ in self._list_handled_types(topic)
+                    if not self._had_handler_until_now(coverage, topic, type_, handled_types)
+                }
+                if new and (tail := _read_tail(broker, group, topic, new)) is not None:
+                    self._tails[topic] = tail
+        except (ConfigError, PositionLost, PublishError) as error:  # the worker reports it when it subscribes
+            _log.debug("position_not_read", consumer=group, error=error, effect="new handlers answer from a time instead")
+
+    def record_periods(self, number: int) -> Steps[None]:
+        """Stores the coverage period of each handler in each topic. Runs in the caller's transaction, under the registration's
+        lock, and before the handlers of this start are recorded."""
+        admin = self._admin
+        coverage = yield from answered.answered(admin, number)
+        handled_types = yield from _read_handled_types(admin, number)
+        for topic in sorted({*coverage.topics, *self._consumer.topics}):
+            functions = self._functions if topic in self._consumer.topics else {}
+            reading = TopicCoverage({}, oldest=self._retention_starts.get(topic))
+            if topic in coverage.topics:
+                reading = coverage.without(topic, coverage.topics[topic].stretches.keys() - functions.keys())
+            stretches = dict(reading.stretches)
+            for type_ in functions:
+                stretches[type_] = yield from self._compute_period(coverage, topic, type_, handled_types)
+            reading = reading._replace(stretches=stretches, provable=self._is_verifiable)
+            if reading != coverage.topics.get(topic):
+                yield from answered.note_reading(admin, number, topic, reading)
+            if topic in self._tails:
+                yield from answered.note_dropped(admin, number, self._tails[topic].names)
+            waited_for_position = topic in coverage.topics and not self._on_queues
+            if not waited_for_position and not all(
+                self._had_handler_until_now(coverage, topic, type_, handled_types) for type_ in functions
+            ):
+                yield from received_manifests.verify_from_now(admin, number, topic)
+
+    def _has_read_topic(self, topic: str) -> bool:
+        return self._own_row is not None and topic in self._own_row.topics
+
+    def _list_handled_types(self, topic: str) -> list[str]:
+        consumer = self._consumer
+        has_all = consumer.declared_topics is not None or topic == consumer.own_topic
+        return [type_ for type_, handler in consumer.handlers.items() if has_all or handler.event.topic == topic]
+
+    def _had_handler_until_now(
+        self, coverage: ConsumerEventCoverage, topic: str, type_: str, handled_types: Container[str]
+    ) -> bool:
+        """Returns whether the consumer has had a handler for the type up to this start."""
+        if topic not in coverage.topics:  # releases up to 0.2.0 stored no such record
+            return self._has_read_topic(topic) and type_ in handled_types
+        return (stretch := coverage.stretch(topic, type_)) is not None and stretch.ended is None
+
+    def _compute_period(
+        self, coverage: ConsumerEventCoverage, topic: str, type_: str, handled_types: Container[str]
+    ) -> Steps[HandlerCoveragePeriod]:
+        function = self._functions[type_]
+        now_s = coverage.now_s
+        ignored = coverage.ignored.get(type_, NEVER)
+        stretch = coverage.stretch(topic, type_)
+        goes_on = self._had_handler_until_now(coverage, topic, type_, handled_types)
+        if goes_on and stretch is None:
+            after = max(ignored, coverage.start(topic).at if self._on_queues else NEVER)
+            return HandlerCoveragePeriod(
+                function,
+                now_s,
+                after=after,
+                taken_over=(yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=False)),
+            )
+        if stretch is None or not goes_on:
+            stretch = self._begin_period(topic, now_s, ignored, stretch)
+        if stretch.function != function:
+            taken_over = max(
+                stretch.taken_over, (yield from self._inherited_handlers.handled_elsewhere_until(type_, now_s, is_new=True))
+            )
+            stretch = stretch._replace(function=function, taken_over=taken_over)
+        has_turned_inbox_on = self._is_verifiable and topic in coverage.topics and not coverage.topics[topic].provable
+        return stretch._replace(after=now_s) if has_turned_inbox_on else stretch
+
+    def _begin_period(
+        self, topic: str, now_s: float, ignored: float, former: HandlerCoveragePeriod | None
+    ) -> HandlerCoveragePeriod:
+        """Returns a new coverage period, whose function name is still empty. It does not reach back before the beginning of a
+        ``former`` period."""
+        stretch = (former or HandlerCoveragePeriod("", now_s))._replace(function="", noted=now_s, ended=None)
+        if self._on_queues:
+            return stretch._replace(after=now_s)
+        if topic in self._tails:
+            return stretch._replace(read_until=max(stretch.read_until, min(self._tails[topic].until, now_s)))
+        return stretch._replace(after=max(stretch.after, ignored))
+
+
+def _read_handled_types(admin: AdminSteps, consumer: int) -> Steps[set[str]]:
+    """Returns the types for which the consumer's workers have reported handlers."""
+    return {*(yield from functions_of(admin, consumer)), *(yield from seen(admin, "received", consumer))}
+
+
+def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[dict[str, float]]:
+    """Returns the event types that only another release of the consumer had a handler for, each with the time at which that
+    handler was removed."""
+    record = yield from answered.answered(admin, number)
+    removed_at = dict.fromkeys((yield from functions_of(admin, number)).keys() - consumer.handlers.keys(), NEVER)
+    for topic in consumer.topics:
+        removed_at |= record.ended(topic)
+    return removed_at
+
+
+def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _LastConsumedRecords | None:
+    """Reads the last records that the group has consumed from a topic, and notes those of the given types. Returns None if the
+    broker no longer has any record that the group has read."""
+    until = NEVER
+    names = list[tuple[str, str]]()
+    lags = broker.lag(group, [topic])
+    for lag in lags if len(lags) <= _PARTITIONS_MAX else ():
+        if lag.low < lag.position <= lag.high:
+            for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):
+                until = max([until, *(record.timestamp_ms / 1000 for record in page)])
+                names += filter(None, (_decode_source_and_id(record, types) for record in page))
+    return _LastConsumedRecords(until, names) if until > 0 else None
+
+
+def _read_retention_start(broker: Broker, topic: str) -> float | None:
+    """Returns the time from which the broker's retention has removed no record of the topic. Returns None if that is unknown,
+    for example because a trimmed partition is empty."""
+    lows = broker.starts([topic], StartAt()) if broker.topic_ids([topic]) else {}
+    trimmed = [(number, low) for (_, number), low in lows.items() if low]
+    firsts = [broker.read(topic, partition=number, offset=low, max_records=1) for number, low in trimmed[:_PARTITIONS_MAX]]
+    if len(firsts) < len(trimmed) or not all(records and records[0].timestamp_ms > 0 for records in firsts):
+        return None
+    return max((records[0].timestamp_ms / 1000 for records in firsts), default=NEVER)
+
+
+def _decode_source_and_id(record: Record, types: Collection[str]) -> tuple[str, str] | None:
+    try:
+        message = from_record(record)
+    except Undecodable:
+        return None
+    return (message.source, message.id) if message.type in types else None

@@ -1,0 +1,463 @@
+"""Does the periodic database work of one consumer, on the thread in ``maintenance_thread.py``.
+
+A *round* follows each poll of all consumers' state, and does only the duties that are needed: it reads the start markers of
+dead workers after an assignment, leases keys whose retry is due, and so on. Ordinary messages trigger none of them. Whatever
+must be read or written regularly is done for all consumers together, by ``MaintenanceThread``.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import socket
+import threading
+import time
+from collections.abc import Mapping
+from typing import Any, TypeVar
+
+from bothends.core.capacity import ParkingCapacity
+from bothends.core.consuming import SHARED_CONSUMER_REMEDY
+from bothends.engine.handling.transactions.job_runs import plan
+from bothends.engine.worker.application_identity import application_of
+from bothends.engine.worker.claims import OtherWorkersClaims
+from bothends.engine.worker.connection_waits import ConnectionWaitMonitor
+from bothends.engine.worker.gap_patience import SequenceGapWaitExtender
+from bothends.engine.worker.shared_state import WorkerSharedState
+from bothends.engine.worker.stall_detector import StallDetector
+from bothends.engine.worker.wait_queue_maintenance import WaitQueueMaintenance
+from bothends.errors import ConfigError
+from bothends.service.verifiable import cannot_verify
+from bothends.stores import schema
+from bothends.stores.common.hosts import ConsumerProgressReport, PendingHourlyCounts, PolledConsumerState
+from bothends.stores.common.sessions import Session
+from bothends.stores.connection import Connection
+from bothends.stores.consumers import one_of_each_name
+from bothends.stores.coverage import note_no_inbox
+from bothends.stores.faults import StoreFault, fault_of, is_refusal
+from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
+from bothends.telemetry import logs, outages
+
+T = TypeVar("T")
+
+_BUSY_S, _IDLE_S = 0.05, 0.5
+"""Seconds between two rounds: while keys are leased, and while messages are parked or may be claimed."""
+_REPORT_S = 1.0
+_HOURLY_COUNTS_S = 10.0
+"""Seconds between two updates of the hourly counts."""
+_STALL_S = 15.0
+"""Seconds for which a thread's work must fail before ``health`` is told, and between two such reports."""
+_STALL_TEXT_MAX = 500
+_RECORD_SCHEDULE_S = 60.0
+"""Seconds after which a worker records its job's schedule again, in case a worker of another release has replaced it."""
+_NEWER_S = 300.0
+"""Seconds between two retries of events whose version was too new for a worker, unless partitions are assigned in between."""
+_MEASURE_SHARE = 20
+"""Measuring the parked messages takes at most a twentieth of the time."""
+_OUTAGE_S = 0.5
+_LOCKED_S, _LOCKED_REST_S = 5.0, 2.0
+"""Seconds after which a row that stays locked is logged, and seconds between two tries, each of which delays the other
+consumers."""
+_RANDOM_ID = os.urandom(3).hex()
+"""Distinguishes workers that have the same host name and process id, as replicas in containers may."""
+_log = logs.get("worker")
+
+
+def poll_interval_s(lease_s: float, *, failed: bool) -> float:
+    """Returns the seconds between two polls of all consumers."""
+    return min(_OUTAGE_S, lease_s / 8) if failed else min(max(_REPORT_S, _BUSY_S), lease_s / 4)
+
+
+def process_name() -> str:
+    """Returns the name under which ``status`` lists this worker."""
+    return f"{socket.gethostname()} ({_RANDOM_ID}), process {os.getpid()}"
+
+
+class ConsumerMaintenance:
+    """The periodic database work of one consumer: leasing due retries, reading start markers, and reporting progress and
+    problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
+    they say otherwise."""
+
+    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity) -> None:
+        self.shared = shared
+        self._config = shared.config
+        self._in_flight_lock = shared.in_flight_lock
+        self._inbox = shared.config.store.inbox
+        self.number = shared.config.number
+        self._parking_limit = room
+        self.application = application_of(shared.config.consumer)
+        self._connection: Connection  # set in ``do_round`` and ``leave``
+        self.is_leaving = False
+        """Set by the poll thread when the worker stops. That thread then waits for ``has_left``."""
+        self.has_left = threading.Event()
+        self.due_at = 0.0
+        self.stall_detector = StallDetector(shared)
+        self._gap_patience = SequenceGapWaitExtender(shared)
+        self._connection_waits = ConnectionWaitMonitor(shared)
+        self._claims = OtherWorkersClaims(shared)
+        self._lines = WaitQueueMaintenance(shared, room.for_waiting())
+        self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
+        """The result of the last poll."""
+        self._started_s = int(shared.host.clock.now_s())
+        self._backoff_until = self._plan_at = self._lease_at = self._report_stalls_at = 0.0
+        self._measure_at = self._retry_too_new_at = self._counts_taken_at = 0.0
+        self.counts_due_at = math.inf
+        """When ``take_counts`` is to be called; never while nothing has been counted."""
+        self.owed_counts: PendingHourlyCounts | None = None
+        """The counts that ``take_counts`` has taken and that are not stored yet. The next round stores them, unless the
+        statement for all consumers does."""
+        self.applications: list[str] = []
+        self._processed = 0
+        """The processed messages that are not yet reported."""
+        self._markers_to_void: list[int] = []
+        self._abandoned_sessions: list[Session] = []
+        self._must_record_application = self._has_retry_work = self._must_measure_parked = True
+        self.owes_report = self._is_cut_off = self._is_parking_full = self._must_read_circuits = False
+        self._membership: tuple[str, Mapping[str, str]] | None = None
+        """The id of the broker's cluster, and its ids of the topics. None until this worker is a member of the group. The poll
+        thread writes it."""
+        self._recorded_topic_ids: Mapping[str, str] = {}
+
+    def note_joined(self, broker: str, topic_ids: Mapping[str, str]) -> None:
+        """Notes that this worker is a member of the consumer group. ``topic_ids`` are the broker's ids of the topics that
+        it reads. The poll thread calls it."""
+        self._membership = broker, topic_ids
+
+    # Results of the poll of all consumers
+
+    def apply_poll_result(self, news: PolledConsumerState | None) -> bool:
+        """Applies this consumer's state from the poll of all consumers. Returns whether messages were handled since the last
+        poll. ``news`` is None if the consumer's row is gone, in which case its own report will fail."""
+        now = time.monotonic()
+        self._is_cut_off = False
+        self.due_at = max(now, self._backoff_until)
+        self._news = news or self._news
+        with self._in_flight_lock as in_flight:
+            processed = in_flight.counts.take_processed()
+            if news is not None:
+                in_flight.pause("operator", news.paused)
+        if processed is not None:
+            self.stall_detector.note_progress()
+            self._processed += processed
+            self.counts_due_at = self._counts_taken_at + _HOURLY_COUNTS_S
+        unseen = self._membership is not None and abs(self._news.unseen_s) > self._config.store.hosts.seen_every_s
+        self.owes_report = news is None or unseen or self._processed > 0
+        if news is not None:
+            self._lines.note_poll_result(has_lines=news.has_lines)
+            self._must_read_circuits = news.has_outages or self._config.outages.is_active()
+            self._lease_at = math.inf if news.due_s is None else now + news.due_s
+        return processed is not None
+
+    def note_poll_failed(self, error: Exception, misfit: ConfigError | None) -> None:
+        """Records that the poll of all consumers has failed. Until a poll succeeds, the rounds skip their regular duties and
+        only try to report the problem."""
+        self._is_cut_off = True
+        self.due_at = max(time.monotonic(), self._backoff_until)
+        self._report_failure(error, misfit)
+
+    def pending_report(self) -> ConsumerProgressReport | None:
+        """Returns the consumer's progress report if it is due or will be soon, and otherwise None. Reporting early lets the
+        reports of idle consumers be written together."""
+        joined = self._membership is not None
+        is_soon = joined and self._news.unseen_s > self._config.store.hosts.seen_every_s / 2
+        return ConsumerProgressReport(self.number, self._processed, joined) if self.owes_report or is_soon else None
+
+    def mark_reported(self) -> None:
+        self._processed = 0
+        self.owes_report = False
+
+    def take_counts(self, now: float) -> PendingHourlyCounts | None:
+        """Takes the hourly counts if they are due or will be soon, so that the counts of all consumers can be written together.
+        Returns None if there is nothing for that shared statement to write."""
+        if now < self.counts_due_at - _HOURLY_COUNTS_S / 2 or self.owed_counts is not None:
+            return None
+        with self._in_flight_lock as in_flight:
+            self.owed_counts = in_flight.counts.take(self.number)
+        self._counts_taken_at, self.counts_due_at = now, math.inf
+        # For a consumer that cannot be verified, more must be written with the counts, so its own round stores them.
+        return None if cannot_verify(self._config.consumer) else self.owed_counts
+
+    def compare_applications(self, applications: list[str]) -> None:
+        """Warns if workers of another application run this consumer too. A copied service whose name was not changed takes
+        events away from the original."""
+        self._must_record_application = self.application not in applications
+        if self._must_record_application:
+            return
+        if self._config.consumer.fed_by_service:
+            applications = one_of_each_name(applications)
+        if len(applications) > 1 and applications != self.applications:
+            _log.warning(
+                "consumer_shared",
+                consumer=self.shared.group,
+                applications=applications,
+                effect="each event reaches only one of them",
+                do=SHARED_CONSUMER_REMEDY,
+            )
+        self.applications = applications
+
+    # Rounds
+
+    def is_due(self, now: float) -> bool:
+        return now >= self.due_at or (self.shared.wake.is_set() and now >= self._backoff_until)
+
+    def do_round(self, connection: Connection) -> None:
+        self._connection = connection
+        if self.shared.wake.is_set():
+            self.shared.wake.clear()
+            self._lines.note_parked()
+            self._has_retry_work = self._must_measure_parked = True
+        try:
+            self._perform_due_duties(time.monotonic())
+        except Exception as error:
+            connection.rollback()
+            self._has_retry_work = True  # so that the next round counts as successful only if it can lease keys
+            self.due_at = self._backoff_until = time.monotonic() + self._handle_duty_failure(error)
+            return
+        self.due_at = math.inf  # the next poll sets it again, even if that poll fails
+        if not self._is_cut_off:
+            self.stall_detector.note_duties_done()
+            outages.back(self._config.store.url, self.stall_detector.outage_reporter)
+            now = time.monotonic()
+            self.due_at = min(self._lines.due_at, max(now + _BUSY_S, 0.0 if self._has_retry_work else self._lease_at))
+            if self._news.has_parked or self._claims.has_markers:
+                self.due_at = min(self.due_at, now + min(_IDLE_S, self._config.lease_s / 8))
+
+    def _perform_due_duties(self, now: float) -> None:
+        """Does the maintenance duties that are due. This is called every second for each consumer, so a duty that is not needed
+        should not even cost a function call."""
+        shared, config, news = self.shared, self._config, self._news
+        with self._in_flight_lock as in_flight:
+            self._abandoned_sessions += in_flight.take_abandoned_sessions()
+            self._markers_to_void += in_flight.take_markers_to_void()
+            must_read_markers = self._claims.is_due(in_flight)
+        if self._abandoned_sessions:
+            self._end_abandoned_sessions()
+        # Do this first, so that it can report a later duty that fails in every round.
+        if self.stall_detector.has_report():
+            self._execute_in_transaction(self.stall_detector.store_current_trouble())
+        if self._is_cut_off:
+            return
+        if self._membership is not None and self._membership[1] != self._recorded_topic_ids:
+            self._record_topic_ids(*self._membership)
+        if must_read_markers and self._execute_without_transaction(self._claims.read_markers()):
+            self._retry_too_new_at = 0.0
+        self._end_overdue_isolation()
+        if self.owes_report:
+            self._report_progress()
+        if self._membership is not None and self._must_record_application:
+            applications = self._execute_in_transaction(self._inbox.works_for(self.number, self.application, process_name()))
+            self.compare_applications(applications)
+        if now >= self._report_stalls_at:
+            self._report_stalls(now)
+        if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
+            self._execute_in_transaction(self._connection_waits.report_if_long(waited_s))
+        if shared.deadlocks.is_frequent():
+            self._execute_in_transaction(shared.deadlocks.report(config.store.admin, shared.group))
+        if now >= self._retry_too_new_at:
+            self._retry_too_new_events()
+        if self._must_read_circuits:
+            self._execute_without_transaction(config.outages.refresh(config))
+            self._must_read_circuits = False
+        if self._lines.has_duties():
+            self._has_retry_work |= self._execute_without_transaction(self._lines.wake_keys())
+            self._execute_without_transaction(self._lines.limit_fetching())
+        if config.consumer.sequenced:
+            self._execute_without_transaction(self._gap_patience.extend_waits(has_lines=news.has_lines))
+        if self._has_retry_work or self._lease_at < math.inf or config.consumer.schedule is not None:
+            self._lease_due_keys()
+        if (self._must_measure_parked or self._is_parking_full or self._lines.is_full or news.full) and now >= self._measure_at:
+            self._pause_if_too_much_parked()
+        if self._markers_to_void:
+            self._void_start_markers()
+        if self.owed_counts is not None:
+            self._store_hourly_counts()
+
+    def leave(self, connection: Connection) -> None:
+        """Does the consumer's last maintenance round when its worker stops. Writes the final reports, and releases the leases
+        of retries that no thread has begun, so that other workers need not wait for them to expire."""
+        self._connection = connection
+        with self._in_flight_lock as in_flight:
+            self._markers_to_void += in_flight.take_markers_to_void()
+            self._processed += in_flight.counts.take_processed() or 0
+            last_counts = in_flight.counts.take(self.number)
+            running = [work.lease for work in in_flight.unsettled_work()]
+            waiting = [lease for lease in in_flight.leases() if lease not in running]
+        try:
+            if self._markers_to_void:
+                self._void_start_markers()
+            self._report_progress()
+            self._store_hourly_counts()
+            self.owed_counts = last_counts
+            self._store_hourly_counts()
+            if self.applications:
+                self._execute_in_transaction(self._inbox.leaves(self.number, self.application, process_name()))
+            self._execute_in_transaction(self.stall_detector.clear_at_stop())
+            for lease in waiting:
+                self._execute_in_transaction(self._inbox.give_up(self.number, lease))
+        except Exception as error:
+            connection.rollback()
+            _log.debug("last_round_failed", error=error)
+
+    def _handle_duty_failure(self, error: Exception) -> float:
+        """Reports the error of a maintenance duty. Returns the seconds until the next round."""
+        store = self._config.store
+        lasts_s = self.stall_detector.note_duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
+        is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
+        if not is_locked or lasts_s >= _LOCKED_S:
+            self._report_failure(
+                error,
+                None if self._is_cut_off else schema.schema_mismatch_error(store, error, self.shared.host.connect_briefly),
+            )
+        return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
+
+    def _report_failure(self, error: Exception, misfit: ConfigError | None) -> None:
+        self.stall_detector.reset_stall_timer()
+        if misfit is not None:
+            self.shared.fail(misfit)
+        else:
+            outages.lost(self._config.store.url, self.stall_detector.outage_reporter, error, refused=is_refusal(error))
+
+    def _execute_without_transaction(self, steps: Steps[T]) -> T:
+        """Executes statements outside a transaction. Only for statements that never wait for a locked row."""
+        return run(steps, self._connection)
+
+    def _execute_in_transaction(self, steps: Steps[T]) -> T:
+        """Executes statements that may wait for a locked row. They run in a transaction with a short lock timeout, because the
+        maintenance of all consumers waits meanwhile."""
+        connection = self._connection
+
+        def execute(statement: Sql) -> SqlResult:
+            if self._config.store.dialect.many_writers and not connection.in_transaction():
+                connection.begin()
+            return connection.execute(statement)
+
+        answer = drive(steps, execute)
+        if connection.in_transaction():
+            connection.commit()
+        return answer
+
+    # Duties
+
+    def _end_abandoned_sessions(self) -> None:
+        """Ends the database sessions of abandoned threads. The threads that take over do so too, but may be unable to get a
+        connection until then: at the server's connection limit, or on a locked in-memory database."""
+        while self._abandoned_sessions:
+            self._execute_without_transaction(self._config.store.sessions.end(self._abandoned_sessions[-1]))
+            self._abandoned_sessions.pop()
+
+    def _end_overdue_isolation(self) -> None:
+        """Ends the exclusive run of a slow crash suspect, so that other runs may start. Its start marker is updated first, or a
+        crash in one of those runs would be charged to the suspect. On SQLite that update has to wait while the suspect's
+        transaction locks the file."""
+        lapsing = self.shared.isolation.find_due_lapse(self.shared)
+        if lapsing is not None and self._execute_without_transaction(
+            self._inbox.mark_lapses(lapsing.lapse.run, lapsing.lapse.lapses, alone=False)
+        ):
+            self.shared.isolation.apply_lapse(lapsing)
+
+    def _void_start_markers(self) -> None:
+        self._execute_in_transaction(self._inbox.void(self._config.worker, self._markers_to_void))
+        self._markers_to_void = []
+
+    def _report_stalls(self, now: float) -> None:
+        """Stores the errors that have been stalling work items for a long time. They cause neither a retry nor a dead letter,
+        and so would not show anywhere else in the database."""
+        with self._in_flight_lock as in_flight:
+            stalls = in_flight.stalls()
+        errors = [error[:_STALL_TEXT_MAX] for began, error in stalls if now - began >= _STALL_S]
+        self._report_stalls_at = now + (_STALL_S if errors else _STALL_S / 5)
+        if errors:
+            self._execute_in_transaction(self._inbox.saw(self.number, "stall", errors))
+
+    def _retry_too_new_events(self) -> None:
+        """Makes the keys due that are waiting for a worker that knows a newer event version. In a rolling deployment, an old
+        worker may park such an event after the last new worker has started."""
+        if not self._retry_too_new_at or self._news.has_parked:
+            self._execute_without_transaction(self._inbox.wake_schema(self.number))
+            self._has_retry_work = self._must_measure_parked = True
+        self._retry_too_new_at = time.monotonic() + _NEWER_S
+
+    def _record_topic_ids(self, broker: str, topic_ids: Mapping[str, str]) -> None:
+        self._connection.begin()
+        recreated = self._execute_in_transaction(self._inbox.reads(self.number, broker, topic_ids))
+        self._recorded_topic_ids = topic_ids
+        for topic in recreated:
+            _log.error(
+                "topic_made_anew",
+                consumer=self.shared.group,
+                topic=topic,
+                effect="unhandled events of the old topic are lost; the new topic is read from its start",
+            )
+
+    def _report_progress(self) -> None:
+        self._execute_in_transaction(self._inbox.consumed(self.number, self._processed, joined=self._membership is not None))
+        self.mark_reported()
+
+    def _store_hourly_counts(self) -> None:
+        if (counts := self.owed_counts) is None:
+            return
+        for kind, types in counts.types.items():
+            self._execute_in_transaction(self._inbox.saw(self.number, kind, types))
+        if cannot_verify(self._config.consumer):
+            self._execute_in_transaction(note_no_inbox(self._config.store.admin, self.number, self._config.consumer.topics))
+        # Clear the counts before writing them. A write that gets no answer may have succeeded, and repeating it would count
+        # twice.
+        self.owed_counts = None
+        hour = int(self.shared.host.clock.now_s() // 3600)
+        self._execute_in_transaction(self._inbox.add_hourly_counts(self.number, hour, **counts.numbers))
+
+    def _lease_due_keys(self) -> None:
+        """Plans a job's next run, and leases keys whose retry is due."""
+        config = self._config
+        now = time.monotonic()
+        was_busy = self._has_retry_work
+        with self._in_flight_lock as in_flight:
+            capacity = in_flight.count_keys_to_lease()
+            self._has_retry_work = bool(in_flight.leases())
+        # A version that closes a gap makes a waiting key due without notifying this thread.
+        has_gaps = config.consumer.sequenced and self._lease_at < math.inf
+        must_plan = self._must_plan_job()
+        if not (was_busy or has_gaps or must_plan or now >= self._lease_at):
+            return
+        if was_busy or now >= self._lease_at:  # an estimate, until the next poll gives the real time
+            self._lease_at = min(now + _IDLE_S, self._lease_at if self._lease_at > now else math.inf)
+        if capacity <= 0:
+            return
+        if must_plan:
+            is_recorded = plan(config, self._connection, started_s=self._started_s)
+            self._plan_at = now + (_RECORD_SCHEDULE_S if is_recorded else _IDLE_S)
+        due = self._execute_without_transaction(
+            self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=capacity, claim_s=config.claim_s)
+        )
+        self._has_retry_work = self._has_retry_work or bool(due)
+        with self._in_flight_lock as in_flight:
+            for lease in due:
+                in_flight.take_in_key(lease)
+
+    def _must_plan_job(self) -> bool:
+        schedule = self._config.consumer.schedule
+        news = self._news
+        if schedule is None or not news.planned_s or time.monotonic() >= self._plan_at:
+            return schedule is not None
+        is_held = news.has_parked and news.due_s is None
+        return not is_held and schedule.after(news.planned_s) <= self.shared.host.clock.now_s()
+
+    def _pause_if_too_much_parked(self) -> None:
+        """Pauses the consumer while its parked messages are at the limit. They are still retried, which frees capacity
+        again."""
+        began = time.monotonic()
+        parked = self._execute_without_transaction(self._inbox.measure(self.number, self._parking_limit.messages))
+        full = self._lines.is_full or self._parking_limit.is_full(parked.messages, parked.bytes, was_full=parked.full)
+        if full != parked.full:
+            self._execute_in_transaction(self._inbox.set_full(self.number, full))
+        if full != self._is_parking_full:
+            self._is_parking_full = full
+            with self._in_flight_lock as in_flight:
+                in_flight.pause("full", full)
+            fields: dict[str, Any] = {"consumer": self.shared.group, "parked": parked.messages, "parked_bytes": parked.bytes}
+            if full:
+                _log.warning("too_much_parked", **fields, effect="its partitions are paused until there is room")
+            else:
+                _log.info("room_for_parked", **fields)
+        ended = time.monotonic()
+        self._must_measure_parked = False
+        self._measure_at = ended + max(_REPORT_S, _MEASURE_SHARE * (ended - began))

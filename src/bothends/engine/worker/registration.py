@@ -1,0 +1,254 @@
+"""Validates a consumer and records it in its database and at its broker, before its worker reads anything.
+
+The poll thread does this, taking turns with the other workers of the process.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+
+from bothends.base.config.urls import address_of
+from bothends.base.registry import ConfluentRegistryClient
+from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
+from bothends.brokers.queue.refusing import check_consumer
+from bothends.compat.retry_mode import asks_to_block
+from bothends.engine.handling.running.sqlalchemy_orm import check_factory
+from bothends.engine.repairs.purge import keep_of, note_purgeable
+from bothends.engine.repairs.topic_records import has_unread
+from bothends.engine.worker.handler_coverage import HandlerCoverageRecorder, former_types
+from bothends.engine.worker.hooks import InheritedConsumerSettings, MakeUpgrade
+from bothends.engine.worker.maintenance import process_name
+from bothends.engine.worker.moved_handlers import check_moves, handler_names
+from bothends.engine.worker.renamed_consumers import find_consumer_row
+from bothends.engine.worker.reply_topics import check_reply_topic
+from bothends.engine.worker.stall_detector import note_start
+from bothends.errors import ConfigError, PositionLost, PublishError
+from bothends.service import Consumer
+from bothends.service.verifiable import cannot_verify
+from bothends.stores import Store, schema
+from bothends.stores.common.hosts import ConnectionFactory
+from bothends.stores.common.sequences import after_absence
+from bothends.stores.connection import Connection
+from bothends.stores.consumer_history import has_inbox_rows
+from bothends.stores.consumers import recorded
+from bothends.stores.coverage import LostPositionRecovery, note_no_inbox, note_recovery, recoveries
+from bothends.stores.inbox_types import RegisteredConsumer
+from bothends.stores.received_manifests import has_open
+from bothends.stores.steps import run
+from bothends.telemetry import logs
+
+_PING_S = 5.0
+_LOCK_S, _FROZEN_S = 1.0, 30.0
+"""Seconds that a starting worker waits for a lock, and seconds that it may be frozen while it holds one. The process's other
+starting workers wait meanwhile."""
+_log = logs.get("worker")
+
+
+@dataclass(frozen=True)
+class ConsumerRegistration:
+    """What a worker learns from the database when it registers its consumer at the start."""
+
+    row: RegisteredConsumer
+    database: DatabaseId
+    inherited: InheritedConsumerSettings | None
+    now_s: float
+    """The database's time, in Unix seconds."""
+    recovered: dict[str, LostPositionRecovery]
+    """By topic, the records that are read again because the broker lost the position. ``claim_group`` may add entries before
+    any record is read."""
+    former_types: dict[str, float]
+    has_open_manifests: bool
+
+
+def check_configuration(
+    consumer: Consumer, broker: Broker, registry: ConfluentRegistryClient | None, *, has_loop: bool
+) -> None:
+    """Raises ConfigError for a consumer that can never work."""
+    if not consumer.handlers:
+        raise ConfigError(f"consumer {consumer.name} has no handler; is its module named in include=?")
+    if consumer.is_async and not has_loop:
+        raise ConfigError(f"consumer {consumer.name} has coroutine handlers; give the worker the event loop they run on")
+    if consumer.dead_letter_topic in consumer.topics:
+        raise ConfigError(f"consumer {consumer.name} reads its own dead letters; give dead_letter_topic= another topic")
+    check_consumer(consumer, broker)
+    if registry is not None and not registry.url:
+        raise ConfigError(f"consumer {consumer.name} reads Avro, which needs a schema registry; set BOTHENDS_REGISTRY_URL")
+    check_factory(consumer)
+    consumer.check_versions()
+    if asks_to_block(consumer.retry):
+        _log.warning(
+            "retry_mode_ignored",
+            consumer=consumer.name,
+            mode="block",
+            effect="a failed message holds only its own key, not its partition",
+            do="give messages that must stay in order the same key, and remove mode=",
+        )
+
+
+def register(
+    consumer: Consumer,
+    store: Store,
+    broker: Broker,
+    *,
+    prefix: str,
+    adopt: bool,
+    services: Sequence[str] | None,
+    go_on: Callable[[], bool],
+    connect: ConnectionFactory | None = None,
+    succeeds: bool = False,
+    make_upgrade: MakeUpgrade | None = None,
+) -> ConsumerRegistration | None:
+    """Finds or creates the consumer's row in the database, and records its declaration. Returns None if ``go_on()`` returns
+    False while the consumer is being migrated from an earlier release."""
+    inbox = store.inbox
+    name = prefix + consumer.name
+    inherited = None
+    start = consumer.start.isoformat() if isinstance(consumer.start, datetime) else consumer.start
+    connection = (connect or store.connect)(name=f"bothends {consumer.name} start")
+    try:
+        schema.need(store, connection=connection)
+        database = DatabaseId(run(inbox.database(), connection), address_of(store.url))
+        find = partial(find_consumer_row, consumer, prefix, database.id, services=services)
+        rows = run(recorded(store.admin.table), connection)
+        if any(stored.is_copy(database.id) for stored in rows):
+            run(store.admin.repair_sequences(), connection)
+        known = find(rows)
+        group = name if known is None else known.group_for(name, database.id, adopt=adopt)
+        has_backlog = partial(_has_backlog, broker, group) if broker.features.positions else None
+        run(check_moves(store.admin, consumer, prefix, known, rows, services, has_backlog), connection)
+        # Skip this for a detached copy of the database. It must be able to leave the reply topic of its original.
+        if known is not None and group == known.group:
+            run(check_reply_topic(store.admin, consumer, known), connection)
+        if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
+            # Claim the group before anything is recorded, because another database may own it.
+            broker.claim(group, database, adopt=adopt)
+        if known is not None and make_upgrade is not None:
+            # Migrate before the topics are recorded, because ``status`` counts the lag of the old retry topics until then.
+            upgrade = make_upgrade(consumer, name, known, store, connection, broker)
+            if not all(go_on() for _ in upgrade.steps()):
+                return None
+            inherited = upgrade.inherited()
+        periods = HandlerCoverageRecorder(store.admin, consumer, prefix, known, rows)
+        periods.read_broker_positions(broker, group, partial(run, executor=connection))
+        connection.begin()
+        run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
+        run(store.markers.lock_consumer(consumer.name), connection)
+        row = run(
+            inbox.register(
+                name=name,
+                service=consumer.service.name,
+                owner=consumer.owner or "",
+                start_at=start,
+                topics=consumer.topics,
+                former=consumer.former_names(prefix, own=True),
+                database=database.id,
+                adopt=adopt,
+                find=find,
+            ),
+            connection,
+        )
+        _record_declaration(consumer, store, connection, row, periods)
+        connection.commit()
+        if row.processed and consumer.topics and (keep_s := _read_inbox_keep_s(consumer, broker)) is not None:
+            run(note_purgeable(store.admin, row.id, keep_s), connection)
+        run(inbox.wake_schema(row.id), connection)
+        run(note_start(store, row.id, name, database, succeeds=succeeds), connection)
+        return _load_registration(consumer, store, connection, row, database, inherited)
+    finally:
+        connection.rollback()
+        connection.close()
+
+
+def _record_declaration(
+    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, periods: HandlerCoverageRecorder
+) -> None:
+    """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
+    if consumer.topics:
+        run(periods.record_periods(row.id), connection)
+        run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
+    if consumer.reads_bands:
+        run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
+    # A release that had no manifests may have run this consumer without an inbox.
+    if cannot_verify(consumer) or (row.processed and not run(has_inbox_rows(store.admin, row.id), connection)):
+        run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
+    if consumer.sequenced:
+        run(after_absence(store.admin, row.id, consumer.gap_patience.total_seconds()), connection)
+
+
+def _load_registration(
+    consumer: Consumer,
+    store: Store,
+    connection: Connection,
+    row: RegisteredConsumer,
+    database: DatabaseId,
+    inherited: InheritedConsumerSettings | None,
+) -> ConsumerRegistration:
+    """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
+    recovered = run(recoveries(store.admin, row.id), connection)
+    former = run(former_types(store.admin, consumer, row.id), connection)
+    is_open = run(has_open(store.admin, row.id), connection)
+    now_s = run(store.inbox.consumed(row.id, 0), connection).now_s
+    return ConsumerRegistration(row, database, inherited, now_s, recovered, former, is_open)
+
+
+def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
+    return any(has_unread(broker, lag, lag.high) for lag in broker.lag(group, [topic]))
+
+
+def _read_inbox_keep_s(consumer: Consumer, broker: Broker) -> float | None:
+    try:
+        return keep_of(consumer, broker)
+    except (ConfigError, PublishError) as error:  # a purge fails in the same way, and reports it
+        _log.debug("retention_not_checked", error=error, consumer=consumer.name)
+        return None
+
+
+def claim_group(
+    registration: ConsumerRegistration, consumer: Consumer, store: Store, broker: Broker, connect: ConnectionFactory
+) -> tuple[str, StartAt]:
+    """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
+    Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
+    row = registration.row
+    topics = consumer.topics
+    # Ping first, because a client subscribes to an unavailable broker without raising an error.
+    broker.ping(_PING_S)
+    broker.claim(row.group, registration.database)
+    cluster = broker.cluster_id()
+    # Queue ids belong to one group, and a detached copy of the database has different ones.
+    if not broker.features.positions:
+        cluster = f"{cluster} {row.group}"
+    elif row.processed and not row.first:
+        lags = broker.lag(row.group, topics)
+        if lags and all(lag.position < 0 for lag in lags):
+            # Deleting a topic deletes its positions. If it is still the same topic, the reason for their loss is unknown.
+            before = row.topic_ids
+            now = broker.topic_ids(topics)
+            for lag in lags:
+                if row.broker not in ("", cluster) or not before or before.get(lag.topic) == now.get(lag.topic):
+                    raise PositionLost(lag.topic, lag.partition, position=-1, low=lag.low, high=lag.high)
+        if consumer.inbox:
+            _note_lost_topics(registration, store, lags, connect)
+    known = frozenset(() if row.first else row.topic_ids)
+    if row.start_at in ("earliest", "latest"):
+        return cluster, StartAt("earliest" if row.start_at == "earliest" else "latest", known)
+    return cluster, StartAt(datetime.fromisoformat(row.start_at), known)
+
+
+def _note_lost_topics(
+    registration: ConsumerRegistration, store: Store, lags: Sequence[Lag], connect: ConnectionFactory
+) -> None:
+    """Records a recovery for each topic that the consumer has read before, but has no position in. Such a topic is read from
+    its start. It may have been empty until now, or a restore may have removed the position, so its records are treated as old
+    copies."""
+    row = registration.row
+    placed = {lag.topic for lag in lags if lag.position >= 0}
+    if lost := [lag for lag in lags if lag.unread and lag.topic not in placed and lag.topic in row.topic_ids]:
+        with closing(connect(name=f"bothends {row.group} start")) as connection:
+            for topic in sorted({lag.topic for lag in lost}):
+                partitions = [lag.partition for lag in lost if lag.topic == topic]
+                run(note_recovery(store.admin, row.id, topic, lost=partitions), connection)
+            registration.recovered.update(run(recoveries(store.admin, row.id), connection))

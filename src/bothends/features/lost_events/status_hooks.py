@@ -1,0 +1,80 @@
+"""Adds to the status up to when each consumer's events are verified, with the findings and gauges that follow."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from bothends.admin import troubles
+from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.status_types import ConsumerStatus, LostTopic
+from bothends.errors import BothendsError
+from bothends.features.lost_events import missing_events
+from bothends.service import Consumer
+from bothends.service.verifiable import cannot_verify
+from bothends.stores import kept_events
+
+
+class VerificationStatusHooks(StatusHooks):
+    def add_numbers(
+        self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
+    ) -> None:
+        """Fills in ``verified`` and ``not_verified`` of a consumer's status. Stops reporting a recreated topic once none of its
+        events is missing."""
+        if not consumer["topics"]:
+            return
+        if consumer["worker_seen_age_s"] is None:
+            consumer["not_verified"] = ["all events: it has never run"]
+            return
+        admin = database.store.admin
+        coverage = database.ask(missing_events.verification(admin, consumer["consumer"], consumer["topics"], declared))
+        consumer["verified"] = [{**comparison, "overdue": not has_positions} for comparison in coverage["verified"]]
+        consumer["not_verified"] = coverage["not_verified"]
+        consumer["topics_lost"] = [lost for lost in consumer["topics_lost"] if not _is_repaired(consumer, lost)]
+
+    def add_troubles(
+        self,
+        console: AdminSession,
+        consumers: Sequence[tuple[ConsumerStatus, AdminDatabase]],
+        outboxes: Sequence[AdminDatabase],
+    ) -> dict[str, str]:
+        """Reports consumers that receive none of the manifests that an outbox sends. This is only possible if producer and
+        consumer are in the same application, since otherwise it is unknown that manifests are due."""
+        if all(service.outbox_keep is None for service in console.app.services):
+            return {}
+        try:
+            sent = [topic for database in outboxes for topic in database.ask(kept_events.topics(database.store.admin))]
+            for consumer, database in consumers:
+                declared = console.declared(consumer["consumer"])
+                if declared is not None and not cannot_verify(declared):
+                    unheard = database.ask(missing_events.unheard(database.store.admin, consumer, sent))
+                    consumer["troubles"] += map(troubles.as_json, unheard)
+        except BothendsError as error:
+            return {"manifests": str(error)}
+        return {}
+
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+        return missing_events.problems(consumer)
+
+    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
+        """Returns a consumer's verification gauges. Without manifests, the counts are left out, since it is unknown whether
+        events are missing. A source that has ended with nothing missing does not count towards ``verified_age_seconds``."""
+        sources = consumer["verified"]
+        if not sources:
+            return {"consumer_verified": 0} if consumer["topics"] else {}
+        values: dict[str, float] = {
+            "consumer_verified": not consumer["not_verified"] and not all(source["ended"] for source in sources),
+            "events_missing": sum(source["missing"] for source in sources),
+            "manifests_missing": sum(source["manifests_missing"] for source in sources),
+            "verification_stalled": sum(problem.kind == "not_verified" for problem in self.problems(consumer)),
+        }
+        if ages_s := [
+            source["age_s"] for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]
+        ]:
+            values["verified_age_seconds"] = max(ages_s)
+        return values
+
+
+def _is_repaired(consumer: ConsumerStatus, lost: LostTopic) -> bool:
+    spans = [(source["since"], source["until"]) for source in consumer["verified"] if source["topic"] == lost["topic"]]
+    return bool(spans) and not consumer["not_verified"] and all(since < lost["at"] < until for since, until in spans)

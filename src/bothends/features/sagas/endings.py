@@ -1,0 +1,67 @@
+"""Defines SagaEnd, the final state of a saga instance that is passed to an invariant."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Generic
+
+from typing_extensions import TypeVar
+
+from bothends.base.events import describe
+from bothends.core.sagas import EncodedSagaValue
+from bothends.errors import ConfigError
+from bothends.features.sagas.transitions import SagaSearchNode
+from bothends.service.sagas.definition import SagaDefinition
+from bothends.service.sagas.values import unpack, unpack_state
+
+S = TypeVar("S", default=Any)
+M = TypeVar("M")
+
+
+class EmittedEventsNotStored(Exception):
+    """An invariant has asked for events that a stored saga instance emitted earlier, whose content is not stored."""
+
+
+class SagaEnd(Generic[S]):
+    """One way in which the instance ``key`` can end, after all late answers and undos. ``status`` is ``finished`` or
+    ``aborted``, and ``state`` is what its last handler has left. Its lists are in no particular order."""
+
+    key: str
+    status: str
+    state: S
+
+    def __init__(self, saga: SagaDefinition, key: str, node: SagaSearchNode, emitted_before: frozenset[str]) -> None:
+        self.key = key
+        self.status = node.instance.stage
+        self.state = unpack_state(node.instance.state, saga.state)
+        self.has_shown_undos = False
+        self._saga = saga
+        self._node = node
+        self._emitted_before = emitted_before
+
+    def done(self, command: type[M]) -> list[M]:
+        """Returns the steps of the class ``command`` that were carried out and not undone. Raises ConfigError if it is no
+        step."""
+        if describe(command).type not in self._saga.steps:
+            raise ConfigError(f"{command.__qualname__} is no step, so none is ever done; for an undo, use end.undos(...)")
+        return _select(command, (step.command for step in self._node.instance.steps if step.status == "done"))
+
+    def undos(self, command: type[M]) -> list[M]:
+        """Returns the undos of the class ``command`` that were carried out."""
+        self.has_shown_undos = True
+        return _select(command, (step.undo for step in self._node.instance.steps if step.undo and step.status == "undone"))
+
+    def emitted(self, event: type[M]) -> list[M]:
+        """Returns the events of the class ``event`` that the saga has published."""
+        if describe(event).type in self._emitted_before:
+            raise EmittedEventsNotStored
+        return _select(event, self._node.emitted)
+
+
+def _select(cls: type[M], messages: Iterable[EncodedSagaValue]) -> list[M]:
+    declared = describe(cls)
+    return [
+        unpack(message, declared)
+        for message in sorted(messages, key=lambda message: message.body)
+        if message.type == declared.type
+    ]

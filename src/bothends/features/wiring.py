@@ -1,0 +1,106 @@
+"""Connects the features to the engine. Every relay, worker and status report gets its hooks from here, whether it runs in a
+command, the test kit, the explorer or the demo.
+
+A feature is imported when it is first needed, so that a process loads only what its role requires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from importlib import import_module
+from typing import TYPE_CHECKING, TypeAlias
+
+if TYPE_CHECKING:
+    from bothends.admin.hooks import StatusHooks
+    from bothends.brokers.contract import Broker
+    from bothends.engine.relay.hooks import RelayHooks
+    from bothends.engine.relay.pipeline import PublishPipeline
+    from bothends.engine.worker import Worker
+    from bothends.engine.worker.hooks import ConsumerUpgradeHook
+    from bothends.engine.worker.host import WorkerHost
+    from bothends.features.lost_events.verifier import DeliveryVerifier
+    from bothends.features.sagas.deadline_thread import SagaDeadlineThread
+    from bothends.service import Consumer
+    from bothends.stores import Store
+    from bothends.stores.connection import Connection
+    from bothends.stores.consumers import StoredConsumer
+
+
+_Threads: TypeAlias = "dict[str, DeliveryVerifier | SagaDeadlineThread]"
+_SAGA_TRANSACTION_S = 0.2
+
+
+def import_features() -> None:
+    """Imports, ahead of time, the feature modules that relays and workers would import when they start."""
+    for module in ("legacy.carry_over", "verification.relay_hooks", "verification.verifier"):
+        import_module(f"bothends.{module}")
+
+
+def relay_hooks(store: Store, pipeline: PublishPipeline) -> RelayHooks:
+    """Returns the hooks through which a relay keeps published events and sends their manifests."""
+    from bothends.features.lost_events.relay_hooks import VerificationRelayHooks
+
+    return VerificationRelayHooks(store, pipeline)
+
+
+def status_hooks() -> StatusHooks:
+    """Returns the hooks through which lost-event detection and sagas add to the status, its findings, gauges and alerts."""
+    from bothends.admin.hooks import CompositeStatusHooks
+    from bothends.features.lost_events.status_hooks import VerificationStatusHooks
+    from bothends.features.sagas.status_hooks import SagaStatusHooks
+
+    return CompositeStatusHooks(VerificationStatusHooks(), SagaStatusHooks())
+
+
+def upgrade(
+    consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
+) -> ConsumerUpgradeHook:
+    """Returns the object with which a worker carries a consumer's data over from the first release."""
+    from bothends.features.first_release.carry_over import LegacyConsumerMigration
+
+    return LegacyConsumerMigration(consumer, name, row, store, connection, broker)
+
+
+def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:
+    """Returns how many seconds a worker's transaction may take: ``setting``, but at least 0.2 for a saga on a database with
+    concurrent writers. A saga's transaction locks only its instances, so it can be long. Larger batches of a saga also make the
+    batches of its receivers larger."""
+    return max(setting, _SAGA_TRANSACTION_S) if consumer.saga is not None and store.dialect.many_writers else setting
+
+
+class FeatureThreadFactory:
+    """Creates the threads that features run beside the workers of one process: lost-event verification and saga deadlines."""
+
+    def __init__(self) -> None:
+        self._verifiers: dict[tuple[WorkerHost, str], DeliveryVerifier] = {}
+        self._deadlines: dict[tuple[WorkerHost, str], SagaDeadlineThread] = {}
+
+    def add(
+        self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, *, create_queues: bool
+    ) -> _Threads:
+        """Returns, by name, the new feature threads that must be started for ``worker``. Threads that were returned before are
+        shared, and not returned again. ``open_broker`` opens a separate broker client for them; without it they use the
+        worker's."""
+        threads = self._add_to_verifier(worker, broker_url, open_broker, create_queues)
+        return threads if worker.consumer.saga is None else threads | self._add_to_deadlines(worker, broker_url, open_broker)
+
+    def _add_to_deadlines(self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None) -> _Threads:
+        from bothends.features.sagas.deadline_thread import SagaDeadlineThread
+
+        thread = self._deadlines.setdefault((worker.host, broker_url), SagaDeadlineThread(open_broker))
+        thread.workers.append(worker)
+        return {f"deadlines {worker.consumer.service.name}": thread} if len(thread.workers) == 1 else {}
+
+    def _add_to_verifier(
+        self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None, create_queues: bool
+    ) -> _Threads:
+        from bothends.features.lost_events.verifier import DeliveryVerifier
+        from bothends.service.verifiable import cannot_verify
+
+        if cannot_verify(worker.consumer):
+            return {}
+        if (verifier := self._verifiers.get((worker.host, broker_url))) is not None:
+            verifier.add(worker, create=create_queues)
+            return {}
+        verifier = self._verifiers[worker.host, broker_url] = DeliveryVerifier(worker, open_broker, create=create_queues)
+        return {f"verifier {worker.consumer.service.name}": verifier}

@@ -1,0 +1,88 @@
+"""Detects statements that a handler sends on one of Django's own connections. Those commit independently of the inbox row."""
+
+from __future__ import annotations
+
+import re
+import sys
+import warnings
+from collections.abc import Callable
+from contextvars import ContextVar
+from functools import cache
+from typing import Any
+
+from bothends.base.contexts import RUNNING
+
+_WRITE = re.compile(
+    r"(?:[\s(]|--[^\n]*\n|/\*(?>.*?\*/))*+"
+    r"(?:insert|update|delete|merge|replace|truncate|create|alter|drop|call|with\b.*?[()]\s*+(?:insert|update|delete|merge))\b",
+    re.I | re.S,
+)
+_SETTING = re.compile(r"\s*+set\s|.*?\bset_config\s*+\(", re.I | re.S)
+_READ_CHARS = 2_000
+_LIBRARY_PACKAGES = ("asgiref", "bothends", "contextlib", "django")
+
+
+def is_write(sql: object) -> bool:
+    """Returns whether a statement is a write, judging by its text alone. A statement that is not a string counts as a write."""
+    return not isinstance(sql, str) or _WRITE.match(sql, 0, _READ_CHARS) is not None
+
+
+def is_setting(sql: object) -> bool:
+    """Returns whether a statement changes a session setting, judging by its text alone."""
+    return isinstance(sql, str) and _SETTING.match(sql, 0, _READ_CHARS) is not None
+
+
+def warn(text: str) -> None:
+    """Issues a RuntimeWarning for the line of application code that called Django, once per line."""
+    frame = sys._getframe(1)
+    while frame.f_back is not None and frame.f_globals.get("__name__", "").partition(".")[0] in _LIBRARY_PACKAGES:
+        frame = frame.f_back
+    registry = globals().setdefault("__warningregistry__", {})
+    warnings.warn_explicit(text, RuntimeWarning, frame.f_code.co_filename, frame.f_lineno, registry=registry)
+
+
+def _warn_of_outside_write(_alias: str, sql: object) -> None:
+    if (run := RUNNING.get()) is not None and run.begun and is_write(sql):
+        warn(
+            "a handler writes through Django's own connection, outside the worker's transaction: these rows are written again "
+            "at each retry; add bothends.django to INSTALLED_APPS, and declare the consumer on bothends.django.service"
+        )
+
+
+JUDGE: ContextVar[Callable[[str, object], None]] = ContextVar("bothends_django_judge", default=_warn_of_outside_write)
+"""The function that checks each statement on Django's own connections before it is sent, given the alias and the SQL. The
+default warns about writes, and ``bothends.django`` sets one that refuses them."""
+
+
+def watch(connection: Any, wrapper: Callable[..., Any]) -> None:
+    """Lets ``wrapper`` see the statements of a connection that Django has opened itself."""
+    if wrapper not in connection.execute_wrappers and not hasattr(connection, "bothends_driver"):
+        # Insert at the front, because an open ``execute_wrapper()`` block removes the last wrapper when it ends.
+        connection.execute_wrappers.insert(0, wrapper)
+
+
+def _check_and_execute(execute: Callable[..., Any], sql: object, params: object, many: bool, context: dict[str, Any]) -> Any:
+    JUDGE.get()(context["connection"].alias, sql)
+    return execute(sql, params, many, context)
+
+
+def _watch_new_connection(connection: Any, **_: object) -> None:
+    watch(connection, _check_and_execute)
+
+
+def listen() -> None:
+    """Watches Django's connections from now on, if the application uses them."""
+    if "django.db" in sys.modules:
+        from django.conf import settings
+        from django.db import connections
+
+        _connect_signal()
+        for connection in connections.all(initialized_only=True) if settings.configured else ():
+            _watch_new_connection(connection)
+
+
+@cache
+def _connect_signal() -> None:
+    from django.db.backends.signals import connection_created
+
+    connection_created.connect(_watch_new_connection)

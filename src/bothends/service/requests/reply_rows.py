@@ -1,0 +1,83 @@
+"""Builds the outbox row that sends a reply to the caller of a request. Workers use it, and so does an operator's command that
+abandons a request."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from fnmatch import fnmatchcase
+
+from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.requests import (
+    DEADLINE,
+    REPLY_QUEUE,
+    REPLY_TO,
+    REQUEST_ID,
+    REQUEST_SOURCE,
+    TO_QUEUES,
+    EncodedReply,
+    is_reply_queue,
+    is_reply_topic,
+)
+from bothends.base.events import queue_of
+from bothends.base.ids import uuid7
+from bothends.telemetry import logs
+
+_log = logs.get("worker")
+_AMQP_NAME_MAX = 255
+_ID_MAX = 1_024
+
+
+def is_over(asked: Mapping[str, bytes], now: str, header: str = DEADLINE) -> bool:
+    """Returns whether a request with the headers ``asked`` has a deadline before ``now`` (RFC 3339)."""
+    try:
+        return datetime.fromisoformat(asked.get(header, b"").decode()) < datetime.fromisoformat(now)
+    except (ValueError, TypeError):  # The header is missing, or is not a time with a time zone.
+        return False
+
+
+def reply_row(
+    id: str, asked: Mapping[str, bytes], reply: EncodedReply, *, source: str, allowed: Sequence[str], now: str
+) -> OutboxRow | None:
+    """Returns the outbox row for the reply to the request ``id``, whose headers are ``asked``. Logs a warning and returns None
+    if the reply address does not match the patterns in ``allowed``, or is not a reply topic or queue."""
+    topic = asked[REPLY_TO].decode(errors="replace")
+    if not any(fnmatchcase(topic, pattern) for pattern in allowed):
+        _log.warning(
+            "reply_undeliverable",
+            request=id,
+            to=topic[:_AMQP_NAME_MAX],
+            do="if this caller may get answers, add its address to the consumer's reply_to=",
+        )
+        return None
+    request_id = asked.get(REQUEST_ID) or asked.get("ce_id") or id.encode()
+    headers = [(REQUEST_ID, request_id), (REQUEST_SOURCE, asked.get("ce_source", b""))]
+    headers += [(name, asked[name]) for name in ("ce_correlationid", "ce_traceparent") if name in asked]
+    if (queue := queue_of(topic)) and len(queue.encode()) <= _AMQP_NAME_MAX and is_reply_queue(queue):
+        topic = TO_QUEUES
+        headers.append((REPLY_QUEUE, queue.encode()))
+    elif not is_reply_topic(topic):
+        _log.warning(
+            "reply_undeliverable",
+            request=id,
+            to=topic[:_AMQP_NAME_MAX],
+            do="let the caller name a topic or queue that ends with '.replies'",
+        )
+        return None
+    return OutboxRow(
+        id=uuid7(),
+        source=source,
+        type=reply.type,
+        topic=topic,
+        key=None,
+        body=reply.body,
+        content_type=reply.content_type,
+        time=now,
+        version=reply.version,
+        attributes={"causationid": id} if id else {},
+        headers=[(name, value) for name, value in headers if len(value) <= _ID_MAX],
+        deliver_at=None,
+        delay_s=None,
+        strict=False,
+        given_id=False,
+    )

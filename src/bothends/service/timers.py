@@ -1,0 +1,158 @@
+"""Timers: sets, moves and cancels named timers in the caller's open transaction. It contains no SQL."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, TypeVar, Unpack
+
+from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.codecs.timer_calls import SetTimerArguments, TimerOptions, check_name, timer_call
+from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
+from bothends.core.timers import TimerSet
+from bothends.inbox import MustAwaitCoroutine
+from bothends.outbox import Outbox, join_when_awaited, watch_session
+from bothends.stores import open_store
+from bothends.stores.caller_transaction import Dialect, handle_of, handle_of_class, join
+from bothends.stores.contract import TimerSteps
+from bothends.stores.steps import Steps
+
+if TYPE_CHECKING:
+    from bothends.outbox import AsyncTransaction, SyncTransaction
+
+
+T = TypeVar("T")
+
+
+class Timers:
+    """The named timers of one service. ``Service`` creates it, as ``service.timers``; it holds no connection.
+
+    When a timer is due, a relay deletes it and adds its event to the outbox, in one transaction. So a timer fires once or is
+    cancelled, never both. Names belong to the service's ``source``.
+    """
+
+    def __init__(self, outbox: Outbox) -> None:
+        self._outbox = outbox
+        self._steps: dict[Dialect, TimerSteps] = {}
+
+    def __repr__(self) -> str:
+        return f"Timers({self._outbox.service!r})"
+
+    def set(
+        self,
+        tx: SyncTransaction,
+        event: object,
+        *,
+        name: str,
+        after: timedelta | None = None,
+        at: datetime | None = None,
+        at_latest: timedelta | datetime | None = None,
+        **options: Unpack[TimerOptions],
+    ) -> TimerSet:
+        """Sets a timer in the open transaction of ``tx``. Never commits.
+
+        If a timer of this name waits, it is moved, and ``event`` replaces its event. Otherwise a new one begins, also after
+        one has fired. Until the transaction ends, the timer does not fire, and other calls for its name wait.
+
+        Args:
+            tx: As in ``Outbox.add``.
+            event: What is published when the timer fires, as in ``Outbox.add``. It is checked and encoded now.
+            name: Any text of 1 to 255 characters, without NUL.
+            after: Due that much later, by the database's clock; at most a hundred years.
+            at: Due then, in place of ``after``; a time with a time zone. A time in the past means now.
+            at_latest: A duration from now, or a time. The timer is due then at the latest, whatever this call or a later
+                one asks for. Of several such limits the earliest counts, until the timer fires or is cancelled.
+            options: The other parameters of ``Outbox.add``, such as ``key`` and ``headers``.
+
+        Raises:
+            InvalidEvent: For a wrong name or time, and as in ``Outbox.add``. Nothing was sent to the database.
+            TypeError: For an asynchronous handle, an unknown option, or an object that is no event.
+            MissingKey: If the declared key is None.
+            NoTransaction: If ``tx`` has no open transaction.
+            UnsafeSavepoint: On SQLite, in a savepoint without a BEGIN.
+            ConfigError: For the ``ctx`` of another service's handler.
+        """
+        done: TimerSet = self._set(tx, timer_call(event, name, after, at, at_latest, options), asynchronous=False)
+        return done
+
+    def set_async(
+        self,
+        tx: AsyncTransaction,
+        event: object,
+        *,
+        name: str,
+        after: timedelta | None = None,
+        at: datetime | None = None,
+        at_latest: timedelta | datetime | None = None,
+        **options: Unpack[TimerOptions],
+    ) -> Coroutine[Any, Any, TimerSet]:
+        """Sets a timer as ``set`` does, with its parameters, for asynchronous handles. It checks and writes at the same
+        moments as ``Outbox.add_async``."""
+        call = timer_call(event, name, after, at, at_latest, options)
+        setting: Coroutine[Any, Any, TimerSet] = self._set(tx, call, asynchronous=True)
+        return setting
+
+    def cancel(self, tx: SyncTransaction, name: str) -> bool:
+        """Cancels the timer ``name`` in the open transaction of ``tx``. Never commits.
+
+        Returns True if it was waiting: it never fires if the transaction commits. Returns False if it has fired, was
+        cancelled, or was never set. Under REPEATABLE READ, the database raises a serialization failure for a timer that has
+        fired or moved since the snapshot. Raises InvalidEvent for a wrong name, and the errors of ``set`` for ``tx``.
+        """
+        was_waiting: bool = self._cancel(tx, name, asynchronous=False)
+        return was_waiting
+
+    def cancel_async(self, tx: AsyncTransaction, name: str) -> Coroutine[Any, Any, bool]:
+        """Cancels a timer as ``cancel`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
+        it raises TypeError."""
+        cancelling: Coroutine[Any, Any, bool] = self._cancel(tx, name, asynchronous=True)
+        return cancelling
+
+    def _set(self, tx: object, call: SetTimerArguments, *, asynchronous: bool) -> Any:
+        _check_handle(tx, "set", asynchronous=asynchronous)
+        if isinstance(tx, Context | AsyncContext):
+            return tx._scope.set_timer(call, self._outbox.source)
+        return set_on(self, tx, call, self._outbox._row(call.event, call.options))
+
+    def _cancel(self, tx: object, name: str, *, asynchronous: bool) -> Any:
+        _check_handle(tx, "cancel", asynchronous=asynchronous)
+        check_name(name)
+        if isinstance(tx, Context | AsyncContext):
+            return tx._scope.cancel_timer(name, self._outbox.source)
+        return cancel_on(self, tx, name)
+
+    def _join(self, tx: object, call: str, work: Callable[[TimerSteps], Steps[T]]) -> Any:
+        """Runs the step function ``work`` in the transaction of ``tx``. Returns its result, or a coroutine for an asynchronous
+        handle."""
+        schema = self._outbox.schema
+        tx_class: type = type(tx)
+        handle = handle_of_class(tx_class)
+        assert handle is not None
+
+        def steps(dialect: Dialect) -> Steps[T]:
+            if dialect not in self._steps:
+                self._steps[dialect] = open_store(f"{dialect}://", schema).timers  # the connection is the caller's
+            return work(self._steps[dialect])
+
+        if handle.asynchronous:
+            return join_when_awaited(tx, handle, steps, schema=schema, type=call, call=call)
+        watch_session(tx, handle, schema, call)
+        return join(tx, steps)
+
+
+def set_on(timers: Timers, tx: object, call: SetTimerArguments, row: OutboxRow) -> Any:
+    """Sets a timer, whose event ``row`` is already validated, in the transaction of a session or connection. Returns a
+    coroutine if ``tx`` is asynchronous."""
+    return timers._join(tx, "timers.set", lambda steps: steps.set(call.name, row, call.times))
+
+
+def cancel_on(timers: Timers, tx: object, name: str) -> Any:
+    """Cancels a timer in the transaction of a session or connection. Returns a coroutine if ``tx`` is asynchronous."""
+    done = timers._join(tx, "timers.cancel", lambda steps: steps.cancel(timers._outbox.source, name))
+    return done if isinstance(done, bool) else MustAwaitCoroutine(done, "timers.cancel")
+
+
+def _check_handle(tx: object, method: str, *, asynchronous: bool) -> None:
+    if isinstance(tx, BatchContext | AsyncBatchContext):
+        raise TypeError(f"a batch handler calls ctx.timers.{method}(...)")
+    handle_of(tx, asynchronous=asynchronous, box="timers", method=method)
