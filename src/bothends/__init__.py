@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from bothends.base.versions import upcast as upcast
     from bothends.core.limits import Limit as Limit
     from bothends.core.retry import Retry as Retry
-    from bothends.core.timers import TimerSet as TimerSet
     from bothends.errors import AddError as AddError
     from bothends.errors import BothendsError as BothendsError
     from bothends.errors import ConfigError as ConfigError
@@ -71,6 +70,7 @@ if TYPE_CHECKING:
     from bothends.service.sagas.saga import Saga as Saga
     from bothends.service.sagas.saga_context import SagaContext as SagaContext
     from bothends.service.timers import Timers as Timers
+    from bothends.stores.timers.due_times import TimerSet as TimerSet
 
 __version__ = "0.4.0"
 

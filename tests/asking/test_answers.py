@@ -11,12 +11,12 @@ import pytest
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
 from bothends import Permanent, Retry, RetryAfter, Service, Transient, command, downcast, event, upcast
-from bothends.admin.requests import requests
 from bothends.brokers.contract import Outgoing
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
 from bothends.errors import ConfigError, EffectNotAllowed, PayloadConflict, ReplyTimeout, RequestFailed, Undecodable
 from bothends.explorer import explore
+from bothends.features.requests.operations import requests
 from bothends.testing import Harness, context
 from bothends.testing.relay_driver import records_of
 

@@ -12,16 +12,16 @@ import pytest
 
 from bothends import RequestFailed
 from bothends.admin.console import AdminDatabase
-from bothends.admin.erasure import give_up, removal
 from bothends.base.codecs import erased
 from bothends.base.system.processes import this_process
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.core.lanes import LANES, lane
 from bothends.errors import Blame, ConfigError, NoResult, PublishError
-from bothends.stores import received_manifests
+from bothends.features.erasure import give_up, removal
 from bothends.stores.common import tasks
-from bothends.stores.operations import key_search
-from bothends.stores.operations.resends import try_lease
+from bothends.stores.erasure import key_search
+from bothends.stores.lost_events import received_manifests
+from bothends.stores.lost_events.resends import try_lease
 from bothends.stores.rows import pack_headers, queue_key
 from bothends.stores.steps import run
 from tests.cli.erasing import Shop, states
@@ -150,7 +150,7 @@ def test_a_command_that_is_killed_before_any_transaction_is_completed_by_the_nex
     plant(shop)
     for table in ("effects", "inbox", "requests"):
         shop.shelf.sql(f"update {{s}}.{table} set key_digest = null")
-    monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
+    monkeypatch.setattr("bothends.features.erasure.topic_search.pages", lambda *_: ())
     driver = shop.shelf.connection.driver
     transact = AdminDatabase.transact
     with closing(type(driver)(":memory:")) as saved:
@@ -372,7 +372,7 @@ def test_results_errors_and_replies_are_found_after_their_events_have_gone(shop,
         shop.wait_for("dead_letters")
     for rows in ("outbox where topic <> 'shop.replies'", "kept", "dead_letters", "blocked_keys"):
         shop.shelf.sql(f"delete from {{s}}.{rows}")
-    monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
+    monkeypatch.setattr("bothends.features.erasure.topic_search.pages", lambda *_: ())
     monkeypatch.setattr(key_search, "ROWS_READ", 1)
     others = shop.tables_with(OTHER)
     assert {"effects", "inbox", "requests"} <= others == shop.tables_with(SECRET)
@@ -391,7 +391,7 @@ def test_a_caller_finds_its_reply_without_the_receivers_rows(shop, monkeypatch):
         shop.service.ask(shop.code.Greet(KEY, SECRET), reply=shop.code.Greeting, timeout_s=HANG_S)
     for table in ("kept", "inbox"):
         shop.shelf.sql(f"delete from {{s}}.{table}")
-    monkeypatch.setattr("bothends.admin.erasure.topic_search.pages", lambda *_: ())
+    monkeypatch.setattr("bothends.features.erasure.topic_search.pages", lambda *_: ())
     assert [row["table"] for row in shop.erase(KEY)["rows"]] == ["requests"]
     assert shop.tables_with(SECRET) == set()
 
@@ -591,7 +591,7 @@ def test_it_says_that_a_queue_cannot_be_searched(shop, monkeypatch):
         shop.write("bob", OTHER)
         shop.wait_for("inbox")
     assert unsearched() == set()
-    monkeypatch.setattr("bothends.admin.erasure.topic_search.queue_of", lambda topic: topic)
+    monkeypatch.setattr("bothends.features.erasure.topic_search.queue_of", lambda topic: topic)
     assert "customers" in unsearched()
 
 

@@ -11,7 +11,7 @@ from bothends import RequestFailed, running
 from bothends.admin.outbox import request
 from bothends.engine.repairs.audit import AuditActor
 from bothends.service.application import load
-from bothends.stores.common.requests import add_request
+from bothends.stores.requests.request_rows import add_request
 from bothends.stores.rows import pack_headers
 from tests.cli.conftest import SHOP
 from tests.waiting import HANG_S, until

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from bothends.core.limits import AppliedLimit
-from bothends.stores.common.limits import read_slots
+from bothends.stores.limits.counter_rows import read_slots
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers
 from bothends.stores.steps import run
 from tests.cli.conftest import SHOP

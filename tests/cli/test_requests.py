@@ -7,7 +7,7 @@ import pytest
 
 from bothends.base.codecs.requests import EncodedReply
 from bothends.stores import open_store
-from bothends.stores.common.requests import add_request, record_reply
+from bothends.stores.requests.request_rows import add_request, record_reply
 from bothends.stores.steps import run
 from tests.cli.conftest import Cli
 

@@ -37,7 +37,7 @@ def test_a_list_goes_on_where_it_has_ended(bothends: Cli) -> None:
 def test_a_list_searches_beyond_the_bound_of_one_search(bothends: Cli, shelf: Shelf, monkeypatch: pytest.MonkeyPatch) -> None:
     fields = "seq, lane, id, source, type, topic, key, time, version, deliver_at"
     shelf.sql(f"insert into {{s}}.delayed ({fields}) select {fields} from {{s}}.outbox")
-    monkeypatch.setattr("bothends.stores.operations.scheduled_rows.SEARCH_MAX", 0)
+    monkeypatch.setattr("bothends.stores.timers.scheduled_rows.SEARCH_MAX", 0)
     found = bothends.json("scheduled", "list", "--key", "k3")
     assert ([(one["id"], one["state"]) for one in found["scheduled"]], found["next"]) == ([("e3", "waiting")], None)
 

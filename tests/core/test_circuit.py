@@ -2,7 +2,8 @@
 
 import pytest
 
-from bothends.core.circuit import (
+from bothends.core.limits import AppliedLimit
+from bothends.stores.outages.circuit import (
     HOLD_S,
     PACE_MAX,
     TRIP_KEYS,
@@ -16,7 +17,6 @@ from bothends.core.circuit import (
     split_circuit_name,
     with_probe,
 )
-from bothends.core.limits import AppliedLimit
 
 CLOSED, OPEN, RESUMING = CircuitState
 ACME = circuit_name("hook.due", AppliedLimit.of_value("", "acme", is_secret=False))

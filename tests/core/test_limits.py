@@ -7,11 +7,11 @@ import uuid
 
 import pytest
 
-from bothends.core.limit_lateness import RateSlotLatenessTracker
-from bothends.core.limit_slots import LimitCounterState, LimitSlotRequest, allot
-from bothends.core.limit_turns import SharedLimitTurns
 from bothends.core.limits import AppliedLimit, Limit, RateLimit, text_of_value
 from bothends.errors import ConfigError
+from bothends.features.limits.lateness import RateSlotLatenessTracker
+from bothends.features.limits.slots import LimitCounterState, LimitSlotRequest, allot
+from bothends.stores.limits.turns import SharedLimitTurns
 
 NOW = 1_800_000_000.0
 API, ANNA, BEN = AppliedLimit("api"), AppliedLimit("tenant", "a"), AppliedLimit("tenant", "b")

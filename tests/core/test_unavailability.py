@@ -7,8 +7,14 @@ import pytest
 
 from bothends.core.consuming import HandlerTimeout, decide_failure
 from bothends.core.retry import Retry
-from bothends.core.unavailability import MessageOutageWait, UnavailableSystem, as_outage, find_unavailability, wait_in
 from bothends.errors import NotSent, Permanent, RetryAfter, Transient, Unavailable
+from bothends.features.outages.unavailability import (
+    MessageOutageWait,
+    UnavailableSystem,
+    as_outage,
+    find_unavailability,
+    wait_in,
+)
 
 
 def not_sent_from(cause):

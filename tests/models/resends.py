@@ -19,7 +19,7 @@ from bothends.engine.relay.records import ID
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.lost_events.resend import ResendOptions, resend
 from bothends.features.lost_events.resend_selection import ResendCriteria, select_events
-from bothends.stores import kept_events
+from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import run
 from tests.models.brokers import number_of
 from tests.models.relays import ACT, TOPICS, Relays, precedes

@@ -19,10 +19,10 @@ from bothends import Limit, Permanent, Retry, Unavailable, event
 from bothends.core.times import rfc3339
 from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
-from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import discard
+from bothends.features.limits.gate import limit_gates
 from tests.worker.conftest import TOPIC, Desk
 
 TYPES = {name: event(name, key="order", topic=TOPIC)(msgspec.defstruct(name, [("order", str), ("n", int)])) for name in "abc"}

@@ -93,7 +93,7 @@ MAY_USE = {
     "stores/groups.py:RENEW": "a store overrides GroupRows._renew",
     "stores/groups.py:_take": "an UPDATE from a locked join; a store overrides the method",
     "stores/groups.py:store_all": "an UPDATE from a locked join; a store overrides the method",
-    "stores/resend_plan.py:add": "a temporary SQLite file, whichever the store is",
+    "stores/lost_events/resend_plan.py:add": "a temporary SQLite file, whichever the store is",
 }
 """Where shared code has such SQL, with the reason. The list may only become shorter: use the helpers of ``SqlBuilder``."""
 

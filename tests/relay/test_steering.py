@@ -10,20 +10,20 @@ from contextlib import closing
 
 import pytest
 
-from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase
 from bothends.admin.outbox_numbers import outbox_status
-from bothends.admin.scheduled import ScheduledEventFilter
 from bothends.admin.trace import trace
 from bothends.core.relay_rules import DELAYED, EVERY_LANE, LaneGroupCursor
 from bothends.engine.relay.records import FLAG
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.features.timers import scheduled, scheduled_actions
+from bothends.features.timers.scheduled import ScheduledEventFilter
 from bothends.stores import open_store
-from bothends.stores.operations import scheduled_changes, scheduled_rows
-from bothends.stores.operations.scheduled_rows import ScheduledEventRow
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
+from bothends.stores.timers import scheduled_changes, scheduled_rows
+from bothends.stores.timers.scheduled_rows import ScheduledEventRow
 from tests.relay.conftest import NEVER_S, Rig
 
 ANNA = AuditActor("anna", "asked for")

@@ -11,11 +11,11 @@ import pytest
 from bothends import ForeignJson, Service, event, running
 from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import from_record
-from bothends.core.timers import BATCH_MAX, EVER_S, SWEEP_S, TimerFiringSchedule
 from bothends.engine.relay.events import PublishingPaused, RelayLanesChanged
 from bothends.stores import open_store, restores
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
+from bothends.stores.timers.due_times import BATCH_MAX, EVER_S, SWEEP_S, TimerFiringSchedule
 from bothends.testing.clock import clock_forward
 from tests.relay.conftest import NEVER_S
 from tests.relay.test_debezium import database, waiting  # noqa: F401

@@ -9,7 +9,7 @@ from bothends.base.events import describe
 from bothends.base.ids import uuid7
 from bothends.brokers.contract import Outgoing
 from bothends.stores import open_store
-from bothends.stores.common.sagas import COLUMNS, row_of
+from bothends.stores.sagas.instance_rows import COLUMNS, row_of
 from bothends.testing import Harness
 from bothends.testing.relay_driver import records_of
 from tests.sagas.trips import Ended, Free, declare

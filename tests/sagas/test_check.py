@@ -9,10 +9,10 @@ import pytest
 
 from bothends import Service
 from bothends.base.codecs.requests import FailureReply
-from bothends.core.sagas import SagaInstanceState
 from bothends.explorer import explore, explore_saga
 from bothends.features.sagas.search import search_from_samples
 from bothends.service.sagas.machine import CARRIED_OUT, SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, advance
+from bothends.stores.sagas.instance import SagaInstanceState
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
 
 

@@ -41,7 +41,7 @@ def test_a_new_topic_is_refused_while_an_old_worker_can_send_steps(world):
 
 
 def test_going_back_to_a_former_topic_is_refused_until_its_steps_are_answered(world, monkeypatch):
-    monkeypatch.setattr("bothends.engine.worker.reply_topics.WORKER_GONE_S", -1)
+    monkeypatch.setattr("bothends.features.sagas.reply_topics.WORKER_GONE_S", -1)
     start_worker(world.deploy(), None)
     start_worker(world, "tidy.replies")
     world.add(Wanted("t", "a"))

@@ -8,8 +8,8 @@ import pytest
 from bothends import event
 from bothends.base.codecs.cloudevents import from_record
 from bothends.stores import open_store
-from bothends.stores.common import sagas
-from bothends.stores.operations.saga_rows import page
+from bothends.stores.sagas import instance_rows
+from bothends.stores.sagas.operations import page
 from bothends.stores.steps import run
 from bothends.testing.relay_driver import records_of
 from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, abort
@@ -45,7 +45,7 @@ def test_events_keep_their_ids_if_their_causes_come_in_another_order(world, tabl
     backup = back_up(table)
     world.answer(Book("a"), Booked())
     world.answer(Book("b"), Full())
-    table(sagas.save, [backup])
+    table(instance_rows.save, [backup])
     world.answer(Book("b"), Full())
     world.answer(Book("a"), Booked())
     assert [step.status for step in world.steps()] == ["done", "refused"]
@@ -62,7 +62,7 @@ def test_the_same_end_is_a_copy_and_another_end_is_not(world, table):
     for _ in range(2):
         world.h.advance(HOUR).settle()
         assert back_up(table).record.instance.stage == "aborted"
-        table(sagas.save, [backup])
+        table(instance_rows.save, [backup])
     world.answer(Book("a"), Booked())
     assert effects(world) == ["late", "TimedOut", "booked"]
 
@@ -73,7 +73,7 @@ def test_equal_events_and_an_end_of_another_type_are_no_copies(world, table):
     world.add(Wanted("t", "a"))
     backup = back_up(table)
     world.h.advance(HOUR).settle()
-    table(sagas.save, [backup])
+    table(instance_rows.save, [backup])
     world.answer(Book("a"), Booked())
     assert effects(world) == ["x"] * 3
 
@@ -85,7 +85,7 @@ def test_a_later_equal_event_is_no_copy_of_one_that_the_restore_has_left_out(wor
     world.deploy(start=wait, cancelled=wait, failed=lambda e, s: s.emit(Ended(s.key, "late"))).add(Wanted("t"))
     backup = back_up(table)
     world.h.advance(HOUR).settle()
-    table(sagas.save, [backup])
+    table(instance_rows.save, [backup])
     world.add(Cancelled("t"))
     world.h.advance(HOUR).settle()
     assert effects(world) == ["late", "late"]

@@ -17,13 +17,13 @@ from bothends.admin.health import of_outbox
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.schema import losses
 from bothends.admin.trace import trace
-from bothends.core import timers as rules
-from bothends.engine.relay.timer_firing import RETRY_S, TimerFiring
+from bothends.features.timers.firing import RETRY_S, TimerFiring
 from bothends.stores import open_store
-from bothends.stores.common.timers import has_fired_time
 from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Sql, run
 from bothends.stores.table_resets import delete_messages
+from bothends.stores.timers import due_times as rules
+from bothends.stores.timers.timer_rows import has_fired_time
 from bothends.testing import context
 from bothends.testing.clock import clock_forward
 from tests.stores.handles import HeldAsync

@@ -11,8 +11,8 @@ from bothends import ForeignJson, Permanent, RetryAfter, Service, event
 from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.brokers import open_broker
 from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
-from bothends.stores import kept_events
-from bothends.stores.received_manifests import receive
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.received_manifests import receive
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 from tests.verifying.conftest import on_both_stores

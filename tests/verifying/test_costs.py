@@ -7,7 +7,7 @@ import pytest
 
 from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
-from bothends.stores import kept_events, received_manifests
+from bothends.stores.lost_events import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 

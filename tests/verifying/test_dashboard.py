@@ -12,7 +12,7 @@ from starlette.testclient import TestClient
 
 from bothends import Service
 from bothends.service.application import observed
-from bothends.web import backend, resend
+from bothends.web import backend, lost_events
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.dashboard import Dashboard
 from tests.verifying.conftest import on_both_stores
@@ -25,7 +25,7 @@ ODD = "b <img src=x> 'bothends status' 1000 s; $(x)"
 @pytest.fixture
 def dashboard(ends, monkeypatch):
     """Returns an operator's client of the dashboard of these services: by default, both."""
-    for name in ("backend.QUERY_S", "resend.CUT_OFF_S"):
+    for name in ("backend.QUERY_S", "lost_events.CUT_OFF_S"):
         monkeypatch.setattr(f"bothends.web.{name}", HANG_S)
 
     def client(*services):
@@ -157,7 +157,7 @@ def test_above_a_limit_nothing_is_sent_and_the_command_does_it(ends, dashboard, 
 def test_a_resend_that_takes_too_long_is_stopped_and_leaves_its_turn(ends, dashboard, monkeypatch):
     lose(ends, "a1", "b1", lost=True)
     client, asked = dashboard(), {"service": "shop", "consumers": [ends.name], "rate": 10}
-    monkeypatch.setattr(resend, "time", type("Clock", (), {"monotonic": count(0, HANG_S).__next__}))
+    monkeypatch.setattr(lost_events, "time", type("Clock", (), {"monotonic": count(0, HANG_S).__next__}))
     monkeypatch.setattr(backend, "QUERY_S", 100 * HANG_S)
     refusal = client.post("/api/resend", json=asked | {"seen": client.get("/api/resend", params=asked).json()["seen"]}).json()
     assert "with 2 of 2 events sent" in refusal["error"]
@@ -170,8 +170,8 @@ def test_a_resend_that_takes_too_long_is_stopped_and_leaves_its_turn(ends, dashb
 def test_a_search_that_waits_for_a_lock_is_ended(ends, dashboard, monkeypatch):
     lose(ends, "a1", lost=True)
     ends.stop()
-    within = resend._within
-    monkeypatch.setattr(resend, "_within", lambda _, *rest: within(0.1, *rest))
+    within = lost_events._within
+    monkeypatch.setattr(lost_events, "_within", lambda _, *rest: within(0.1, *rest))
     with closing(ends.stores[0].connect()) as other:
         other.begin()
         other.execute(ends.stores[0].admin.sql("lock table {s}.kept"))
@@ -203,14 +203,14 @@ def test_two_outboxes_with_one_source_leave_the_choice_to_the_command(tmp_path):
         for name in ("one", "other")
     )
     command = "bothends outbox resend --source shop --topic t --manifests 3 --id --for --for a.b"
-    assert resend.repair(observed(one), "shop", command)["resend"] == {
+    assert lost_events.repair(observed(one), "shop", command)["resend"] == {
         "service": "one",
         "topic": "t",
         "manifests": "3",
         "event_ids": ["--for"],
         "consumers": ["a.b"],
     }
-    assert resend.repair(observed(one, other), "shop", command) == {"command": command, "resend": None}
+    assert lost_events.repair(observed(one, other), "shop", command) == {"command": command, "resend": None}
 
 
 @pytest.mark.parametrize(

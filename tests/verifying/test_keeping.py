@@ -16,7 +16,8 @@ from bothends.engine.relay.lease import LeasedRelayLoop
 from bothends.engine.relay.records import BODY
 from bothends.errors import StoreUnavailable
 from bothends.features.lost_events.event_archiver import PublishedEventArchiver
-from bothends.stores import kept_events, open_store
+from bothends.stores import open_store
+from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import Sql, run
 from tests.relay.conftest import pg, pg_store, rig_of, sqlite  # noqa: F401
 

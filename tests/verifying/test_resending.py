@@ -13,7 +13,7 @@ from bothends import Permanent, Retry, Service, event
 from bothends.base.codecs import resent
 from bothends.engine.repairs.purge import PurgeStatistics, purge_inbox, purge_kept
 from bothends.features.lost_events import later_events
-from bothends.stores import kept_events
+from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import run
 from tests.verifying.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import until

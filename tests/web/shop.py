@@ -27,7 +27,8 @@ from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.service.application import of
-from bothends.stores import Store, kept_events
+from bothends.stores import Store
+from bothends.stores.lost_events import kept_events
 from bothends.stores.rows import pack_headers
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend

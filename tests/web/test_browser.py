@@ -12,10 +12,10 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 from starlette.responses import HTMLResponse
 from starlette.routing import compile_path
 
-from bothends.core.circuit import CircuitState, HandlerCircuitBreaker, circuit_name
 from bothends.core.limits import AppliedLimit
 from bothends.core.start_markers import StartMarkerCallInfo
-from bothends.stores import outage_rows
+from bothends.stores.outages import outage_rows
+from bothends.stores.outages.circuit import CircuitState, HandlerCircuitBreaker, circuit_name
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
 from tests.waiting import HANG_S

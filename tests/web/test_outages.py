@@ -1,7 +1,7 @@
 """The dashboard says that messages wait for an outage to end."""
 
-from bothends.core.circuit import CircuitState, HandlerCircuitBreaker
-from bothends.stores import outage_rows
+from bothends.stores.outages import outage_rows
+from bothends.stores.outages.circuit import CircuitState, HandlerCircuitBreaker
 from tests.web.conftest import one_store
 from tests.web.shop import STOCK
 

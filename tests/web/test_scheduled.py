@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase
 from bothends.engine.repairs.audit import AuditActor
+from bothends.features.timers import scheduled, scheduled_actions
 from tests.waiting import HANG_S
 from tests.web.conftest import one_store
 from tests.web.shop import Shop
@@ -59,7 +59,7 @@ def busy(new_shop: Shop) -> Shop:
 
 @pytest.mark.parametrize(("limit", "search_max"), [(1, 100), (3, 100), (50, 0), (2, 1)])
 def test_pages_have_everything_once_and_in_order(busy: Shop, limit: int, search_max: int, monkeypatch) -> None:
-    monkeypatch.setattr("bothends.stores.operations.scheduled_rows.SEARCH_MAX", search_max)
+    monkeypatch.setattr("bothends.stores.timers.scheduled_rows.SEARCH_MAX", search_max)
     assert names(busy, limit=limit) == ["first", "d1", "d2", "d3", "o", "t1", "t2", "task", "last"]
 
 
@@ -68,7 +68,7 @@ def test_filters_and_a_search_that_is_cut(busy: Shop, monkeypatch: pytest.Monkey
     assert [names(busy, name=name) for name in ("shop.mail", "t2", "shop.mai")] == [["task"], ["t2"], []]
     assert names(busy, since="2096-10-02T07:07Z", until="2096-10-02T09:08+02:00") == ["task"]
     assert names(busy, until="1d") == []
-    monkeypatch.setattr("bothends.stores.operations.scheduled_rows.SEARCH_MAX", 0)
+    monkeypatch.setattr("bothends.stores.timers.scheduled_rows.SEARCH_MAX", 0)
     first, *_, last = pages(busy, name="last")
     assert (first["scheduled"], first["searched_until"], last["searched_until"]) == ([], "2096-10-02T07:05:40.123Z", None)
     text = busy.client().get("/scheduled?name=last").text
@@ -79,7 +79,7 @@ def test_filters_and_a_search_that_is_cut(busy: Shop, monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("store", ["postgresql"], indirect=True)
 def test_a_backlog_that_is_too_long_to_search_is_named(busy: Shop, monkeypatch: pytest.MonkeyPatch) -> None:
     assert pages(busy)[0]["notes"] == []
-    monkeypatch.setattr("bothends.stores.operations.scheduled_rows.SCAN_MAX", 1)
+    monkeypatch.setattr("bothends.stores.timers.scheduled_rows.SCAN_MAX", 1)
     assert "are not listed until a relay has read that far" in pages(busy)[0]["notes"][0]
 
 

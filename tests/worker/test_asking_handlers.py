@@ -17,8 +17,8 @@ from bothends.engine.handling.transactions.commands import ExtraConnectionFailed
 from bothends.engine.repairs.redrive import UnknownEffectDecision, redrive
 from bothends.errors import StoreUnavailable
 from bothends.service.requests import caller
-from bothends.stores.common.requests import record_reply
 from bothends.stores.operations.purge_rows import delete_effects
+from bothends.stores.requests.request_rows import record_reply
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import Booked, Placed, prepared
 from tests.worker.test_not_begun import not_begun

@@ -12,13 +12,13 @@ from bothends.admin.console import AdminDatabase
 from bothends.admin.dropping import ParkedMessageDropper
 from bothends.admin.keys import ConsumerWithReplyOutbox
 from bothends.base.codecs.requests import FailureReply
-from bothends.core.sagas import message_id
 from bothends.engine.handling.transactions.commands import Released
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.engine.repairs.audit import AuditActor
 from bothends.service.sagas.machine import _status_after
-from bothends.stores import received_manifests
 from bothends.stores.common import tasks
+from bothends.stores.lost_events import received_manifests
+from bothends.stores.sagas.instance import message_id
 from tests.worker.conftest import LEASE_S, TOPIC
 from tests.worker.test_expired_requests import Cancel
 from tests.worker.test_limits import HOUR_S, after, limit, limited, of

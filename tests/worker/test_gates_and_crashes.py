@@ -14,10 +14,10 @@ from bothends.engine.handling.transactions.commands import CallHandlerCommand, N
 from bothends.engine.handling.transactions.delivery import WaitQueuePlacement
 from bothends.engine.handling.transactions.gates import AdmissionGate
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.engine.repairs.redrive import redrive
 from bothends.errors import StoreUnavailable
+from bothends.features.limits.gate import limit_gates
 from tests.worker.conftest import LEASE_S, Desk, go_on
 from tests.worker.test_limits import HOUR_S, after, limit, limited, of
 from tests.worker.test_on_dead import OPERATOR, declare, kill, refuse, repair, reports

@@ -14,12 +14,12 @@ import pytest
 
 from bothends import JobRun, Retry
 from bothends.admin.health import of_consumer
-from bothends.admin.jobs import job_status
 from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
-from bothends.engine.handling.transactions.job_runs import plan
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
+from bothends.features.jobs.job_status import job_status
+from bothends.features.jobs.planning import plan
 from bothends.stores.common.sequences import JOB, EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness

@@ -16,11 +16,11 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import ParkingCapacity
 from bothends.core.limits import AppliedLimit, RateAndConcurrencyBounds
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
-from bothends.engine.handling.transactions.limit_counters import LimitCounters
-from bothends.engine.handling.transactions.limit_gate import LimitGate, limit_gates
 from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.features.limits.counters import LimitCounters
+from bothends.features.limits.gate import LimitGate, limit_gates
 from bothends.service import check_receivers
-from bothends.stores.common.limits import store_override
+from bothends.stores.limits.counter_rows import store_override
 from bothends.testing import Harness
 from tests.waiting import until
 from tests.worker.conftest import TOPIC, Desk, Placed
@@ -101,7 +101,7 @@ def test_running_counts_the_runs_of_live_workers_and_ends_with_the_commit(desk, 
     def handler(event, ctx):
         if ctx.message.id == "a1":
             seen.extend(desk.deliver(of(desk, 1, "a2"), of(desk, 2, "b1")))
-            monkeypatch.setattr("bothends.stores.common.limits.lives", lambda *_: False)
+            monkeypatch.setattr("bothends.stores.limits.counter_rows.lives", lambda *_: False)
             seen.extend(after(desk, 1))
             monkeypatch.undo()
         ctx.begin()
@@ -276,7 +276,7 @@ def test_an_expired_request_takes_no_slot(desk, effects):
 @pytest.fixture
 def sharing(desk, monkeypatch):
     """Returns a function that gives two consumers one limit, with the gates of a worker."""
-    monkeypatch.setattr("bothends.core.limit_turns.WAIT_LAPSES_S", 1e6)
+    monkeypatch.setattr("bothends.stores.limits.turns.WAIT_LAPSES_S", 1e6)
     other = Desk(desk.store)
 
     def share(shared, handler=None, **options):
@@ -314,7 +314,7 @@ def test_a_slot_of_running_is_left_for_a_consumer_that_was_refused_but_not_for_l
     if comes:
         assert after(other, 0) == ["o1"]
     else:
-        monkeypatch.setattr("bothends.core.limit_turns.WAIT_LAPSES_S", 0)
+        monkeypatch.setattr("bothends.stores.limits.turns.WAIT_LAPSES_S", 0)
     assert after(greedy, 0) == ["g2"]
 
 

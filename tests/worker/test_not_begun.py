@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from bothends import Limit, NotSent, Retry, Unavailable
-from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.features.limits.gate import limit_gates
 from bothends.stores.common.begun import WaitingMessage, select_not_begun
 
 

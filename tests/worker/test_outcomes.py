@@ -14,8 +14,8 @@ from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.delivery import DecodeResult
 from bothends.engine.handling.transactions.gates import AdmissionGate
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.errors import Undecodable
+from bothends.features.limits.gate import limit_gates
 from tests.worker.conftest import TOPIC
 from tests.worker.test_limits import limit
 from tests.worker.test_transaction_time import Clock, timed

@@ -9,9 +9,9 @@ import pytest
 
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.memory import MemoryBroker, MemoryLog
-from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.engine.handling.transactions.start_marker import BatchStartMarker
 from bothends.errors import Blame, PublishError
+from bothends.features.limits.gate import limit_gates
 from tests.waiting import HANG_S, until
 from tests.worker.conftest import TOPIC
 from tests.worker.looking import paused

@@ -10,13 +10,13 @@ import pytest
 
 from bothends import NOT_DONE, ConfigError, Limit, NotSent, Retry, Unavailable
 from bothends.admin import consumers, health, keys, status
-from bothends.core.circuit import HOLD_S, TRIP_KEYS
 from bothends.core.times import rfc3339
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.limit_gate import limit_gates
-from bothends.engine.handling.transactions.outage_gate import OutageGate
 from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
 from bothends.engine.repairs.audit import AuditActor
+from bothends.features.limits.gate import limit_gates
+from bothends.features.outages.gate import OutageGate
+from bothends.stores.outages.circuit import HOLD_S, TRIP_KEYS
 from tests.worker.conftest import LEASE_S, Booked, Desk, go_on
 from tests.worker.test_expired_requests import Cancel
 

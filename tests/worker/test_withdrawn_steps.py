@@ -11,7 +11,7 @@ import pytest
 from bothends import Limit, NotSent, Retry, Unavailable
 from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.engine.handling.transactions.commands import BeginTransactionCommand, CallHandlerCommand, Released
-from bothends.engine.handling.transactions.limit_gate import limit_gates
+from bothends.features.limits.gate import limit_gates
 from tests.worker.conftest import go_on
 from tests.worker.test_expired_requests import Cancel, set_clock
 from tests.worker.test_skipped_runs import Closed

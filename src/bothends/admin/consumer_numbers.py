@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Sequence
 
-from bothends.admin import causes, outages, troubles
+from bothends.admin import causes, troubles
 from bothends.admin.status_types import (
     ConsumerNumbers,
     ExclusiveRun,
@@ -14,6 +14,7 @@ from bothends.admin.status_types import (
 )
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
+from bothends.features.outages import outage_status
 from bothends.service import Consumer
 from bothends.stores.consumers import (
     WORKER_GONE_S,
@@ -98,7 +99,7 @@ def _numbers_of(
         "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
         "stalled_starts": None,
         "exclusive": (yield from _exclusive(admin, row.id)),
-        "outages": (yield from outages.read(admin, row.id)),
+        "outages": (yield from outage_status.read(admin, row.id)),
         "progress_age_s": None if progress_s == math.inf else rounded(progress_s),
         "start_ages_s": [rounded(age) for age in starts.values() if age < progress_s],
         "troubles": [

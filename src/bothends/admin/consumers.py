@@ -15,7 +15,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError, PublishError
 from bothends.service import Service
 from bothends.service.rules import GAP_PATIENCE_MAX
-from bothends.stores import coverage, outage_rows
+from bothends.stores import coverage
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, functions_of, seen
@@ -24,6 +24,7 @@ from bothends.stores.operations import consumer_rows
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.consumer_rows import count_rows_by_kind
 from bothends.stores.operations.owed import FutureWorkKind
+from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 
 __all__ = [

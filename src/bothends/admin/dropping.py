@@ -15,14 +15,14 @@ from bothends.core.display import shown
 from bothends.core.limits import AppliedLimit
 from bothends.core.times import rfc3339
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_stored
-from bothends.engine.handling.transactions.limit_uses import find_applicable_limits, find_circuit_use
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.first_release.formats import as_carried
+from bothends.features.limits.uses import find_applicable_limits, find_circuit_use
 from bothends.service.requests.reply_rows import reply_row
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import VersionedEntityKey
-from bothends.stores.kept_events import now_s
+from bothends.stores.lost_events.kept_events import now_s
 from bothends.stores.operations import dropped_rows
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps

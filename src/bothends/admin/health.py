@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
-from bothends.admin import outages
 from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
-from bothends.admin.limit_findings import find_stuck_wait_queues
 from bothends.admin.status_types import (
     AppStatus,
     ConsumerNumbers,
@@ -20,6 +18,8 @@ from bothends.core.display import amount, size
 from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
 from bothends.errors import hint
+from bothends.features.limits.findings import find_stuck_wait_queues
+from bothends.features.outages import outage_status
 from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 
@@ -301,7 +301,7 @@ def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerHealthProblem
         *_dead_and_blocked(name, status),
         *(
             HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s)
-            for problem in (*outages.problems(status), *problems)
+            for problem in (*outage_status.problems(status), *problems)
         ),
         *_stalled(name, status),
         *(

@@ -18,7 +18,6 @@ from bothends.engine.repairs.redrive import redrive
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.service.requests.reply_rows import reply_row
-from bothends.stores import outage_rows
 from bothends.stores.common.sequences import EntityVersionSteps, VersionedEntityKey
 from bothends.stores.contract import AdminSteps, OutboxSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
@@ -26,6 +25,7 @@ from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import ConsumerOrderingKey, FirstParkedMessage
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.start_markers import crashed_with
+from bothends.stores.outages import outage_rows
 from bothends.stores.rows import OrderingKey, queue_key
 from bothends.stores.steps import Steps
 

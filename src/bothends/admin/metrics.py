@@ -15,13 +15,14 @@ from bothends.admin import status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
-from bothends.admin.limit_findings import find_stuck_wait_queues
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.core.thread_context import empty_context
+from bothends.features.limits.findings import find_stuck_wait_queues
 from bothends.service.application import LoadedApplication
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import consumer_counts, dead_letter_counts, saga_rows, start_markers
+from bothends.stores.operations import consumer_counts, dead_letter_counts, start_markers
+from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import OTHER, TOPICS_MAX, Series, Values, client, text
@@ -215,7 +216,7 @@ def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Step
     # Workers carry on redrive jobs, so an unfinished one must keep a worker alive.
     with_jobs = yield from consumer_counts.redriving(admin, _JOBS_MAX)
     redriving = int(row is not None and not row.names.isdisjoint(with_jobs))
-    deadlines = (yield from saga_rows.count_due(admin, number, SOON_S)) if "saga" in consumer else 0
+    deadlines = (yield from operations.count_due(admin, number, SOON_S)) if "saga" in consumer else 0
     return _ConsumerGaugeCounts(
         due=max(due + deadlines, redriving),
         due_keys=max(due_keys, redriving, min(deadlines, 1)),

@@ -14,10 +14,10 @@ from bothends.core.content_hash import content_hash
 from bothends.core.display import shown
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
-from bothends.stores.common.requests import record_reply
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import held_rows
 from bothends.stores.operations.held_rows import HeldEvent, Request
+from bothends.stores.requests.request_rows import record_reply
 from bothends.stores.steps import Steps
 
 _DISCARDED = failure("discarded", "the broker has refused the request, and an operator has discarded it")

@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.admin import failovers, lag, limits, running, troubles, warnings
+from bothends.admin import failovers, lag, running, troubles, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.hooks import StatusHooks
-from bothends.admin.jobs import job_status
 from bothends.admin.left_behind import left_behind
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.owed import stranded
@@ -30,6 +29,8 @@ from bothends.base.codecs.manifests import group_for
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker
 from bothends.errors import BothendsError
+from bothends.features.jobs.job_status import job_status
+from bothends.features.limits import operations
 from bothends.service import Consumer, Service
 from bothends.stores.consumers import (
     one_of_each_name,
@@ -206,7 +207,7 @@ def _consumers_of(console: AdminSession, service: Service, database: AdminDataba
         consumers.append(consumer := _with_declaration(row, declared, database))
         hooks.add_numbers(consumer, database, declared, has_positions=console.has_positions(service))
     running.add_to_status(console, database, dict(owned), consumers)
-    limits.add_to_status(console, database, consumers)
+    operations.add_to_status(console, database, consumers)
     return consumers
 
 

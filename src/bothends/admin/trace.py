@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.running import traced
-from bothends.admin.scheduled_actions import fate
 from bothends.admin.topics import readable
 from bothends.base.codecs.cloudevents import from_record
 from bothends.base.codecs.requests import is_reply_topic
@@ -23,15 +22,16 @@ from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.features.first_release.formats import as_carried
+from bothends.features.timers.scheduled_actions import fate
 from bothends.message import Message, Record
 from bothends.service import Consumer
 from bothends.stores.carried_over import carried, id_name
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import saga_rows
 from bothends.stores.operations import trace as traces
 from bothends.stores.operations.trace import ContentTable, EventFoundByKey, OutboxTable
 from bothends.stores.rows import unpack_headers
+from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps
 
 CAUSED_MAX = 50
@@ -93,7 +93,7 @@ def _caused(admin: AdminSteps, consumer: StoredConsumer, source: str, event_id: 
 def _saga_end_event_ids(admin: AdminSteps, instance: str) -> Steps[list[str]]:
     """Returns the ids that the events emitted at the end of a saga instance can have."""
     try:
-        rows = yield from saga_rows.find_by_id(admin, instance)
+        rows = yield from operations.find_by_id(admin, instance)
     # The row cannot be read, and `sagas show` says why. The rest of the trace is still useful.
     except ConfigError:
         return []

@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from typing import Any, Protocol, Unpack
 
 from bothends.base.codecs.timer_calls import SetTimerArguments, TimerOptions, check_name, timer_call
-from bothends.core.timers import TimerSet
 from bothends.errors import InvalidEvent
+from bothends.stores.timers.due_times import TimerSet
 
 
 class ContextTimerBackend(Protocol):

@@ -13,13 +13,13 @@ from typing import Annotated
 import typer
 
 from bothends.admin.console import actor, console
-from bothends.admin.erasure import removal
-from bothends.admin.erasure.out_of_reach import UnerasedDataLocation, out_of_reach
-from bothends.admin.erasure.search import NEWEST, ErasureKeySearch
-from bothends.admin.erasure.survey import ErasureSearchResult, ErasureTarget, TaskCallMentioningKey, UnhandledMessageToErase
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, complain, echo, progress, say, table
 from bothends.core.display import amount, parse, shown
+from bothends.features.erasure import removal
+from bothends.features.erasure.out_of_reach import UnerasedDataLocation, out_of_reach
+from bothends.features.erasure.search import NEWEST, ErasureKeySearch
+from bothends.features.erasure.survey import ErasureSearchResult, ErasureTarget, TaskCallMentioningKey, UnhandledMessageToErase
 
 KEYS_MAX = 100_000
 _FILE_MAX = 32 * 1024 * 1024

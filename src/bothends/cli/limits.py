@@ -6,13 +6,13 @@ from typing import Annotated
 
 import typer
 
-from bothends.admin import limits as operations
 from bothends.admin.console import actor, console
 from bothends.admin.status_types import LimitStatus, LimitWait
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, duration, say, table
 from bothends.core.display import amount
 from bothends.core.limits import RateAndConcurrencyBounds
+from bothends.features.limits import operations
 
 app = typer.Typer(no_args_is_help=True)
 

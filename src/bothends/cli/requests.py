@@ -7,11 +7,11 @@ from typing import Annotated, Any
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.requests import requests
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, Json, ServiceOption
 from bothends.cli.output import as_json, fields, note_cut, table
 from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.features.requests.operations import requests
 
 app = typer.Typer(no_args_is_help=True)
 _LISTED = ("id", "source", "type", "state", "asked_at", "late", "duplicates")

@@ -7,16 +7,16 @@ from typing import Annotated
 
 import typer
 
-from bothends.admin import scheduled, scheduled_actions
 from bothends.admin.console import AdminDatabase, AdminSession, actor, console
-from bothends.admin.scheduled import Page, Places, Scheduled, ScheduledEventFilter, ScheduledEventMatch
 from bothends.cli.dead import Limit
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import CliUsageError, as_json, ask, copyable, duration, echo, fields, note, progress, table
 from bothends.core.display import as_text, indented, parse, shown
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorTargetNotFound
-from bothends.stores.operations.scheduled_rows import ScheduledEventRow
+from bothends.features.timers import scheduled, scheduled_actions
+from bothends.features.timers.scheduled import Page, Places, Scheduled, ScheduledEventFilter, ScheduledEventMatch
+from bothends.stores.timers.scheduled_rows import ScheduledEventRow
 
 app = typer.Typer(no_args_is_help=True)
 

@@ -9,8 +9,8 @@ from bothends.admin.status import consumer_status
 from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
 from bothends.engine.repairs.audit import consumer_row
-from bothends.stores import kept_events, received_manifests
 from bothends.stores.contract import AdminSteps
+from bothends.stores.lost_events import kept_events, received_manifests
 from bothends.stores.steps import Steps, run
 
 _ROWS_MAX = 10_000

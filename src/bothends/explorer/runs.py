@@ -13,7 +13,6 @@ from functools import partial
 from itertools import count
 from typing import Any, Protocol
 
-from bothends.engine.handling.transactions.job_runs import plan as plan_job
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
@@ -37,6 +36,7 @@ from bothends.explorer.world.memory import ProcessMemorySnapshot
 from bothends.explorer.world.outside import OutsideCallRecorder
 from bothends.explorer.world.recorder import EndlessRun, RunRecording
 from bothends.explorer.world.workers import SimulatedConsumer, SimulatedRelay, defined_at
+from bothends.features.jobs.planning import plan as plan_job
 from bothends.service import Consumer, Service
 from bothends.service.lifespans import call_lifespan
 from bothends.stores import Store

@@ -13,7 +13,6 @@ from typing import Any
 from bothends.core.display import amount
 from bothends.core.error_texts import describe_error
 from bothends.core.redaction import Redactor
-from bothends.core.sagas import EncodedSagaValue
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import FindingStoryLine
@@ -22,7 +21,8 @@ from bothends.features.sagas.search import SagaCheckResult, SagaFlaw, search_fro
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.machine import SagaEventSignal, SagaReplySignal
 from bothends.service.sagas.saga import Saga
-from bothends.stores.common.sagas import SagaRow
+from bothends.stores.sagas.instance import EncodedSagaValue
+from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.testing.clients import watched
 from bothends.testing.guard import SideEffectGuard, SourceLocation, is_user_file
 from bothends.testing.kernel.guard import KERNEL

@@ -17,7 +17,7 @@ from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import BOUNDARIES_MAX, RunRecording
 from bothends.stores import Store
-from bothends.stores.common.timers import TimerName
+from bothends.stores.timers.timer_rows import TimerName
 
 GENERATIONS_MAX = 12
 ENDLESS = "endless"

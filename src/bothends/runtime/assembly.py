@@ -29,9 +29,9 @@ from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.repairs.retentions import retentions_sharing_tables
 from bothends.errors import ConfigError
 from bothends.features import wiring
+from bothends.features.timers.debezium import DebeziumTimers
 from bothends.runtime.child_link import ChildStatusReport
 from bothends.runtime.counters import MessageCountLogger
-from bothends.runtime.debezium_timers import DebeziumTimers
 from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
 from bothends.runtime.purger import RetentionPurger

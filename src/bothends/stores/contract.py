@@ -35,7 +35,6 @@ from typing import TYPE_CHECKING, Any, ClassVar, NoReturn, Protocol
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 from bothends.stores.common.effects import ExternalCallSteps
-from bothends.stores.common.erasure import ErasureSteps
 from bothends.stores.common.held import HeldEventSteps
 from bothends.stores.common.hosts import HostSteps
 from bothends.stores.common.inbox import InboxSteps
@@ -45,10 +44,11 @@ from bothends.stores.common.parked_messages import ParkedMessageSteps
 from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.common.sessions import SessionSteps
-from bothends.stores.common.timers import TimerSteps
 from bothends.stores.connection_limit import ConnectionLimit
 from bothends.stores.dialect import AdminSteps, Dialect
+from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.groups import GroupRows
+from bothends.stores.timers.timer_rows import TimerSteps
 
 if TYPE_CHECKING:
     from bothends.base.codecs.outbox_rows import OutboxRow

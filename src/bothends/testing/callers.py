@@ -11,7 +11,7 @@ from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.service.requests.caller import RequestReplyClient
 from bothends.service.requests.request import PendingRequest
-from bothends.stores.common.requests import ended_requests
+from bothends.stores.requests.request_rows import ended_requests
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase
 from bothends.testing.patches import replacing

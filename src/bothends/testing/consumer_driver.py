@@ -17,15 +17,15 @@ from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, read
-from bothends.engine.handling.transactions.job_runs import plan
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker, WokenKeys
+from bothends.features.jobs.planning import plan
+from bothends.features.limits.gate import limit_gates
 from bothends.features.sagas.deadlines import SagaDeadlineEmitter
 from bothends.message import Record
 from bothends.service import Consumer
-from bothends.stores.common.sagas import find_due
 from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.stores.sagas.instance_rows import find_due
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase
 from bothends.testing.outages import HarnessOutageGate

@@ -9,7 +9,7 @@ from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import WaitQueueCapacity
-from bothends.engine.handling.transactions.outage_gate import OutageFailure, OutageGate
+from bothends.features.outages.gate import OutageFailure, OutageGate
 from bothends.stores.steps import Steps
 
 _TRIES_MAX = 30

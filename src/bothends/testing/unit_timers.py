@@ -7,7 +7,7 @@ import time
 from datetime import UTC, datetime, timedelta
 
 from bothends.base.codecs.timer_calls import SetTimerArguments
-from bothends.core.timers import TimerSet, due_and_latest
+from bothends.stores.timers.due_times import TimerSet, due_and_latest
 
 _NEVER = (math.inf, math.inf)
 

@@ -19,7 +19,7 @@ from bothends.features.lost_events import missing_events
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.web import inputs, views
-from bothends.web import resend as resending
+from bothends.web import lost_events as resending
 from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import EditedMessageBody, edited
 

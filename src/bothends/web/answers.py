@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from typing import Any, Literal, TypedDict
 
-from bothends.admin.scheduled import Page, Scheduled, State  # noqa: F401  (Python 3.14 looks inherited types up here)
 from bothends.admin.status_types import (
     BaseStatus,
     ConsumerStatus,
@@ -20,6 +19,7 @@ from bothends.admin.status_types import (
     VerifiedSource,
 )
 from bothends.features.lost_events.missing_events import MissingEvent
+from bothends.features.timers.scheduled import Page, Scheduled, State  # noqa: F401  (Python 3.14 looks inherited types up here)
 
 Rows = list[dict[str, Any]]
 

@@ -22,10 +22,10 @@ from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.dead_letters import owners
 from bothends.admin.health import findings
 from bothends.admin.metrics import DatabaseMetrics
-from bothends.admin.requests import command_findings
 from bothends.admin.status_types import ConsumerStatus
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.features.requests.operations import command_findings
 from bothends.features.wiring import status_hooks
 from bothends.service.application import LoadedApplication
 from bothends.web.access import User

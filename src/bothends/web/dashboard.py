@@ -27,7 +27,7 @@ from bothends.web import formats, inputs
 from bothends.web.access import SESSION_S, DashboardAuthenticator, User, cookie_name, is_same_origin
 from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardBackend, DashboardRequestContext
-from bothends.web.resend import ResendTooLarge
+from bothends.web.lost_events import ResendTooLarge
 from bothends.web.routes import ROUTES, DashboardRoute, document
 
 _log = logs.get("web")

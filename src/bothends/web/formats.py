@@ -25,7 +25,7 @@ from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import size
 from bothends.core.terminal import escape_for_terminal
 from bothends.errors import hint
-from bothends.web.diagram import diagram
+from bothends.web.sagas.diagram import diagram
 
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
 _FRAME = re.compile(r'^[ |]* File "(.*)", line (\d+), in (.*)(?:\n[ |]* {4}(?!File ")(\S.*))?', re.MULTILINE)

@@ -6,9 +6,9 @@ from typing import Annotated, TypedDict
 
 from msgspec import Meta
 
-from bothends.admin import limits as operations
 from bothends.admin.status_types import LimitStatus
 from bothends.core.limits import RUNNING_MAX, RateAndConcurrencyBounds
+from bothends.features.limits import operations
 from bothends.web import inputs
 from bothends.web.acts import OperatorActionResult
 from bothends.web.backend import DashboardRequestContext

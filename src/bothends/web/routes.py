@@ -11,7 +11,7 @@ from typing import Any, Literal, NamedTuple, get_type_hints
 import msgspec
 
 from bothends import __version__
-from bothends.web import acts, answers, inputs, limits, sagas, scheduled, views
+from bothends.web import acts, answers, inputs, limits, sagas, timers, views
 from bothends.web.backend import DashboardRequestContext
 
 
@@ -77,11 +77,11 @@ ROUTES = [
     *_act("/jobs/{service}/{id}/cancel", acts.cancel_job),
     *_view("/message", views.message, "message", answers.Message),
     *_view("/running", views.running, "running", answers.Running),
-    DashboardRoute("GET", "/scheduled", scheduled.scheduled_form, "html", "scheduled"),
-    DashboardRoute("GET", "/api/scheduled", scheduled.scheduled, "json", answer=answers.ScheduledPage),
-    *_view("/scheduled/event", scheduled.scheduled_event, "scheduled_event", answers.ScheduledDetails),
-    *_act("/scheduled/cancel", scheduled.cancel_scheduled),
-    *_act("/scheduled/run", scheduled.run_scheduled),
+    DashboardRoute("GET", "/scheduled", timers.scheduled_form, "html", "scheduled"),
+    DashboardRoute("GET", "/api/scheduled", timers.scheduled, "json", answer=answers.ScheduledPage),
+    *_view("/scheduled/event", timers.scheduled_event, "scheduled_event", answers.ScheduledDetails),
+    *_act("/scheduled/cancel", timers.cancel_scheduled),
+    *_act("/scheduled/run", timers.run_scheduled),
     *_view("/sagas", sagas.sagas, "sagas", sagas.Sagas),
     *_view("/sagas/instance", sagas.saga_instance, "saga_instance", sagas.SagaInstance),
     *_view("/keys", views.keys, "keys", answers.Keys),

@@ -27,7 +27,7 @@ from bothends.engine.repairs.redrive import sorting
 from bothends.errors import ConfigError, hint
 from bothends.features.lost_events import missing_events
 from bothends.stores.operations.audit_log import audit_rows
-from bothends.web import answers, inputs, resend
+from bothends.web import answers, inputs, lost_events
 from bothends.web.backend import DashboardRequestContext, count_missing
 from bothends.web.bodies import body_of, editable
 
@@ -340,7 +340,7 @@ def _missing_at(visit: DashboardRequestContext, row: ConsumerStatus, limit: int)
         database, name = visit.consumer(row["consumer"])
         events = database.ask(missing_events.events(database.store.admin, name, limit))
     verified = [
-        {**source, "fix": source["repair"] and resend.repair(visit.console.app, source["source"], source["repair"])}
+        {**source, "fix": source["repair"] and lost_events.repair(visit.console.app, source["source"], source["repair"])}
         for source in row["verified"]
     ]
     return {
@@ -374,7 +374,7 @@ def resend_plan(visit: DashboardRequestContext, asked: inputs.Resend) -> Data:
 
     Name `consumers`, or set `all_consumers`. If it is too large for a request, `refused` says why: run `command` instead.
     """
-    return resend.plan(visit, asked)
+    return lost_events.plan(visit, asked)
 
 
 def resend_form(visit: DashboardRequestContext, asked: inputs.ResendForm) -> Data:
@@ -383,7 +383,7 @@ def resend_form(visit: DashboardRequestContext, asked: inputs.ResendForm) -> Dat
     data: Data = {"services": [service.name for service in visit.console.app.services], "keeping": _keeping(visit)}
     try:
         chosen = asked.dry_run or asked.consumers or asked.all_consumers
-        return data | {"plan": resend.plan(visit, asked) if chosen else None, "problem": None}
+        return data | {"plan": lost_events.plan(visit, asked) if chosen else None, "problem": None}
     except (ConfigError, OperatorTargetNotFound) as error:
         return data | {"plan": None, "problem": hint(str(error))}
 

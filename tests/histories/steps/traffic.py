@@ -5,8 +5,8 @@ import time
 from contextlib import closing
 from datetime import timedelta
 
-from bothends.core.circuit import TRIP_KEYS
 from bothends.stores import open_store
+from bothends.stores.outages.circuit import TRIP_KEYS
 from bothends.stores.steps import Sql
 from tests.histories import oracle, repairs
 from tests.histories.application import CLASS_OF, FOR_GOOD, FOR_NOW, INBOX_KEEP_S, MODULE, unavailable

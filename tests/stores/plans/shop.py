@@ -19,8 +19,8 @@ from bothends.engine.worker.heartbeat import HeartbeatThread
 from bothends.runtime.purger import RetentionPurger
 from bothends.service.application import of
 from bothends.stores import open_store, schema
-from bothends.stores.operations import saga_rows
 from bothends.stores.operations.queries import counted
+from bothends.stores.sagas import operations
 from bothends.stores.steps import run
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
@@ -212,11 +212,11 @@ class Shop:
     def _list_and_erase_instance(self, connection, saga, key):
         """Sends the statements of `sagas list` and those that `erase` has for sagas. Its others read whole tables."""
         admin = self.store.admin
-        until(lambda: (row := run(saga_rows.find(admin, saga, key), connection)) and row.record.instance.is_closed)
+        until(lambda: (row := run(operations.find(admin, saga, key), connection)) and row.record.instance.is_closed)
         for selection in _SELECTIONS:
-            run(saga_rows.page(admin, saga, selection, "", COUNTED), connection)
-        run(saga_rows.find_open(admin, ["s1", "c1"]), connection)
-        run(saga_rows.delete(admin, saga, key), connection)
+            run(operations.page(admin, saga, selection, "", COUNTED), connection)
+        run(operations.find_open(admin, ["s1", "c1"]), connection)
+        run(operations.delete(admin, saga, key), connection)
 
     def _look(self, service):
         """Asks for health and metrics, and follows the links of the pages that renew themselves."""

@@ -5,8 +5,8 @@ from contextlib import closing
 import pytest
 
 from bothends.stores import open_store, schema
-from bothends.stores.operations import key_search
-from bothends.stores.operations.key_search import ErasureSearchCriteria
+from bothends.stores.erasure import key_search
+from bothends.stores.erasure.key_search import ErasureSearchCriteria
 from bothends.stores.steps import Sql, run
 from tests.stores.plans import filling, meter
 

@@ -6,8 +6,8 @@ import pytest
 
 from bothends.engine.handling.transactions.wait_queue_waker import WAIT_QUEUES_MAX
 from bothends.stores import open_store, schema
-from bothends.stores.common.limits import read_slots
 from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.stores.limits.counter_rows import read_slots
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import run
 from tests.stores.plans import filling, meter

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple, TypedDict
 
 from bothends.base.codecs.outbox_rows import LIMITS
 from bothends.base.events import Unset
-from bothends.core.timers import RelativeOrAbsoluteTime, RequestedTimerTimes
 from bothends.errors import InvalidEvent
+from bothends.stores.timers.due_times import RelativeOrAbsoluteTime, RequestedTimerTimes
 
 NAME_MAX = 255
 _EPOCH = datetime.fromtimestamp(0, UTC)

@@ -35,8 +35,8 @@ from bothends.engine.relay.records import LANE, TOPIC
 from bothends.engine.relay.retries import BROKER_TIMEOUT_S, HeldEventPublisher
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.relay.table_source import OutboxTableSource
-from bothends.engine.relay.timer_firing import TimerFiring
 from bothends.errors import Blame, PublishError
+from bothends.features.timers.firing import TimerFiring
 from bothends.stores import Store
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import is_pooled

@@ -8,11 +8,12 @@ from collections.abc import Sequence
 from bothends.base.codecs import manifests, resent
 from bothends.base.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.engine.relay.records import HEADERS, SEQ, TIME, TYPE, Row, added_at
-from bothends.stores import kept_events, restores
-from bothends.stores.common.timers import has_fired_time
+from bothends.stores import restores
 from bothends.stores.dialect import SqlBuilder
+from bothends.stores.lost_events import kept_events
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import Steps
+from bothends.stores.timers.timer_rows import has_fired_time
 
 
 def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], rows: Sequence[Row]) -> Steps[Sequence[Row]]:

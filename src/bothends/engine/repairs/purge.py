@@ -22,16 +22,18 @@ from bothends.brokers.contract import Broker
 from bothends.core.retention import inbox_keep_s
 from bothends.engine.repairs.retentions import record
 from bothends.service import Consumer
-from bothends.stores import kept_events
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.operations import purge_rows, saga_rows, scheduled_changes
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.received_manifests import unsettled_s
+from bothends.stores.operations import purge_rows
 from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
-from bothends.stores.received_manifests import unsettled_s
+from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps, run
+from bothends.stores.timers import scheduled_changes
 from bothends.stores.transactions import in_transaction
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
@@ -113,7 +115,7 @@ def purge(
     _batches(connection, admin, "results of tasks", purged, keep_going, partial(purge_rows.delete_task_results, admin))
     # This check reads inbox rows, so it must run before the inbox is purged.
     _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(tasks.check_due, admin, lost_s=_LOST_S))
-    sagas = run(saga_rows.find_consumers(admin), connection) if keeps else set()
+    sagas = run(operations.find_consumers(admin), connection) if keeps else set()
     for name, keep_s in keeps.items():
         if keep_s is not None and (row := by_name(known, name)) is not None:
             purge_inbox(

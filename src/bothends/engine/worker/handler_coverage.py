@@ -15,10 +15,10 @@ from bothends.message import Record
 from bothends.service import Consumer, name_of
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import coverage as answered
-from bothends.stores import received_manifests
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.coverage import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
+from bothends.stores.lost_events import received_manifests
 from bothends.stores.steps import StepFunctionRunner, Steps
 from bothends.telemetry import logs
 

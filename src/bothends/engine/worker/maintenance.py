@@ -17,7 +17,6 @@ from typing import Any, TypeVar
 
 from bothends.core.capacity import ParkingCapacity
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
-from bothends.engine.handling.transactions.job_runs import plan
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
 from bothends.engine.worker.connection_waits import ConnectionWaitMonitor
@@ -26,6 +25,7 @@ from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.stall_detector import StallDetector
 from bothends.engine.worker.wait_queue_maintenance import WaitQueueMaintenance
 from bothends.errors import ConfigError
+from bothends.features.jobs.planning import plan
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
 from bothends.stores.common.hosts import ConsumerProgressReport, PendingHourlyCounts, PolledConsumerState

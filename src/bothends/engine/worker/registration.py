@@ -24,9 +24,9 @@ from bothends.engine.worker.hooks import InheritedConsumerSettings, MakeUpgrade
 from bothends.engine.worker.maintenance import process_name
 from bothends.engine.worker.moved_handlers import check_moves, handler_names
 from bothends.engine.worker.renamed_consumers import find_consumer_row
-from bothends.engine.worker.reply_topics import check_reply_topic
 from bothends.engine.worker.stall_detector import note_start
 from bothends.errors import ConfigError, PositionLost, PublishError
+from bothends.features.sagas.reply_topics import check_reply_topic
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema
@@ -37,7 +37,7 @@ from bothends.stores.consumer_history import has_inbox_rows
 from bothends.stores.consumers import recorded
 from bothends.stores.coverage import LostPositionRecovery, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import RegisteredConsumer
-from bothends.stores.received_manifests import has_open
+from bothends.stores.lost_events.received_manifests import has_open
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 

@@ -38,7 +38,6 @@ from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import read_envelope
-from bothends.engine.handling.transactions.limit_gate import limit_gates
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.hooks import MakeUpgrade
 from bothends.engine.worker.host import WorkerHost
@@ -53,6 +52,7 @@ from bothends.engine.worker.slots import HandlerSlotScheduler
 from bothends.engine.worker.suspect_isolation import PROCESS, CrashSuspectIsolation
 from bothends.engine.worker.work import DispatchKey
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
+from bothends.features.limits.gate import limit_gates
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores import Store, schema

@@ -33,7 +33,6 @@ from bothends.engine.handling.transactions.commands import (
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, read
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.outage_gate import OutageGate
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import Permanent, StoreUnavailable, Transient
@@ -43,6 +42,7 @@ from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.recorder import EndlessRun, RecordedDeadLetter, RunRecording
 from bothends.features import wiring
+from bothends.features.outages.gate import OutageGate
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores import Store

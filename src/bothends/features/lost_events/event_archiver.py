@@ -14,9 +14,9 @@ import msgspec
 
 from bothends.base.codecs import manifests
 from bothends.engine.relay.records import BODY, ID, SOURCE, TOPIC, TYPE, Row
-from bothends.stores import kept_events
 from bothends.stores.contract import AdminSteps, HeldEventSteps
-from bothends.stores.kept_events import NewRetainedEventPage, PublishedEventRetention
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.kept_events import NewRetainedEventPage, PublishedEventRetention
 from bothends.stores.steps import Steps
 
 _PAGE_BYTES = 4 * 1024 * 1024

@@ -11,11 +11,12 @@ from functools import partial
 from bothends.base.codecs.manifests import Page, count_of
 from bothends.features.lost_events.consumer_progress import ConsumerProgress
 from bothends.service import Consumer
-from bothends.stores import Store, received_manifests
+from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import is_paused, seen
 from bothends.stores.coverage import NEVER, ConsumerEventCoverage, answered
-from bothends.stores.received_manifests import ManifestSourceState, UnresolvedManifest
+from bothends.stores.lost_events import received_manifests
+from bothends.stores.lost_events.received_manifests import ManifestSourceState, UnresolvedManifest
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs

@@ -12,8 +12,8 @@ from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.engine.relay.records import HEADERS, ID, KEY, SEQ, SOURCE, STATE, TOPIC, TYPE, Row, is_resent
 from bothends.message import Headers
-from bothends.stores import kept_events
 from bothends.stores.dialect import SqlBuilder
+from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import Steps
 
 EVENTS_MAX = 250_000

@@ -14,10 +14,11 @@ from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.features.lost_events.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
 from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
 from bothends.message import Record, RecordPosition
-from bothends.stores import received_manifests, warnings
+from bothends.stores import warnings
 from bothends.stores.common.running import has_slow_run
 from bothends.stores.connection import Connection
 from bothends.stores.faults import is_refusal, sqlstate_of
+from bothends.stores.lost_events import received_manifests
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.stores.troubles import HealthProblem

@@ -14,8 +14,9 @@ from bothends.base.codecs import manifests
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.features.lost_events.event_archiver import PublishedEventArchiver
 from bothends.features.lost_events.later_events import ResendHeaderCompleter
-from bothends.stores import Store, kept_events
-from bothends.stores.kept_events import NewRetainedEventPage, RetainedPageMetadata, TopicManifestState
+from bothends.stores import Store
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.kept_events import NewRetainedEventPage, RetainedPageMetadata, TopicManifestState
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Steps
 

@@ -19,13 +19,14 @@ from bothends.core.times import plausible_time, rfc3339
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import coverage, received_manifests
+from bothends.stores import coverage
 from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.kept_events import TopicManifestState, attributes_of
+from bothends.stores.lost_events import missing_events as stored
+from bothends.stores.lost_events import received_manifests
+from bothends.stores.lost_events.kept_events import TopicManifestState, attributes_of
+from bothends.stores.lost_events.received_manifests import ManifestSourceState
 from bothends.stores.message_names import name_in
-from bothends.stores.operations import missing_events as stored
-from bothends.stores.received_manifests import ManifestSourceState
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 

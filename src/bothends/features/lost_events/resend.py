@@ -22,9 +22,10 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError
 from bothends.features.lost_events.resend_rows import is_event, make_copies, make_manifest_copies
 from bothends.features.lost_events.resend_selection import ResendSelection, add_unsettled
-from bothends.stores import Store, kept_events
+from bothends.stores import Store
 from bothends.stores.connection import Connection
-from bothends.stores.operations.resends import LEASE_S, release_lease, try_lease
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.resends import LEASE_S, release_lease, try_lease
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 

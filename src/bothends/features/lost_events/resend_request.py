@@ -18,7 +18,7 @@ from bothends.errors import ConfigError
 from bothends.features.lost_events.resend import ResendOptions
 from bothends.features.lost_events.resend_selection import ResendCriteria, ResendSelection, select_events
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import kept_events
+from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import run
 
 _NAMED_MAX = 10_000

@@ -18,8 +18,9 @@ from bothends.engine.relay.records import ID, SOURCE, added_at, rows_to_records
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.lost_events.manifest_writer import epoch_of
 from bothends.features.lost_events.resend_selection import ResendSelection
-from bothends.stores import Store, kept_events
-from bothends.stores.resend_plan import PlannedResendEvent, ResendPlan
+from bothends.stores import Store
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.resend_plan import PlannedResendEvent, ResendPlan
 from bothends.stores.steps import StepFunctionRunner
 
 OTHERS_MAX = 100_000

@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 from bothends.core.display import shown
 from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, merge
 from bothends.engine.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
-from bothends.stores import Store, kept_events
-from bothends.stores.kept_events import RetainedPageMetadata
-from bothends.stores.resend_plan import PlannedResendEvent, ResendPlan
+from bothends.stores import Store
+from bothends.stores.lost_events import kept_events
+from bothends.stores.lost_events.kept_events import RetainedPageMetadata
+from bothends.stores.lost_events.resend_plan import PlannedResendEvent, ResendPlan
 from bothends.stores.steps import StepFunctionRunner
 
 _UNSETTLED_MAX = 200_000

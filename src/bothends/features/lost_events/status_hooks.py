@@ -12,7 +12,7 @@ from bothends.errors import BothendsError
 from bothends.features.lost_events import missing_events
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import kept_events
+from bothends.stores.lost_events import kept_events
 
 
 class VerificationStatusHooks(StatusHooks):

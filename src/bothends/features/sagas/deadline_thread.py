@@ -17,8 +17,8 @@ from bothends.brokers.contract import Broker, queues_for
 from bothends.engine.worker.worker import Worker
 from bothends.features.lost_events.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
 from bothends.features.sagas.deadlines import BATCH_MAX, SagaDeadlineEmitter
-from bothends.stores.common.sagas import find_due
 from bothends.stores.connection import Connection
+from bothends.stores.sagas.instance_rows import find_due
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
 from bothends.stores.troubles import safe_error_text

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from bothends.base.codecs.outbox_rows import outbox_row
-from bothends.core.sagas import instance_of, message_id
 from bothends.engine.handling.transactions.delivery import read_stored
 from bothends.service import Consumer
 from bothends.service.sagas.handler import SagaDeadlineMessage, request_of
 from bothends.stores import Store
-from bothends.stores.common import sagas
 from bothends.stores.contract import OutboxSteps
 from bothends.stores.rows import StoredMessage
+from bothends.stores.sagas import instance_rows
+from bothends.stores.sagas.instance import instance_of, message_id
 from bothends.stores.steps import Steps
 
 BATCH_MAX = 100
@@ -48,7 +48,7 @@ class SagaDeadlineEmitter:
         the consumer's progress, since a message is parked before it is acknowledged. ``parked_max`` bounds the work."""
         parked = SagasWithParkedMessages(set(), set())
         after = None
-        while page := (yield from sagas.read_parked(self._texts, self.number, after, BATCH_MAX)):
+        while page := (yield from instance_rows.read_parked(self._texts, self.number, after, BATCH_MAX)):
             for stored in page:
                 self._note_instance(stored, parked)
             after = page[-1]
@@ -69,11 +69,11 @@ class SagaDeadlineEmitter:
         """Fires a batch of deadlines that are due by ``until_s``, the time up to which the consumer has read all messages.
         Postpones those of ``parked`` instances. Runs in the caller's transaction. Returns the number of instances that it has
         examined."""
-        rows = yield from sagas.lock_due(self._texts, self.number, until_s, BATCH_MAX)
+        rows = yield from instance_rows.lock_due(self._texts, self.number, until_s, BATCH_MAX)
         messages = []
         for row in rows:
             if row.key in parked.keys or row.id in parked.ids:
-                yield from sagas.postpone(self._texts, row, row.age_s + _HELD_S)
+                yield from instance_rows.postpone(self._texts, row, row.age_s + _HELD_S)
                 continue
             deadlines = row.record.instance.deadlines()
             next_s = row.age_s + max([_AGAIN_S, *(row.age_s - due_s for due_s, _ in deadlines)])
@@ -91,7 +91,7 @@ class SagaDeadlineEmitter:
                         correlation_id=row.record.correlation_id,
                     )
                 )
-            yield from sagas.postpone(self._texts, row, next_s)
+            yield from instance_rows.postpone(self._texts, row, next_s)
         if messages:
             yield from self._outbox.add(messages, again=True)
         return len(rows)

@@ -8,11 +8,11 @@ from typing import Any, Generic
 from typing_extensions import TypeVar
 
 from bothends.base.events import describe
-from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import ConfigError
 from bothends.features.sagas.transitions import SagaSearchNode
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.values import unpack, unpack_state
+from bothends.stores.sagas.instance import EncodedSagaValue
 
 S = TypeVar("S", default=Any)
 M = TypeVar("M")

@@ -8,7 +8,6 @@ from typing import Any
 
 from bothends.admin.console import AdminSession
 from bothends.admin.keys import receiver_of
-from bothends.core.sagas import SagaStepState, message_id
 from bothends.core.times import rfc3339
 from bothends.engine.handling.running.missing_awaits import watch_dropped
 from bothends.engine.repairs.audit import AuditActor, audit
@@ -17,8 +16,9 @@ from bothends.errors import BothendsError, ConfigError
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import record_change
 from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, SagaReplySignal, Signal, advance
-from bothends.stores.common.sagas import SagaRow, save
-from bothends.stores.operations import saga_rows
+from bothends.stores.sagas import operations
+from bothends.stores.sagas.instance import SagaStepState, message_id
+from bothends.stores.sagas.instance_rows import SagaRow, save
 from bothends.stores.steps import Steps
 
 _PAGE = 100
@@ -30,7 +30,7 @@ def chosen(console: AdminSession, name: str | None, service: str | None) -> list
     names = [console.app.full_name(consumer) for consumer in console.app.declared(service) if consumer.saga is not None]
     for database in console.databases(service) if name is None else ():
         gone = [row for row, owner, declared in console.owned(database) if owner and not declared]
-        names += [row.name for row in gone if database.ask(saga_rows.count_open(database.store.admin, row.id))]
+        names += [row.name for row in gone if database.ask(operations.count_open(database.store.admin, row.id))]
     return [SagaInstanceAdmin(console, saga_name) for saga_name in (names if name is None else [name])]
 
 
@@ -54,9 +54,9 @@ class SagaInstanceAdmin:
             raise ConfigError(f"the application does not declare the saga {self.name}; put it back until its instances end")
         return self._receiver.declared.saga
 
-    def rows(self, selection: saga_rows.Selection) -> Iterator[SagaRow]:
+    def rows(self, selection: operations.Selection) -> Iterator[SagaRow]:
         after = ""
-        while page := self._database.ask(saga_rows.page(self._admin, self._number, selection, after, _PAGE)):
+        while page := self._database.ask(operations.page(self._admin, self._number, selection, after, _PAGE)):
             yield from page
             after = page[-1].key
 
@@ -100,7 +100,7 @@ class SagaInstanceAdmin:
         return self._database.transact(partial(self._resolve, key, step, actor, is_done))
 
     def _find(self, key: str, *, lock: bool = False) -> Steps[SagaRow]:
-        row = yield from saga_rows.find(self._admin, self._number, key.encode(errors="surrogateescape"), lock=lock)
+        row = yield from operations.find(self._admin, self._number, key.encode(errors="surrogateescape"), lock=lock)
         if row is None:
             raise OperatorTargetNotFound(
                 f"{self.name} has no instance {key!r}, or it was purged; `bothends sagas list` shows the open ones"
@@ -118,7 +118,7 @@ class SagaInstanceAdmin:
             )
         yield from audit(self._admin, actor, "sagas abort", f"instance {row.id} of {self.name}", {"was": instance.phase})
         if instance.stage == "unstarted":
-            yield from saga_rows.delete(self._admin, self._number, row.key.encode())
+            yield from operations.delete(self._admin, self._number, row.key.encode())
             return "dropped"
         status = yield from self._apply(row, AbortRequested(actor.reason))
         if row.record.instance.stage != "aborted":

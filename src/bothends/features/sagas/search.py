@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
 from bothends.base.events import describe
-from bothends.core.sagas import EncodedSagaValue, SagaInstanceState
 from bothends.engine.handling.running.missing_awaits import watch_dropped
 from bothends.errors import Permanent
 from bothends.features.sagas.endings import EmittedEventsNotStored, SagaEnd
@@ -23,7 +22,8 @@ from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.service.sagas.machine import SagaEventSignal, advance
 from bothends.service.sagas.saga_context import SagaStateChange
 from bothends.service.sagas.values import find_unknown_fields
-from bothends.stores.common.sagas import SagaRow
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState
+from bothends.stores.sagas.instance_rows import SagaRow
 
 STATES_MAX = 100_000
 _DEPTH_MAX = 200

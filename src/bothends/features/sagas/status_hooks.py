@@ -9,7 +9,7 @@ from bothends.core.command_texts import argument
 from bothends.core.display import amount
 from bothends.service import Consumer
 from bothends.stores.consumers import by_name, recorded
-from bothends.stores.operations import saga_rows
+from bothends.stores.sagas import operations
 
 _TROUBLES = {
     "undo_failed": ("an undo has failed", "redrive the receiver's dead letter, or discard it, undo by hand and resolve"),
@@ -33,8 +33,8 @@ class SagaStatusHooks(StatusHooks):
         admin = database.store.admin
         if (row := by_name(database.ask(recorded(admin.table)), consumer["consumer"])) is None:
             return
-        if (count := database.ask(saga_rows.count_open(admin, row.id))) or declared is not None:
-            consumer["saga"] = {"open": count, "stuck": database.ask(saga_rows.count_troubles(admin, row.id))}
+        if (count := database.ask(operations.count_open(admin, row.id))) or declared is not None:
+            consumer["saga"] = {"open": count, "stuck": database.ask(operations.count_troubles(admin, row.id))}
 
     def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         if "saga" not in consumer:

@@ -9,7 +9,6 @@ from typing import Any, NamedTuple
 
 from bothends.base.codecs.requests import WITHDRAWN, FailureReply
 from bothends.base.events import describe
-from bothends.core.sagas import EncodedSagaValue, SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.machine import (
@@ -21,6 +20,7 @@ from bothends.service.sagas.machine import (
     Signal,
 )
 from bothends.service.sagas.values import pack_value, unpack
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepState
 
 _FAILURE = FailureReply("handler_error", "the receiver's dead letter has the error")
 

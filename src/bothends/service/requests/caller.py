@@ -17,9 +17,9 @@ from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUnavailable, hint
 from bothends.service.requests.request import PendingRequest
 from bothends.stores import Store, open_store
-from bothends.stores.common.requests import ended_requests
 from bothends.stores.connection import Connection
 from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.requests.request_rows import ended_requests
 from bothends.stores.steps import run
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from bothends.errors import ConfigError
 from bothends.message import Message, Record
 from bothends.stores import open_store
 from bothends.stores.caller_transaction import join
-from bothends.stores.common.requests import record_reply
+from bothends.stores.requests.request_rows import record_reply
 from bothends.telemetry import logs
 
 _TYPE = "bothends.reply"

@@ -37,7 +37,7 @@ from bothends.message import Message
 from bothends.outbox import Outbox
 from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerRunRequests
 from bothends.stores import Store
-from bothends.stores.common.requests import ASK, add_request, ask_again, record_call
+from bothends.stores.requests.request_rows import ASK, add_request, ask_again, record_call
 from bothends.stores.steps import Steps
 
 _TIMEOUT_MAX_S = 86_400

@@ -15,7 +15,6 @@ from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.codecs.requests import REPLY_TO, WITHDRAW_AFTER
 from bothends.base.events import event
 from bothends.base.ids import instance_id, saga_event_id
-from bothends.core.sagas import SagaInstanceState, SagaTimelineEntry, instance_of, message_id
 from bothends.core.times import rfc3339
 from bothends.errors import Transient
 from bothends.message import Message
@@ -24,8 +23,9 @@ from bothends.service.sagas.machine import SagaDeadlineSignal, SagaEventSignal, 
 from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange
 from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import list_readings
-from bothends.stores.common import sagas
-from bothends.stores.common.sagas import SagaRow
+from bothends.stores.sagas import instance_rows
+from bothends.stores.sagas.instance import SagaInstanceState, SagaTimelineEntry, instance_of, message_id
+from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.telemetry import logs
 
 TIMELINE_MAX = 200
@@ -61,9 +61,13 @@ def handle(saga: SagaDefinition, values: Sequence[object], messages: Sequence[Me
     config = scope.runner.config
     texts = config.store.admin
     arrivals = list(_address(saga, values, messages, config.id_name))
-    by_id = scope.own(sagas.lock_by_ids(texts, config.number, {arrival.id for arrival in arrivals if arrival.key is None}))
+    by_id = scope.own(
+        instance_rows.lock_by_ids(texts, config.number, {arrival.id for arrival in arrivals if arrival.key is None})
+    )
     by_key = scope.own(
-        sagas.lock_or_add(texts, config.number, {arrival.key: arrival.id for arrival in arrivals if arrival.key is not None})
+        instance_rows.lock_or_add(
+            texts, config.number, {arrival.key: arrival.id for arrival in arrivals if arrival.key is not None}
+        )
     )
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
@@ -101,7 +105,7 @@ def handle(saga: SagaDefinition, values: Sequence[object], messages: Sequence[Me
             changed[row.key] = row
             for outbox_row in record_change(saga, row, change, message.id, partial(scope.make_row_for, message), unix_s):
                 scope._buffer_outbox_row(outbox_row)
-    scope.own(sagas.save(texts, changed.values()))
+    scope.own(instance_rows.save(texts, changed.values()))
     return ignored
 
 

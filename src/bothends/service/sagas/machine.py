@@ -12,13 +12,13 @@ from bothends.base.codecs.requests import WITHDRAWN, FailureReply
 from bothends.base.contexts import PURE_CALL
 from bothends.base.events import describe
 from bothends.core.on_dead import DOUBTFUL_REASONS
-from bothends.core.sagas import SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError, NotAwaited, Permanent
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange
 from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.unstored import UnstoredSagaStateDetector
 from bothends.service.sagas.values import pack_state, pack_value, unpack
+from bothends.stores.sagas.instance import SagaInstanceState, SagaStepState
 
 EARLY_MAX = 100
 CARRIED_OUT = FailureReply("no_reply", "it was carried out, and has no answer")

@@ -11,11 +11,11 @@ from typing_extensions import TypeVar
 
 from bothends.base.codecs.outbox_rows import LIMITS
 from bothends.base.events import describe
-from bothends.core.sagas import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState
 from bothends.errors import ConfigError, Permanent
 from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedOut
 from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import pack_outgoing
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState
 
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000

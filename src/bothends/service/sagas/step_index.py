@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import cached_property
 from operator import attrgetter
 
-from bothends.core.sagas import SagaStepState, digest_of
+from bothends.stores.sagas.instance import SagaStepState, digest_of
 
 
 class SagaStepIndex:

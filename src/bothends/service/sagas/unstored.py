@@ -6,9 +6,9 @@ from __future__ import annotations
 from inspect import getattr_static
 
 from bothends.base.events import EventType
-from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import Undecodable
 from bothends.service.sagas.values import unpack_state
+from bothends.stores.sagas.instance import EncodedSagaValue
 
 _FIELD_LISTS = ("__dataclass_fields__", "__struct_fields__", "model_fields")
 

@@ -12,9 +12,9 @@ from bothends.base.codecs.casts import DROPPED, event_of, readings
 from bothends.base.codecs.json import encode
 from bothends.base.codecs.outbox_rows import LIMITS, outbox_row
 from bothends.base.events import EventType, describe
-from bothends.core.sagas import EncodedSagaValue
 from bothends.errors import InvalidEvent, Transient, Undecodable
 from bothends.message import Message
+from bothends.stores.sagas.instance import EncodedSagaValue
 
 _fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 

@@ -6,13 +6,13 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import ClassVar, NamedTuple, Protocol
 
 from bothends.base.codecs.manifests import PublishedEventsManifest
-from bothends.stores import received_manifests
 from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.sequences import JOB
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.stores.lost_events import received_manifests
 from bothends.stores.meta import Seen
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps

@@ -10,7 +10,6 @@ import msgspec
 
 from bothends.base.events import QUEUE_DELETED
 from bothends.base.system.processes import lives
-from bothends.stores.common.limits import RateLimitSteps
 from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, StoredConsumer, applications, by_name, recorded
 from bothends.stores.coverage import note_start
@@ -22,6 +21,7 @@ from bothends.stores.inbox_types import (
     RegisteredConsumer,
     UnfinishedHandlerRun,
 )
+from bothends.stores.limits.counter_rows import RateLimitSteps
 from bothends.stores.meta import BEGINS, Seen, beginning, seen_row
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql, Steps

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.relay_rules import OutboxCursor
-from bothends.core.timers import EVER_S
 from bothends.errors import StoreUnavailable
-from bothends.stores.common.timers import PROBE, due_in_s
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Sql, Steps
+from bothends.stores.timers.due_times import EVER_S
+from bothends.stores.timers.timer_rows import PROBE, due_in_s
 
 OTHERS_MAX = 256
 _OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}"

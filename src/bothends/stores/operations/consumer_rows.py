@@ -8,7 +8,7 @@ from bothends.stores.consumers import CONSUMERS_MAX
 from bothends.stores.dialect import COUNT, AdminSteps
 from bothends.stores.meta import DATABASE_ID
 from bothends.stores.operations.queries import counted
-from bothends.stores.operations.saga_rows import count_open
+from bothends.stores.sagas.operations import count_open
 from bothends.stores.steps import Steps
 
 

@@ -6,8 +6,8 @@ from typing import NamedTuple, TypedDict
 
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import counted
-from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
+from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
 
 
 class UnpublishedEventCount(NamedTuple):

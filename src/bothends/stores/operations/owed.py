@@ -8,15 +8,15 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 
 from bothends.core.message_names import TASK_TYPE
-from bothends.core.sagas import SagaInstanceState
 from bothends.errors import ConfigError
-from bothends.stores.common.sagas import COLUMNS, row_of
 from bothends.stores.consumers import recorded
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.consumer_counts import first_parked
-from bothends.stores.operations.saga_rows import find_consumers
-from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
+from bothends.stores.sagas.instance import SagaInstanceState
+from bothends.stores.sagas.instance_rows import COLUMNS, row_of
+from bothends.stores.sagas.operations import find_consumers
 from bothends.stores.steps import Steps
+from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
 
 SAMPLE = 400
 """Rows of each table, and instances of each saga, that a partial search reads. It is also the size of a page of instances."""

@@ -7,8 +7,8 @@ from typing import Literal
 from bothends.core.capped_counts import at_least
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
-from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
+from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
 
 RowKind = Literal[
     "unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept", "timers"

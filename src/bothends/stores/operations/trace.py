@@ -11,9 +11,9 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.message_names import name_in, of_task
 from bothends.stores.on_dead import ON_DEAD
 from bothends.stores.operations.queries import SCAN_MAX, listed
-from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
+from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
 
 OutboxTable = Literal["outbox", "held", "delayed", "timers"]
 ContentTable = Literal["outbox", "held", "delayed", "timers", "parked", "dead_letters"]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from bothends.core.capped_counts import at_least
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
-from bothends.stores.operations.scheduled_rows import NOT_WITHDRAWN
 from bothends.stores.steps import Steps
+from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
 
 
 def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.stores.common.erasure import ErasureSteps
+from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.identity import is_moved
 from bothends.stores.postgresql.moved_outbox import missing_identities

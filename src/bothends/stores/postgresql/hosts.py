@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 
 from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.core.times import unix_of
-from bothends.stores import received_manifests
 from bothends.stores.common.hosts import ConsumerProgressReport, HostSteps, PendingHourlyCounts
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.inbox_types import BlockedKeyLease
+from bothends.stores.lost_events import received_manifests
+from bothends.stores.lost_events.received_manifests import ManifestSourceState
 from bothends.stores.meta import BEGINS, beginning, seen_prefix, seen_row
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
-from bothends.stores.received_manifests import ManifestSourceState
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from bothends.stores.common.limits import RateLimitCounters, RateLimitSteps
+from bothends.stores.limits.counter_rows import RateLimitCounters, RateLimitSteps
 from bothends.stores.steps import Sql, Steps
 
 # If a worker freezes in this transaction, the server ends it after five seconds and frees the locks. The commit does not wait

@@ -10,11 +10,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from bothends.core.relay_rules import OutboxCursor, lanes_of
-from bothends.core.timers import EVER_S
 from bothends.stores import meta, restores
 from bothends.stores.common.held import HeldEventSteps
 from bothends.stores.common.leases import OTHERS_MAX, RelayLeaseRenewalResult, RelayLeaseSteps
-from bothends.stores.common.timers import PROBE, due_in_s
 from bothends.stores.contract import RelaySteps
 from bothends.stores.postgresql import moved_outbox
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
@@ -23,6 +21,8 @@ from bothends.stores.postgresql.relay_connection import RelayDatabaseConnection,
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlOutboxReader
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.steps import Sql, Steps
+from bothends.stores.timers.due_times import EVER_S
+from bothends.stores.timers.timer_rows import PROBE, due_in_s
 
 CLOCK_MARGIN_S = 1.0
 """Seconds by which a lease may end later than the database's clock allows. Beyond that, the clock was set back."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from bothends.core.timers import BATCH_MAX, EVER_S
 from bothends.errors import StoreUnavailable
 from bothends.stores.common.held import FIELDS
-from bothends.stores.common.timers import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 from bothends.stores.steps import Steps
+from bothends.stores.timers.due_times import BATCH_MAX, EVER_S
+from bothends.stores.timers.timer_rows import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 
 _SCAN_MAX = 10 * BATCH_MAX
 """Most due timers among which a batch is chosen, while the keys of ``strict`` ones are locked."""

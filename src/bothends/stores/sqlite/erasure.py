@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bothends.stores.common.erasure import ErasureSteps
+from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.steps import Sql, Steps
 
 

@@ -7,10 +7,10 @@ import json
 import sqlite3
 
 from bothends.core.lanes import lane
-from bothends.core.timers import BATCH_MAX, EVER_S
 from bothends.stores.common.held import FIELDS
-from bothends.stores.common.timers import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 from bothends.stores.steps import Sql, Steps
+from bothends.stores.timers.due_times import BATCH_MAX, EVER_S
+from bothends.stores.timers.timer_rows import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
 
 _ADD = (
     f"insert into {{s}}.outbox (key_lane, {FIELDS}) select chosen.lane, {FIRED} "

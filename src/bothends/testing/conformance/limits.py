@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from bothends.base.system.processes import this_process
-from bothends.stores.common.limits import read_slots
 from bothends.stores.common.wait_queues import ASLEEP_S
+from bothends.stores.limits.counter_rows import read_slots
 from bothends.stores.rows import OrderingKey
 from bothends.testing.conformance.bench import (
     KEY,

@@ -17,8 +17,8 @@ from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
 from bothends.errors import DuplicateEventId
-from bothends.stores.common import requests
 from bothends.stores.operations.audit_log import audit_rows
+from bothends.stores.requests import request_rows
 from bothends.stores.rows import BlockedKey, ExternalCallKey
 from bothends.testing.clock import earlier, table
 from bothends.testing.conformance.bench import (
@@ -264,7 +264,7 @@ class PurgeConformance(StoreConformanceBase):
             self.age(work, name, column, 40 * DAY_S)
         removed = purge.PurgeStatistics()
         for id, timeout_s in (("old", -31 * DAY_S), ("new", 1.0)):
-            work.do(requests.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
+            work.do(request_rows.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
         purge.purge_history(work.connection, admin, 30 * DAY_S, purged=removed)
         assert removed.rows == {
             "dead letters": 1,
@@ -283,12 +283,15 @@ class PurgeConformance(StoreConformanceBase):
         admin = work.store.admin
         first = EncodedReply("yes", 1, b"\0first")
         for id, timeout_s in (("in time", DAY_S), ("late", -1.0), ("open", DAY_S)):
-            assert work.do(requests.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
+            assert work.do(request_rows.add_request(admin, "shop", id, type="ask", hash=b"h", timeout_s=timeout_s))
         for id, reply in (("in time", first), ("in time", EncodedReply("no", 1, b"")), ("late", first)):
-            assert work.do(requests.record_reply(admin, "shop", id, reply))
-        assert not work.do(requests.record_reply(admin, "other", "open", first))
-        assert work.do(requests.ended_requests(admin, "shop", ["in time", "late", "open"])) == {"in time": first, "late": None}
-        assert work.do(requests.ask_again(admin, "shop", "late", type="ask", hash=b"h", timeout_s=1.0)) == first
+            assert work.do(request_rows.record_reply(admin, "shop", id, reply))
+        assert not work.do(request_rows.record_reply(admin, "other", "open", first))
+        assert work.do(request_rows.ended_requests(admin, "shop", ["in time", "late", "open"])) == {
+            "in time": first,
+            "late": None,
+        }
+        assert work.do(request_rows.ask_again(admin, "shop", "late", type="ask", hash=b"h", timeout_s=1.0)) == first
 
     def test_a_given_id_is_free_again_after_its_retention(
         self, work: StoreTestConnection, relays: Callable[..., ManualRelay]

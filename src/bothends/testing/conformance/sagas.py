@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from bothends.core.sagas import SagaEventWait, SagaInstanceState
-from bothends.stores.common import sagas
-from bothends.stores.common.sagas import SagaRow
-from bothends.stores.operations import purge_rows, saga_phases, saga_rows
+from bothends.stores.operations import purge_rows
+from bothends.stores.sagas import instance_rows, operations, phases
+from bothends.stores.sagas.instance import SagaEventWait, SagaInstanceState
+from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns, message, waiting
 
 _HOUR_S = 3_600.0
@@ -20,22 +20,22 @@ def _due_in(hours: float) -> SagaInstanceState:
 
 def _save(work: StoreTestConnection, consumer: int, key: str, instance: SagaInstanceState) -> SagaRow:
     """Saves ``instance`` under ``key`` in the caller's transaction. A new instance gets the id ``id-KEY``."""
-    [row] = work.do(sagas.lock_or_add(work.store.admin, consumer, {key: f"id-{key}"}))
+    [row] = work.do(instance_rows.lock_or_add(work.store.admin, consumer, {key: f"id-{key}"}))
     row.record.instance = instance
-    work.do(sagas.save(work.store.admin, [row]))
+    work.do(instance_rows.save(work.store.admin, [row]))
     return row
 
 
 def _add(work: StoreTestConnection, consumer: int, **instances: SagaInstanceState) -> None:
     with work.transaction():
-        rows = work.do(sagas.lock_or_add(work.store.admin, consumer, {key: f"id-{key}" for key in instances}))
+        rows = work.do(instance_rows.lock_or_add(work.store.admin, consumer, {key: f"id-{key}" for key in instances}))
         for row in rows:
             row.record.instance = instances[row.key]
-        work.do(sagas.save(work.store.admin, rows))
+        work.do(instance_rows.save(work.store.admin, rows))
 
 
-def _keys(work: StoreTestConnection, consumer: int, selection: saga_rows.Selection) -> list[str]:
-    return [row.key for row in work.do(saga_rows.page(work.store.admin, consumer, selection, "", 10))]
+def _keys(work: StoreTestConnection, consumer: int, selection: operations.Selection) -> list[str]:
+    return [row.key for row in work.do(operations.page(work.store.admin, consumer, selection, "", 10))]
 
 
 class SagaConformance(StoreConformanceBase):
@@ -46,30 +46,33 @@ class SagaConformance(StoreConformanceBase):
         admin = work.store.admin
         with work.transaction():
             saved = _save(work, consumer, "käse", _due_in(1))
-        for steps in (sagas.lock_or_add(admin, consumer, {"käse": "other"}), sagas.lock_by_ids(admin, consumer, [saved.id])):
+        for steps in (
+            instance_rows.lock_or_add(admin, consumer, {"käse": "other"}),
+            instance_rows.lock_by_ids(admin, consumer, [saved.id]),
+        ):
             [row] = work.transact(steps)
             assert row._replace(age_s=0) == saved._replace(age_s=0)
-        assert work.transact(sagas.lock_by_ids(admin, consumer + 1, [saved.id])) == []
+        assert work.transact(instance_rows.lock_by_ids(admin, consumer + 1, [saved.id])) == []
 
     def test_deadlines_are_due_in_order_until_they_are_postponed(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a deadline fires early, never, or again without a pause."""
         admin = work.store.admin
         _add(work, consumer, a=_due_in(2), b=_due_in(4), c=_due_in(1), d=_FINISHED)
-        assert work.do(sagas.find_due(admin, [consumer])) == {}
+        assert work.do(instance_rows.find_due(admin, [consumer])) == {}
         self.forward(work, 3 * _HOUR_S)
-        now_s = work.do(sagas.find_due(admin, [consumer]))[consumer]
+        now_s = work.do(instance_rows.find_due(admin, [consumer]))[consumer]
         with work.transaction():
-            rows = work.do(sagas.lock_due(admin, consumer, now_s, 10))
+            rows = work.do(instance_rows.lock_due(admin, consumer, now_s, 10))
             for row in rows:
-                work.do(sagas.postpone(admin, row, row.age_s + _HOUR_S))
+                work.do(instance_rows.postpone(admin, row, row.age_s + _HOUR_S))
         assert [row.key for row in rows] == ["c", "a"]
-        assert work.do(sagas.find_due(admin, [consumer])) == {}
+        assert work.do(instance_rows.find_due(admin, [consumer])) == {}
 
     def test_a_saga_reads_all_its_parked_messages_in_pages(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a deadline overtakes an answer that is parked."""
         self.park(work, consumer, *map(message, "cab"))
-        first = work.do(sagas.read_parked(work.store.admin, consumer, None, 2))
-        second = work.do(sagas.read_parked(work.store.admin, consumer, first[-1], 2))
+        first = work.do(instance_rows.read_parked(work.store.admin, consumer, None, 2))
+        second = work.do(instance_rows.read_parked(work.store.admin, consumer, first[-1], 2))
         assert [parked.id for parked in first + second] == ["a", "b", "c"]
 
     def test_open_and_stuck_instances_are_counted_and_listed(self, work: StoreTestConnection, consumer: int) -> None:
@@ -77,13 +80,13 @@ class SagaConformance(StoreConformanceBase):
         admin = work.store.admin
         _add(work, consumer, a=_FINISHED, b=_due_in(4), c=_due_in(1))
         self.forward(work, 2 * _HOUR_S)
-        assert work.do(saga_rows.count_open(admin, consumer)) == 2
-        assert work.do(saga_rows.count_troubles(admin, consumer)) == {"overdue": 1}
-        assert work.do(saga_phases.count_phases(admin, consumer, closed=False)) == ({"approved": 2}, False)
-        assert len(work.do(saga_phases.sample_paths(admin, consumer))) == 3
-        expected: dict[saga_rows.Selection, str] = {"all": "abc", "open": "bc", "stuck": "c"}
+        assert work.do(operations.count_open(admin, consumer)) == 2
+        assert work.do(operations.count_troubles(admin, consumer)) == {"overdue": 1}
+        assert work.do(phases.count_phases(admin, consumer, closed=False)) == ({"approved": 2}, False)
+        assert len(work.do(phases.sample_paths(admin, consumer))) == 3
+        expected: dict[operations.Selection, str] = {"all": "abc", "open": "bc", "stuck": "c"}
         for selection, keys in expected.items():
-            listed = work.do(saga_phases.list_instances(admin, consumer, selection, b"", 10))
+            listed = work.do(phases.list_instances(admin, consumer, selection, b"", 10))
             assert [instance.key.decode() for instance in listed] == _keys(work, consumer, selection) == list(keys)
 
     def test_no_running_instance_is_erased_or_purged(self, work: StoreTestConnection, consumer: int) -> None:
@@ -92,10 +95,10 @@ class SagaConformance(StoreConformanceBase):
         _add(work, consumer, old=_FINISHED, running=_due_in(4))
         self.forward(work, 2 * _HOUR_S)
         _add(work, consumer, erased=_FINISHED, new=_FINISHED)
-        assert work.do(saga_rows.find_open(admin, ["id-old", "id-running"])) == [(consumer, "id-running")]
+        assert work.do(operations.find_open(admin, ["id-old", "id-running"])) == [(consumer, "id-running")]
         with work.transaction():
             for key in (b"erased", b"running"):
-                work.do(saga_rows.delete(admin, consumer, key))
+                work.do(operations.delete(admin, consumer, key))
             work.connection.execute(admin.change("update {s}.consumers set purged_until = {unix} - :by", by=_HOUR_S))
             assert work.do(purge_rows.delete_sagas(admin, 10, consumer=consumer, topics=())) == 1
         assert _keys(work, consumer, "all") == ["new", "running"]
@@ -108,7 +111,9 @@ class SagaConformance(StoreConformanceBase):
         other = workers()
         work.connection.begin()
         saved = _save(work, consumer, "a", _FINISHED)
-        with waiting(other, lambda: other.transact(sagas.lock_or_add(other.store.admin, consumer, {"a": "other"}))) as second:
+        with waiting(
+            other, lambda: other.transact(instance_rows.lock_or_add(other.store.admin, consumer, {"a": "other"}))
+        ) as second:
             work.connection.commit()
         assert [(row.id, row.record) for row in second.result()] == [(saved.id, saved.record)]
 
@@ -119,7 +124,7 @@ class SagaConformance(StoreConformanceBase):
         """Fails: one handler stops all deadlines, or a deadline fires while its answer is being handled."""
         admin = work.store.admin
         _add(work, consumer, answered=_due_in(-1), free=_due_in(-1))
-        now_s = work.do(sagas.find_due(admin, [consumer]))[consumer]
+        now_s = work.do(instance_rows.find_due(admin, [consumer]))[consumer]
         with work.transaction():
-            work.do(sagas.lock_by_ids(admin, consumer, ["id-answered"]))
-            assert [row.key for row in workers().transact(sagas.lock_due(admin, consumer, now_s, 10))] == ["free"]
+            work.do(instance_rows.lock_by_ids(admin, consumer, ["id-answered"]))
+            assert [row.key for row in workers().transact(instance_rows.lock_due(admin, consumer, now_s, 10))] == ["free"]

@@ -15,9 +15,9 @@ from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import plan_on_dead
-from bothends.engine.handling.transactions.outage_gate import OutageFailure
 from bothends.engine.handling.transactions.verdict import Contended, may_be_excused, with_cause
 from bothends.errors import Permanent, StoreUnavailable
+from bothends.features.outages.gate import OutageFailure
 from bothends.stores.connection import PipelineGivenUp
 from bothends.telemetry import logs, sentry
 

@@ -10,9 +10,9 @@ from bothends.base.registry import ConfluentRegistryClient
 from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspects
-from bothends.engine.handling.transactions.outage_gate import OutageGate
 from bothends.engine.handling.transactions.uncharged_failures import UnchargedFailures
 from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.features.outages.gate import OutageGate
 from bothends.stores import Store
 from bothends.stores.coverage import LostPositionRecovery
 

@@ -16,7 +16,6 @@ from bothends.base.codecs.outbox_rows import sequence_of
 from bothends.base.codecs.resent import ResentEventHeader, find, hidden
 from bothends.base.events import queue_of
 from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run
-from bothends.core.circuit import HandlerCircuitBreaker
 from bothends.core.consuming import FailureDecision, OutcomeUnknown, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import describe_error, quote_error, text_of
@@ -28,6 +27,7 @@ from bothends.core.states import DeliveryOutcome
 from bothends.errors import Undecodable
 from bothends.message import Message, Record
 from bothends.stores.common.sequences import VersionedEntityKey
+from bothends.stores.outages.circuit import HandlerCircuitBreaker
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers, queue_key
 from bothends.stores.steps import Steps
 from bothends.telemetry import traces

@@ -16,9 +16,9 @@ from typing import NamedTuple
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement
-from bothends.engine.handling.transactions.limit_uses import cut_before
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.skipped_runs import needs_run
+from bothends.features.limits.uses import cut_before
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 

@@ -13,8 +13,9 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
-from bothends.stores import coverage, received_manifests
+from bothends.stores import coverage
 from bothends.stores.coverage import ConsumerEventCoverage
+from bothends.stores.lost_events import received_manifests
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 

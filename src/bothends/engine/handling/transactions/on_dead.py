@@ -28,9 +28,9 @@ from bothends.errors import HandlerEndedTransaction, StoreUnavailable
 from bothends.service import Handler
 from bothends.service.on_dead import HandlerFailure, count_arguments
 from bothends.stores import on_dead
-from bothends.stores.common.requests import ASK
 from bothends.stores.faults import within
 from bothends.stores.on_dead import OnDeadCallbackState
+from bothends.stores.requests.request_rows import ASK
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import sentry

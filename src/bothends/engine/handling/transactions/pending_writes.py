@@ -15,9 +15,9 @@ from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.dead_letter_topic import build_dead_letter_copy
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.replies import send_replies, store_replies
 from bothends.engine.handling.transactions.sequences import OutOfSequenceDecision, record_versions
 from bothends.errors import DuplicateEventId
+from bothends.features.requests.replies import send_replies, store_replies
 from bothends.stores.coverage import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps

@@ -16,7 +16,7 @@ from typing import Any
 from bothends.base.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.replies import EXPIRED, has_deadline, has_missed_deadline
+from bothends.features.requests.replies import EXPIRED, has_deadline, has_missed_deadline
 from bothends.service import Handler
 from bothends.service.requests.reply_rows import is_over
 from bothends.stores.common.begun import WaitingMessage, count_runs, record_withdrawals, select_not_begun

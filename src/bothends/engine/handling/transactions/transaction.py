@@ -25,7 +25,6 @@ from bothends.engine.handling.transactions.gates import GateCheck, GatePermissio
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
-from bothends.engine.handling.transactions.replies import EXPIRED, has_missed_deadline
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.skipped_runs import count_step_runs, skip_needless_runs, skip_run
 from bothends.engine.handling.transactions.start_marker import StartMarker
@@ -38,6 +37,7 @@ from bothends.engine.handling.transactions.verdict import (
     verdict_at_commit,
 )
 from bothends.errors import StoreUnavailable
+from bothends.features.requests.replies import EXPIRED, has_missed_deadline
 from bothends.stores.common.begun import uncount_runs
 from bothends.stores.connection import CommitRefused
 from bothends.stores.faults import sqlstate_of, within

@@ -1,0 +1,529 @@
+"""Finds everything that the application's databases store about the keys to erase, and which of their messages are unhandled.
+Changes nothing.
+
+Tables and topics are read in the order in which events pass through them, so an event that moves during the search is found at
+least once.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
+from typing import TypeVar
+
+from bothends.admin.console import AdminDatabase, AdminSession
+from bothends.admin.running import runs
+from bothends.admin.topics import needs_broker, uses
+from bothends.base.codecs import erased, manifests
+from bothends.base.codecs.cloudevents import is_name
+from bothends.base.codecs.requests import REPLY_TO, REQUEST_ID, REQUEST_SOURCE
+from bothends.base.system.processes import lives
+from bothends.core.display import shown
+from bothends.core.lanes import LANES, lane
+from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
+from bothends.engine.repairs.errors import OperatorCommandRefused
+from bothends.features.erasure.calls import TaskArgumentSearch
+from bothends.features.erasure.survey import (
+    ConsumerEventView,
+    ErasableMessageRow,
+    ErasureSearchResult,
+    ErasureTarget,
+    StartedConsumer,
+    State,
+    TaskCallMentioningKey,
+    UnhandledMessageToErase,
+    chunks,
+    grouped,
+    name_of,
+)
+from bothends.features.erasure.topic_search import ErasureTopicSearch
+from bothends.features.first_release.formats import as_carried
+from bothends.message import Record, RecordPosition
+from bothends.stores.carried_over import carried
+from bothends.stores.common import tasks
+from bothends.stores.common.parked_messages import Name
+from bothends.stores.consumers import StoredConsumer, recorded
+from bothends.stores.coverage import answered
+from bothends.stores.erasure import erased_rows, key_search
+from bothends.stores.erasure.key_search import (
+    DigestTable,
+    ErasableEventRow,
+    ErasureSearchCriteria,
+    ErasureTableScan,
+    EventTable,
+    ParkedOrDeadMessageRow,
+    ReceivedTable,
+    Ref,
+    RowMentioningKey,
+)
+from bothends.stores.lost_events import received_manifests
+from bothends.stores.sagas import operations
+from bothends.stores.sagas.instance import instance_of
+from bothends.stores.steps import Steps
+
+NEWEST = 1_000_000
+ROWS_MAX = 1_000_000
+_EVENT_TABLES: tuple[EventTable, ...] = ("timers", "outbox", "delayed", "held")
+_RECEIVED_TABLES: tuple[ReceivedTable, ...] = ("parked", "dead_letters")
+_STATES: dict[str, State] = {"unpublished": "unpublished", "scheduled": "scheduled", "dead": "dead"}
+
+_RELAY = "a relay may be sending it; wait until it is published, or stop the relays"
+_SLOT = "a replication slot has it too; let a relay publish it"
+_DEBEZIUM = "Debezium has it; wait until that has confirmed it"
+_RUNNING = "its handler may still store something; wait until it has ended"
+_NO_INBOX = "no inbox row can stop it; let the consumer read it"
+_SAGA = "its saga may have to undo steps; let it close, or run `bothends sagas abort` first"
+_FOREIGN = "its consumer is of another application; name its topic with --topic"
+
+T = TypeVar("T")
+_Belongs = Callable[[Record, str], bool]
+
+
+def is_gone(process: str, lease_lasts: bool, has_server: bool) -> bool:
+    """Returns whether a relay is dead. A relay whose process is alive on this host is not, even if it is frozen and its lease
+    has expired."""
+    is_alive = lives(process, has_server)
+    return not lease_lasts if is_alive is None else not is_alive
+
+
+class ErasureKeySearch:
+    """Searches databases and topics for all keys to erase in one pass. It remembers the message ids that it has found, since
+    erasing removes their link to the keys. ``advance`` is called after each part of a table and each page of a topic."""
+
+    def __init__(
+        self, console: AdminSession, target: ErasureTarget, newest: int, advance: Callable[[], object] = lambda: None
+    ) -> None:
+        self.console = console
+        self.target = target
+        self.advance = advance
+        self.databases = console.databases()
+        self.consumers: dict[AdminDatabase, dict[int, StoredConsumer]] = {}
+        self.topics: dict[tuple[str, str], ErasureTopicSearch] = {}
+        """The search of each topic, by the broker's URL and the topic's name."""
+        self.topics_of_rows: set[str] = set()
+        """The topics that the key's rows and their replies belong to."""
+        self.seen: set[bytes] = set()
+        """The keys that were found in a row, a digest or a record. The others may be misspelt."""
+        self._newest = newest
+        self._calls = TaskArgumentSearch(target.keys)
+        self._keys_by_id: dict[str, bytes] = {}
+        self._names: dict[Name, None] = {}
+        self._requests: set[Name] = set()
+        self._readers: list[StartedConsumer] = []
+        self._own: set[tuple[AdminDatabase, int]] = set()
+        self._survey = ErasureSearchResult()
+        self._published: list[tuple[str, float, ConsumerEventView]] = []
+        """The published events in ``kept`` and in the outbox, each with its table and its time."""
+
+    def _add_consumers(self, database: AdminDatabase) -> None:
+        """Loads the database's consumers. Called for each search, since a consumer may start for the first time between two
+        searches."""
+        self.consumers[database] = {row.id: row for row in database.ask(recorded(database.store.admin.table))}
+        for row, owner, declared in self.console.owned(database):
+            if (database, row.id) in self._own:
+                continue
+            if owner is not None:
+                self._own.add((database, row.id))
+            if declared is not None and not declared.built_in:
+                note = database.ask(carried(database.store.admin, row))
+                self._readers.append(StartedConsumer(database, row, as_carried(declared, note), note))
+
+    def survey(self) -> ErasureSearchResult:
+        """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than
+        ``ROWS_MAX`` rows."""
+        self._survey = survey = ErasureSearchResult()
+        self._published = []
+        wanted = ErasureSearchCriteria(self.target.keys, _marker_of(self.target))
+        for database in self.databases:
+            self._add_consumers(database)
+        for database in self.databases:
+            self._search_events(database, wanted, self.target.has)
+            self._search_debezium(database)
+        unread = self._search_topics()
+        self._add_unread([*unread, *self._find_owed()])
+        self._add_unread_calls()
+        for database in self.databases:
+            self._search_received(database, wanted, self.target.has)
+            self._search_tasks(database, wanted)
+            self._search_digests(database)
+        if self._requests:
+            self._search_replies()
+        survey.names = list(self._names)
+        for database in self.databases:
+            self._search_running(database)
+            self._search_sagas(database, wanted)
+            self._search_by_name(database)
+            self._search_mentions(database)
+        survey.unhandled = [
+            message._replace(key=shown(self._keys_by_id.get(message.id))) for message in dict.fromkeys(survey.unhandled)
+        ]
+        return survey
+
+    def _scan(self, database: AdminDatabase, scan: ErasureTableScan) -> Iterator[Sequence[Ref]]:
+        """Yields the primary keys of the selected rows, a few at a time."""
+        after: Ref | None = None
+        while True:
+            refs, after = database.ask(key_search.candidates(database.store.admin, scan, after))
+            yield from chunks(refs, scan.rows_at_once)
+            self.advance()
+            if after is None:
+                return
+
+    def _rows(
+        self, database: AdminDatabase, scan: ErasureTableScan, read: Callable[[Sequence[Ref]], Steps[list[T]]]
+    ) -> Iterator[T]:
+        for refs in self._scan(database, scan):
+            yield from database.ask(read(refs))
+
+    def _note_key(self, key: bytes | None, id: str) -> None:
+        if key is not None:
+            self.seen.add(key)
+            self._keys_by_id[id] = key
+
+    def _note_call(self, call: TaskCallMentioningKey | None) -> None:
+        if call is not None and self.target.topic in (None, call.topic) and call.id.encode() not in self.target.keys:
+            self._survey.calls[call.id] = call
+            self._check_size()
+
+    def _note_message(self, record: Record, names: Iterable[Name], key: bytes | None = None) -> None:
+        """Remembers the sources and ids of a matching record. ``key`` is given if a consumer's format has derived the key."""
+        names = list(names)
+        for _, id in names:
+            self._note_key(self.target.key_of(record, id) if key is None else key, id)
+        names = [name for name in names if is_name(name[0]) and is_name(name[1])]
+        self._names.update(dict.fromkeys(names))
+        if (reply_to := dict(record.headers).get(REPLY_TO)) is not None:
+            self._requests.update(names)
+            self.topics_of_rows.add(reply_to.decode(errors="replace"))
+        self._check_size()
+
+    def _check_size(self) -> None:
+        if max(len(self._names), len(self._survey.rows), len(self._survey.calls)) > ROWS_MAX:
+            raise OperatorCommandRefused(
+                f"more than {ROWS_MAX} events match; erase fewer keys, or one topic at a time with --topic"
+            )
+
+    def _add_row(self, row: ErasableMessageRow, record: Record) -> None:
+        self._survey.rows.append(row)
+        self.topics_of_rows.add(row.topic)
+        self._note_message(record, [row.name])
+
+    def _arrivals(self, record: Record) -> list[ConsumerEventView]:
+        readers = [reader for reader in self._readers if record.origin.topic in reader.declared.topics]
+        return [arrival for reader in readers if (arrival := reader.arrival(record)) is not None]
+
+    # The producer's tables
+
+    def _search_events(self, database: AdminDatabase, wanted: ErasureSearchCriteria, belongs: _Belongs) -> None:
+        admin = database.store.admin
+        owners = database.ask(key_search.lane_owners(admin))
+        relayed = {number for number, _, process, lasts in owners if not is_gone(process, lasts, admin.dialect.has_server)}
+        slots = database.ask(admin.slots()).rows
+        has_slot = any(status and not is_of_messages for _, is_of_messages, _, _, status, *_ in slots)
+        for table in _EVENT_TABLES:
+            scan = key_search.event_scan(admin, table, wanted)
+            for event in self._rows(database, scan, partial(key_search.event_rows, database.store, table)):
+                if (row := self._add_event(database, table, event, belongs)) is not None and not row.is_settled:
+                    stuck = _RELAY if row.lane in relayed and not event.at_rest else None
+                    stuck = _SLOT if table == "outbox" and has_slot else stuck
+                    state = _STATES[event.state]
+                    self._survey.unhandled.append(
+                        UnhandledMessageToErase(database.name, state, row.topic, row.name[1], stuck=stuck)
+                    )
+        for event in self._rows(database, key_search.kept_scan(admin, wanted), partial(key_search.kept_rows, admin)):
+            self._add_event(database, "kept", event, belongs)
+
+    def _add_event(
+        self, database: AdminDatabase, table: str, event: ErasableEventRow, belongs: _Belongs
+    ) -> ErasableMessageRow | None:
+        """Adds an event to the search result, and returns its row. Returns None if ``belongs`` rejects the event, or it has
+        another key."""
+        key = event.row[KEY]
+        if key is not None and key not in self.target.keys:
+            return None
+        record = _record_of(event)
+        name = (event.row[SOURCE], event.row[ID].decode(errors="replace"))
+        if table != "kept" and all(original := name_of(record)):  # the row of a copy has an id of its own
+            name = original
+        if not belongs(record, name[1]):
+            self._note_call(self._calls.in_record(record))
+            return None
+        event_lane = 0 if table == "timers" else event.ref[0] % LANES if key is None else lane(key)
+        ref = (*event.ref, event.row[ID].decode()) if table == "timers" else event.ref
+        row = ErasableMessageRow(database, table, ref, record.origin.topic, name, not event.state, event_lane)
+        self._add_row(row, record)
+        if event.state:
+            self._survey.expected += self._arrivals(record)
+        else:
+            self._published += [(table, event.kept_s or added_at(event.row), arrival) for arrival in self._arrivals(record)]
+        return row
+
+    def _search_debezium(self, database: AdminDatabase) -> None:
+        for topic, _, id in database.ask(key_search.waiting_for_debezium(database.store.admin, self.target.keys)):
+            if self.target.topic in (None, topic):
+                self._survey.unhandled.append(UnhandledMessageToErase(database.name, "unpublished", topic, id, stuck=_DEBEZIUM))
+
+    # Between producer and consumer
+
+    def _search_topics(self) -> list[ConsumerEventView]:
+        """Searches the brokers' topics for the keys. Returns the matching records that consumers have not read."""
+        app = self.console.app
+        for service in app.services:
+            url = app.settings[service.name].broker_url
+            if not url or not needs_broker(service):
+                continue
+            database = self.console.database(service)
+            of_rows = [row.topic for row in self._survey.rows if row.database is database]
+            copies = [
+                consumer.dead_letter_topic for consumer in service.consumers.values() if self.target.topic in consumer.topics
+            ]
+            topics = [self.target.topic, *copies] if self.target.topic else [*uses(service, {}), *of_rows]
+            for topic in topics:
+                if topic and not topic.endswith(manifests.SUFFIX) and (url, topic) not in self.topics:
+                    readers = [
+                        reader
+                        for reader in self._readers
+                        if topic in reader.declared.topics and app.settings[reader.declared.service.name].broker_url == url
+                    ]
+                    self.topics[url, topic] = ErasureTopicSearch(self.console, service, topic, readers)
+        return [
+            arrival
+            for search in self.topics.values()
+            for arrival in search.read(self.target, self._calls, self._newest, self._note_message, self.advance)
+        ]
+
+    def _find_owed(self) -> list[ConsumerEventView]:
+        """Returns the published events that lie within a consumer's coverage, so that it must handle them. The broker may have
+        lost them, or hold them in a queue. An outbox row that the relay has passed may also belong to a discarded event, so it
+        counts only if the topic is not a searchable log."""
+        logs = {search.topic for search in self.topics.values() if search.is_log}
+        aside = {row.name for row in self._survey.rows if row.table in ("held", "delayed")}
+        published = [
+            (at_s, arrival)
+            for table, at_s, arrival in self._published
+            if table == "kept" or (arrival.topic not in logs and arrival.name not in aside)
+        ]
+        owed = []
+        for reader, events in grouped(published, lambda pair: pair[1].reader).items():
+            record = reader.database.ask(answered(reader.database.store.admin, reader.row.id))
+            owed += [
+                arrival
+                for at_s, arrival in events
+                if reader.declared.inbox and at_s > record.since(arrival.topic, arrival.type)
+            ]
+        return owed
+
+    def _add_unread(self, arrivals: list[ConsumerEventView]) -> None:
+        for (reader, source), group in grouped(arrivals, lambda arrival: (arrival.reader, arrival.name[0])).items():
+            admin = reader.database.store.admin
+            for batch in chunks(group):
+                absent = reader.database.ask(
+                    received_manifests.absent(admin, reader.row.id, source, [a.name[1] for a in batch])
+                )
+                for arrival in (arrival for arrival in batch if arrival.name[1] in absent):
+                    stuck = None if reader.declared.inbox and arrival.name[1] else _NO_INBOX
+                    self._survey.expected.append(arrival)
+                    self._survey.unhandled.append(
+                        UnhandledMessageToErase(
+                            reader.database.name, "unread", arrival.topic, arrival.name[1], reader.row.name, stuck
+                        )
+                    )
+
+    def _add_unread_calls(self) -> None:
+        """Adds the matching task calls that still wait at the broker, and so may be in no table. Skips calls with an inbox row,
+        such as those that were erased by their id."""
+        unread = [pair for search in self.topics.values() for pair in search.unread_calls]
+        for (reader, source), group in grouped(unread, lambda pair: (pair[0].reader, pair[0].name[0])).items():
+            admin = reader.database.store.admin
+            for batch in chunks([call for _, call in group]):
+                absent = reader.database.ask(
+                    received_manifests.absent(admin, reader.row.id, source, [call.id for call in batch])
+                )
+                for call in batch:
+                    self._note_call(call if call.id in absent else None)
+
+    # The consumer's tables
+
+    def _search_received(self, database: AdminDatabase, wanted: ErasureSearchCriteria, belongs: _Belongs) -> None:
+        admin = database.store.admin
+        by_short = self.target.by_short if wanted.keys else {}
+        for table in _RECEIVED_TABLES:
+            scan = key_search.received_scan(admin, table, wanted, by_short)
+            for received in self._rows(database, scan, partial(key_search.received_rows, admin, table)):
+                if received.ordering_key in by_short and self.target.has_topic(received.record):
+                    self._note_key(by_short[received.ordering_key], received.id)
+                    self._add_received(database, table, received)
+                elif belongs(received.record, received.id if received.ordering_key is None else ""):
+                    self._add_received(database, table, received)
+                else:
+                    self._note_call(self._calls.in_record(received.record))
+
+    def _add_received(self, database: AdminDatabase, table: str, received: ParkedOrDeadMessageRow) -> None:
+        """Adds a parked message or a dead letter to the search result. A redriven dead letter does not count as unhandled,
+        since its parked message does."""
+        topic = received.record.origin.topic
+        is_settled = received.state not in ("parked", "open")
+        self._add_row(
+            ErasableMessageRow(database, table, received.ref, topic, (received.source, received.id), is_settled),
+            received.record,
+        )
+        if not is_settled:
+            consumer: StoredConsumer | None = self.consumers[database].get(received.consumer)
+            stuck = None if (database, received.consumer) in self._own or self.target.topic else _FOREIGN
+            state: State = "parked" if received.state == "parked" else "dead"
+            self._survey.unhandled.append(
+                UnhandledMessageToErase(database.name, state, topic, received.id, consumer and consumer.name, stuck)
+            )
+        if received.state != "done" and received.reason != "conflict":
+            for reader in self._readers:
+                is_sequenced_reader = (
+                    reader.database is database and reader.row.id == received.consumer and reader.declared.sequenced
+                )
+                if is_sequenced_reader and (arrival := reader.arrival(received.record)) is not None:
+                    self._survey.abandoned.append(arrival)
+
+    def _search_tasks(self, database: AdminDatabase, wanted: ErasureSearchCriteria) -> None:
+        admin = database.store.admin
+        named = {message.id for message in self._survey.unhandled}
+        scan = key_search.task_scan(admin, wanted)
+        for source, id, topic, call, outcome in self._rows(database, scan, partial(key_search.task_calls, admin)):
+            content = json.loads(call) | {"value": json.loads(outcome or "{}").get("value")}
+            if content.get("erased"):
+                continue
+            if id.encode() not in self.target.keys:
+                self._note_call(self._calls.in_content(id, topic, content))
+            elif self.target.topic in (None, topic) and (task := database.ask(tasks.read(database.store, source, id))):
+                waits = task[1].status == "waiting"
+                self._survey.rows.append(ErasableMessageRow(database, "tasks", (source, id), topic, (source, id), not waits))
+                self._names[source, id] = None
+                self._note_key(id.encode(), id)
+                if waits and id not in named:
+                    self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", topic, id))
+
+    def _search_digests(self, database: AdminDatabase) -> None:
+        """Finds messages by the key digests in stored results, errors and replies, which outlive the messages. Inboxes are
+        large, so those of consumers that are known to handle no commands are skipped."""
+
+        def has_key(digests: bytes | None) -> bool:
+            if (key := self.target.key_in_digest(digests)) is not None:
+                self.seen.add(key)
+            return key is not None
+
+        without_commands = {
+            row.id for row, _, declared in self.console.owned(database) if declared is not None and not declared.commands
+        }
+        places: list[tuple[DigestTable, int | None]] = [("effects", None), ("requests", None)]
+        places += [("inbox", consumer) for consumer in self.consumers[database] if consumer not in without_commands]
+        for table, consumer in places:
+            for refs in self._scan(database, key_search.digest_scan(table, consumer, has_key)):
+                names = [(ref[2], ref[1]) if table == "effects" else (ref[1], ref[0]) for ref in refs]
+                self._names.update(dict.fromkeys(names))
+                if table != "effects":
+                    self._requests.update(names)
+                self._check_size()
+
+    def _search_sagas(self, database: AdminDatabase, wanted: ErasureSearchCriteria) -> None:
+        """Finds the saga instances that mention the keys, and reports the open ones as unhandled. An open instance needs its
+        commands and their replies, whatever their key and topic. An instance with another key may have stored a command or an
+        undo for one of the keys, which no other row shows."""
+        topic = self.target.topic
+        admin = database.store.admin
+        sagas = self.consumers[database]
+        ids = {instance_of(id) for _, id in self._requests}
+        refs: dict[str, Ref] = {}
+        senders = {instance_of(key.decode(errors="replace")) for key in self.target.keys}
+        read = partial(key_search.saga_instances, admin, wanted, senders)
+        for (number, key), row in self._rows(database, key_search.saga_scan(admin, wanted, senders), read):
+            steps = {step.name: keys for step in row.record.instance.steps if (keys := self.target.keys_of_step(row.id, step))}
+            self.seen.update(*steps.values())
+            if key in self.target.keys and (topic is None or (number in sagas and topic in sagas[number].topics)):
+                self._note_key(key, row.id)
+                refs[row.id] = (number, key)
+            elif steps:
+                refs[row.id] = (number, key, *steps)
+        self._survey.mentions += [(database, RowMentioningKey("sagas", ref)) for ref in refs.values()]
+        for batch in chunks(sorted(ids.union(refs))):
+            for number, id in database.ask(operations.find_open(admin, batch)):
+                name = sagas[number].name if number in sagas else None
+                self._survey.unhandled.append(UnhandledMessageToErase(database.name, "running", topic, id, name, _SAGA))
+
+    def _search_mentions(self, database: AdminDatabase) -> None:
+        admin, target = database.store.admin, self.target
+        mentions = [
+            (target.by_short.get(key), mention)
+            for key, mention in database.ask(key_search.marked_calls(admin))
+            if key is not None
+        ]
+        for refs in self._scan(database, key_search.resent_key_scan(target.by_short)):
+            of_topic = [(topic, key) for *_, topic, key in refs if target.topic in (None, topic)]
+            mentions += [(target.by_short[key], RowMentioningKey("resent_keys", (topic, key))) for topic, key in of_topic]
+        for id, verb, named, detail in self._rows(database, key_search.audit_scan(), partial(key_search.audit_rows, admin)):
+            if verb.startswith("scheduled "):
+                digest = bytes.fromhex(detail.get("key_digest") or "")
+                mentions.append((target.key_in_digest(digest), RowMentioningKey("audit", (id, "scheduled"))))
+            elif target.topic in (None, detail.get("topic", target.topic)):
+                mentions.append((target.key_in_audit(named), RowMentioningKey("audit", (id, "keys"))))
+        for key, mention in dict.fromkeys(mentions):
+            if key is not None:
+                self.seen.add(key)
+                self._survey.mentions.append((database, mention))
+
+    def _search_replies(self) -> None:
+        """Finds the replies to the keys' requests by request id, since replies have no key. Skips replies that only notify a
+        caller of the erasure, which have no content."""
+
+        def is_reply(record: Record, _: str) -> bool:
+            headers = {name: value.decode(errors="replace") for name, value in record.headers}
+            is_for_key = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
+            return is_for_key and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
+
+        wanted = ErasureSearchCriteria((), REQUEST_ID.encode(), REQUEST_ID)
+        before = len(self._survey.rows)
+        for database in self.databases:
+            self._search_events(database, wanted, is_reply)
+            self._search_received(database, wanted, is_reply)
+        self._survey.replies = {row.name for row in self._survey.rows[before:]}
+
+    def _search_running(self, database: AdminDatabase) -> None:
+        ids = {id for _, id in self._names}
+        keys = {shown(short) for short in self.target.by_short}
+        topic = self.target.topic
+        readers = {row.name for row in self.consumers[database].values() if topic is None or topic in row.topics}
+        for run in runs(self.console, database):
+            among = [id for id in (run["message_id"], *run["one_of"]) if id in ids]
+            if run["consumer"] in readers and (among or run["key"] in keys):
+                id = among[0] if among else run["message_id"]
+                self._survey.unhandled.append(
+                    UnhandledMessageToErase(database.name, "running", topic, id or "", run["consumer"], _RUNNING)
+                )
+
+    def _search_by_name(self, database: AdminDatabase) -> None:
+        admin = database.store.admin
+        named = {message.id for message in self._survey.unhandled}
+        for names in chunks(self._survey.names):
+            counts = database.ask(erased_rows.count_results(admin, list(self.consumers[database]), names))
+            self._survey.results.update({(database.name, table): count for table, count in counts.items()})
+            for name in database.ask(erased_rows.waiting_requests(admin, names)):
+                self._survey.awaited.append(name)
+                if name[1] not in named:
+                    self._survey.unhandled.append(UnhandledMessageToErase(database.name, "awaited", self.target.topic, name[1]))
+            self.advance()
+
+
+def _marker_of(target: ErasureTarget) -> bytes:
+    """Returns bytes that every matching row must contain, so that the database can skip most rows. That is the key, if there is
+    only one and JSON does not escape it; otherwise the result is empty."""
+    key, *others = target.keys
+    text = key.decode(errors="replace")
+    return b"" if others or json.dumps(text, ensure_ascii=False)[1:-1].encode() != key else key
+
+
+def _record_of(event: ErasableEventRow) -> Record:
+    """Returns the record that a relay would publish for the row. If the row is malformed, the record has no headers."""
+    row = event.row
+    try:
+        headers = rows_to_records([row])[0].headers
+    except ValueError:
+        headers = []
+    return Record(RecordPosition(row[TOPIC], 0, 0), row[KEY], row[BODY], headers, 0, "")

@@ -1,0 +1,202 @@
+"""Describes the keys to erase, and what a search has found for them."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, NamedTuple, TypeVar
+
+from bothends.admin.console import AdminDatabase
+from bothends.core.display import shown
+from bothends.core.key_digests import key_digest
+from bothends.engine.handling.transactions import dead_letter_topic
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
+from bothends.message import Record
+from bothends.service import Consumer
+from bothends.stores.carried_over import MigratedConsumerState
+from bothends.stores.common.parked_messages import Name
+from bothends.stores.common.sequences import VersionedEntityKey
+from bothends.stores.consumers import StoredConsumer
+from bothends.stores.erasure.key_search import Ref, RowMentioningKey
+from bothends.stores.rows import queue_key
+from bothends.stores.sagas.instance import SagaStepState, message_id
+
+T = TypeVar("T")
+K = TypeVar("K", bound=Hashable)
+State = Literal["unpublished", "scheduled", "unread", "parked", "dead", "running", "awaited"]
+_CHUNK = 500
+_AUDITED_MAX = 1_000
+"""The maximum length, in characters, of the target of an audit row."""
+
+
+class ErasureTarget:
+    """The keys to erase, in one topic or, if ``topic`` is None, in all. A message without a key is matched by its id, as in
+    ``bothends keys``."""
+
+    def __init__(self, keys: Iterable[bytes], topic: str | None = None) -> None:
+        self.keys = dict.fromkeys(keys)
+        self.topic = topic
+        self.by_short = {queue_key(key): key for key in self.keys}
+        """The keys by the form in which consumers store them."""
+        self._by_digest = {key_digest(key, topic): key for key in self.keys}
+        self._digest_size = len(key_digest(b"", topic))
+        self._full_digest_size = len(key_digest(b"", ""))
+        self._by_audited = {f"{word} {shown(key)} of "[:_AUDITED_MAX]: key for key in self.keys for word in ("key", "value")}
+
+    def key_in_digest(self, digests: bytes | None) -> bytes | None:
+        """Returns a key to erase whose digest is among the concatenated ``digests``, or None."""
+        for begin in range(0, len(digests or b""), self._full_digest_size):
+            if digests and (key := self._by_digest.get(digests[begin : begin + self._digest_size])) is not None:
+                return key
+        return None
+
+    def key_in_audit(self, target: str) -> bytes | None:
+        """Returns the key that an audit row's target names, as in ``key 7 of shop.mail``, if it is one of the keys to erase."""
+        beginnings = [target[: match.start() + len(" of ")] for match in re.finditer("(?= of )", target)]
+        return next((self._by_audited[beginning] for beginning in (*beginnings, target) if beginning in self._by_audited), None)
+
+    def has_topic(self, record: Record) -> bool:
+        """Returns whether the record is in the topic to erase from. A copy in a dead-letter topic also counts for its original
+        topic."""
+        origin = dict(record.headers).get(dead_letter_topic.ORIGIN, b"").decode(errors="replace")
+        return self.topic in (None, record.origin.topic, origin.rsplit(":", 2)[0])
+
+    def has(self, record: Record, id: str) -> bool:
+        return self.key_of(record, id) is not None and self.has_topic(record)
+
+    def key_of(self, record: Record, id: str) -> bytes | None:
+        """Returns the record's key, or its id if it has no key, provided that this is one of the keys to erase."""
+        key = dict(record.headers).get(dead_letter_topic.KEY) if record.key is None else record.key
+        key = id.encode(errors="replace") if key is None and id else key
+        return key if key in self.keys else None
+
+    def keys_of_step(self, instance: str, step: SagaStepState) -> list[bytes]:
+        """Returns the keys to erase that a saga step's command or undo command has."""
+        keys = [
+            (
+                message_id(instance, step.name, "do" if command is step.command else "undo")
+                if command.key is None
+                else command.key
+            ).encode()
+            for command in (step.command, step.undo)
+            if command is not None and self.topic in (None, command.topic)
+        ]
+        return [key for key in keys if key in self.keys]
+
+
+def name_of(record: Record) -> Name:
+    """Returns the source and id in a record's headers; empty if it has none."""
+    headers = dict(record.headers)
+    return headers.get("ce_source", b"").decode(errors="replace"), headers.get("ce_id", b"").decode(errors="replace")
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class StartedConsumer:
+    """A consumer that the application declares and that has run at least once, with its database and its stored record."""
+
+    database: AdminDatabase
+    row: StoredConsumer
+    declared: Consumer
+    carried: MigratedConsumerState | None
+
+    def envelope(self, record: Record) -> Delivery:
+        return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))
+
+    def arrival(self, record: Record) -> ConsumerEventView | None:
+        """Decodes a record as this consumer would. Returns None if the consumer would ignore it."""
+        delivery = read(self.declared, record if self.carried is None else self.carried.as_then(record))
+        if delivery.decoded is DecodeResult.IGNORE:
+            return None
+        if delivery.message is None:
+            return ConsumerEventView(self, record.origin.topic, ("", ""), "", None)
+        return ConsumerEventView(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
+
+
+class ConsumerEventView(NamedTuple):
+    """An event as one consumer decodes it, whether or not the consumer has received it yet."""
+
+    reader: StartedConsumer
+    topic: str
+    name: Name
+    type: str
+    sequence: tuple[VersionedEntityKey, int] | None
+
+
+class ErasableMessageRow(NamedTuple):
+    """A database row that holds the content of one message to erase. A page of kept events has one instance for each event."""
+
+    database: AdminDatabase
+    table: str
+    ref: Ref
+    topic: str
+    name: Name
+    is_settled: bool
+    lane: int = 0
+
+
+class UnhandledMessageToErase(NamedTuple):
+    """A message with a key to erase that has not taken effect yet: it is unpublished, unread, parked, dead, running or
+    awaited."""
+
+    service: str
+    state: State
+    topic: str | None
+    id: str
+    consumer: str | None = None
+    stuck: str | None = None
+    """Why the message cannot be discarded now, and what to do. None if it can."""
+    key: str | None = None
+    """The key that the message belongs to, if a row or a record shows that."""
+
+
+class TaskCallMentioningKey(NamedTuple):
+    """The call of a Django task that has one of the keys in its arguments or its result."""
+
+    id: str
+    topic: str
+    task: str
+    key: str
+
+
+@dataclass(slots=True)
+class ErasureSearchResult:
+    """Everything that one search has found for the keys to erase."""
+
+    rows: list[ErasableMessageRow] = field(default_factory=list)
+    mentions: list[tuple[AdminDatabase, RowMentioningKey]] = field(default_factory=list)
+    results: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """By service and table, the number of rows that have content under a message's id."""
+    names: list[Name] = field(default_factory=list)
+    """The source and id of each message with one of the keys."""
+    replies: set[Name] = field(default_factory=set)
+    """The source and id of each reply among ``rows``. A reply is linked to a key only through its request."""
+    unhandled: list[UnhandledMessageToErase] = field(default_factory=list)
+    expected: list[ConsumerEventView] = field(default_factory=list)
+    """The events that consumers have not received. Once these are discarded, consumers must treat them as duplicates."""
+    abandoned: list[ConsumerEventView] = field(default_factory=list)
+    """Parked messages and dead letters with an entity version, which must be marked as handled."""
+    awaited: list[Name] = field(default_factory=list)
+    """Requests whose callers are still waiting for a reply."""
+    calls: dict[str, TaskCallMentioningKey] = field(default_factory=dict)
+    """The matching task calls, by id. They are only reported, since the same text may mean something else in their
+    arguments."""
+
+    def counts(self) -> Counter[tuple[str, str, str | None]]:
+        """Returns the number of rows by service, table and topic."""
+        counts = Counter[tuple[str, str, str | None]]((row.database.name, row.table, row.topic) for row in self.rows)
+        counts.update((database.name, mention.table, None) for database, mention in self.mentions)
+        counts.update({(service, table, None): count for (service, table), count in self.results.items()})
+        return counts
+
+
+def chunks(values: Sequence[T], size: int = _CHUNK) -> Iterator[Sequence[T]]:
+    return (values[begin : begin + size] for begin in range(0, len(values), size))
+
+
+def grouped(values: Iterable[T], by: Callable[[T], K]) -> dict[K, list[T]]:
+    groups: dict[K, list[T]] = {}
+    for value in values:
+        groups.setdefault(by(value), []).append(value)
+    return groups

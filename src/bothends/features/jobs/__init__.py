@@ -1,0 +1,1 @@
+"""Plans the runs of scheduled jobs, and reports jobs that are late."""

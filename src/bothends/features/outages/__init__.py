@@ -1,0 +1,1 @@
+"""Parks messages without using a retry while another system is unavailable."""

@@ -1,0 +1,1 @@
+"""Answers the commands that ``Service.ask`` sends, and lists requests for operators."""

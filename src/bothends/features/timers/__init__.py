@@ -1,0 +1,1 @@
+"""Fires timers, and lets operators list, cancel and run timers and delayed events."""

@@ -1,0 +1,1 @@
+"""Finds and removes the content of keys, for ``bothends erase``."""

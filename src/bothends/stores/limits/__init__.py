@@ -1,0 +1,1 @@
+"""Stores the counters of limits."""

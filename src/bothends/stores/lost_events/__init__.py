@@ -1,0 +1,1 @@
+"""Stores published events for resending, and the manifests by which consumers find lost events."""

@@ -1,0 +1,1 @@
+"""Stores the circuit breakers of handlers."""

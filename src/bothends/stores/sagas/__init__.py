@@ -1,0 +1,1 @@
+"""Stores the instances of sagas."""

@@ -1,0 +1,1 @@
+"""Stores named timers, and reads and changes delayed events."""

@@ -1,0 +1,202 @@
+"""Reads the data of the dashboard's saga pages from the database, without running any saga handler."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Annotated, Any, TypedDict
+
+from msgspec import Meta
+
+from bothends.admin.console import AdminDatabase
+from bothends.core.capped_counts import at_least, capped_names
+from bothends.core.display import parse, shown
+from bothends.core.times import rfc3339
+from bothends.engine.repairs.errors import OperatorTargetNotFound
+from bothends.features.sagas.instances import SagaInstanceAdmin
+from bothends.service.sagas.handler import TIMELINE_MAX
+from bothends.stores.sagas import operations
+from bothends.stores.sagas import phases as saga_phases
+from bothends.web import answers, inputs
+from bothends.web.backend import DashboardRequestContext
+from bothends.web.bodies import body_of
+
+PHASES_MAX = 30
+_RANKS = {"unstarted": -1, "finished": 1, "undoing": 2, "aborted": 3}
+
+
+class SagaPhase(TypedDict):
+    """`phase` has the types that its instances wait for, or else their status."""
+
+    phase: str
+    instances: int
+    capped: list[str]
+
+
+class SagaEdge(TypedDict):
+    """A change of phase in a sampled timeline. `source` is null for an instance's first message."""
+
+    source: str | None
+    target: str
+
+
+class ListedInstance(TypedDict):
+    key: str
+    status: str
+    phase: str
+    started_at: str
+    trouble: str | None
+
+
+class SagaOverview(TypedDict):
+    """`edges` come from `sampled` instances. `capped` names the counts that have stopped at a limit."""
+
+    saga: str
+    open: int
+    stuck: int
+    capped: list[str]
+    phases: list[SagaPhase]
+    phases_left_out: int
+    edges: list[SagaEdge]
+    sampled: int
+    instances: list[ListedInstance]
+    next: str | None
+
+
+class Sagas(TypedDict):
+    sagas: list[SagaOverview]
+    away: list[str]
+
+
+class SagaStep(TypedDict):
+    step: str
+    status: str
+    given_up: bool
+    trouble: str | None
+    message_id: str
+
+
+class SagaEntry(TypedDict):
+    at: str
+    what: str
+    message_id: str
+    sent: list[str]
+    emitted: list[str]
+    note: str
+
+
+class SagaInstance(TypedDict):
+    """If `timeline_full`, entries after the first may have been dropped."""
+
+    saga: str
+    key: str
+    id: str
+    status: str
+    waits_for: list[str]
+    started_at: str
+    due_at: str | None
+    trouble: str | None
+    state: answers.Body | None
+    steps: list[SagaStep]
+    timeline: list[SagaEntry]
+    timeline_full: bool
+
+
+class SagaListQuery(inputs.Input):
+    saga: inputs.Name | None = None
+    show: operations.Selection = "open"
+    after: Annotated[str, Meta(max_length=10_000, description="`next` of the page before. Give its `saga` too.")] = ""
+    limit: inputs.Limit = 25
+
+
+class SagaInstanceQuery(inputs.Input):
+    saga: inputs.Name
+    key: inputs.Key
+
+
+def sagas(visit: DashboardRequestContext, asked: SagaListQuery) -> Sagas:
+    """Each saga's phases, with the number of instances in each, and a page of its instances in the order of their keys.
+
+    Edges come from the timelines of at most 100 open and 100 closed instances. `show=stuck` finds the latest 10,000.
+    """
+    return {"sagas": [_overview(*saga, asked) for saga in _find(visit, asked.saga)], "away": visit.away()}
+
+
+def saga_instance(visit: DashboardRequestContext, asked: SagaInstanceQuery) -> dict[str, Any]:
+    """One instance of a saga, with its redacted state, its steps and its timeline."""
+    key = parse(asked.key)
+    details = SagaInstanceAdmin(visit.console, asked.saga).details(key.decode(errors="surrogateescape"))
+    state = None if details["state"] is None else body_of(details["state"].encode())
+    return details | {"key": shown(key), "state": state, "timeline_full": len(details["timeline"]) >= TIMELINE_MAX}
+
+
+def _find(visit: DashboardRequestContext, name: str | None) -> Iterator[tuple[AdminDatabase, str, int]]:
+    """Yields the database, name and consumer id of the named saga, or of all. The id is 0 before the saga's first run. Includes
+    sagas that the code no longer declares, if they have open instances."""
+    console = visit.console
+    if name is not None:
+        service, full = console.consumer(name)
+        if (declared := console.declared(full)) is not None and declared.saga is None:
+            raise OperatorTargetNotFound(f"{full} is no saga; leave out `saga` to see all")
+        row = console.recorded(service, full)
+        yield console.database(service), full, row.id if row else 0
+        return
+    for database in visit.databases():
+        for consumer, row in console.started(database).items():
+            if consumer.saga is not None:
+                yield database, console.app.full_name(consumer), row.id if row else 0
+        for gone, owner, declared in console.owned(database):
+            if owner and not declared and database.ask(operations.count_open(database.store.admin, gone.id)):
+                yield database, gone.name, gone.id
+
+
+def _overview(database: AdminDatabase, name: str, number: int, asked: SagaListQuery) -> SagaOverview:
+    admin = database.store.admin
+    opened, more_open = database.ask(saga_phases.count_phases(admin, number, closed=False))
+    closed, more_closed = database.ask(saga_phases.count_phases(admin, number, closed=True))
+    paths = database.ask(saga_phases.sample_paths(admin, number))
+    rows = database.ask(saga_phases.list_instances(admin, number, asked.show, parse(asked.after), asked.limit + 1))
+    stuck = sum(database.ask(operations.count_troubles(admin, number)).values())
+    open_count = at_least(sum(opened.values()), more_open)
+    counts = Counter(opened) + Counter(closed)
+    names, left_out = _choose_phases(counts, paths)
+    phases: list[SagaPhase] = []
+    for phase in names:
+        count = at_least(counts[phase], more_open or (more_closed and phase in ("finished", "aborted")))
+        phases.append({"phase": phase, "instances": count, "capped": capped_names({"instances": count})})
+    return {
+        "saga": name,
+        "open": open_count,
+        "stuck": stuck,
+        "capped": capped_names({"open": open_count, "stuck": stuck}),
+        "phases": phases,
+        "phases_left_out": left_out,
+        "edges": _edges(names, paths),
+        "sampled": len(paths),
+        "instances": [
+            {"key": shown(key) or "", "status": status, "phase": phase, "started_at": rfc3339(at_s), "trouble": trouble}
+            for key, status, phase, at_s, trouble in rows[: asked.limit]
+        ],
+        "next": shown(rows[-2].key) if len(rows) > asked.limit else None,
+    }
+
+
+def _choose_phases(counts: Counter[str], paths: list[list[str]]) -> tuple[list[str], int]:
+    """Returns the saga phases with the most instances, in the order in which instances reach them, and the number of phases
+    left out."""
+    depths = Counter[str]()
+    for path in paths:
+        for depth, phase in enumerate(dict.fromkeys(name for name in path if name != "unstarted")):
+            depths[phase] = max(depths[phase], depth)
+    names = sorted(set(counts).union(*paths), key=lambda name: (-counts[name], name))
+    chosen = sorted(names[:PHASES_MAX], key=lambda name: (_RANKS.get(name, 0), depths.get(name, TIMELINE_MAX), name))
+    return chosen, len(names) - len(chosen)
+
+
+def _edges(phases: list[str], paths: list[list[str]]) -> list[SagaEdge]:
+    seen: set[tuple[str | None, str]] = {(None, path[0]) for path in paths if path}
+    for path in paths:
+        # A full timeline may have dropped entries after its first, so its first pair is not a real transition.
+        seen.update(pairwise(path[1:] if len(path) >= TIMELINE_MAX else path))
+    return [{"source": a, "target": b} for a in (None, *phases) for b in phases if a != b and (a, b) in seen]
