@@ -88,7 +88,7 @@ newest: versions-newest ## test with the newest versions of all dependencies wha
 
 models: $(STAMP) ## let hypothesis look for histories of several relays and workers, new ones each time (about 15 minutes)
 	@$(SERVICES)
-	HYPOTHESIS_PROFILE=long $(BIN)/pytest -q -n 2 --timeout=3600 tests/models/test_models.py $(ARGS)
+	HYPOTHESIS_PROFILE=long $(BIN)/pytest -q -n 2 --timeout=3600 tests/engine/models/test_models.py $(ARGS)
 
 histories: $(STAMP) ## search all pairs and the telling triples of steps; longer histories: MINUTES=60 [SEED=N]
 	PYTHONHASHSEED=0 $(BIN)/python -m tests.histories \

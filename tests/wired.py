@@ -1,7 +1,8 @@
 """Gives the relays of tests the features that the product's have.
 
 The tests of the engine must also pass with ``verification/`` deleted. Relays then get hooks that do nothing, also those of
-the test kit and the explorer. Tests of whole processes need that folder, so none is in ``tests/relay`` or ``tests/worker``.
+the test kit and the explorer. Tests of whole processes need that folder, so none is in ``tests/engine/relay`` or
+``tests/engine/worker``.
 """
 
 from pathlib import Path

@@ -74,44 +74,44 @@ if TYPE_CHECKING:
 
 __version__ = "0.4.0"
 
-_ROOMS = {
-    "codecs.timer_calls": "TimerOptions",
-    "context_timers": "AsyncContextTimers ContextTimers",
-    "contexts": "AsyncBatchContext AsyncContext BatchContext Context",
+_MODULES = {
+    "base.codecs.timer_calls": "TimerOptions",
+    "base.timers": "AsyncContextTimers ContextTimers",
+    "base.contexts": "AsyncBatchContext AsyncContext BatchContext Context",
     "core.limits": "Limit",
     "core.retry": "Retry",
-    "core.timers": "TimerSet",
+    "stores.timers.due_times": "TimerSet",
     "errors": "AddError BothendsError ConfigError DuplicateEventId EffectNotAllowed EventNotAwaited "
     "HandlerEndedTransaction InvalidEvent MissingKey NoTransaction NotSent Permanent RetryAfter Transient "
     "Unavailable UnsafeSavepoint InProgress NoResult PayloadConflict ReplyTimeout RequestFailed",
-    "events": "EventId NOT_DONE NotDone Tombstone UNSET command event",
-    "foreign": "ForeignJson",
+    "base.events": "EventId NOT_DONE NotDone Tombstone UNSET command event",
+    "base.codecs.foreign": "ForeignJson",
     "inbox": "Inbox",
-    "jobs": "JobRun",
+    "service.jobs": "JobRun",
     "message": "Message",
     "outbox": "AddOptions AsyncTransaction Outbox SyncTransaction",
     "runtime.embedded": "running",
-    "sagas.endings": "SagaEnd",
+    "features.sagas.endings": "SagaEnd",
     "service": "BatchHandlerDecorator Consumer HandlerDecorator Service",
     "service.on_dead": "HandlerFailure",
     "service.sagas.saga_context": "SagaContext",
     "service.sagas.definition": "AbortRequested StepFailed TimedOut",
     "service.sagas.saga": "Saga",
-    "timers": "Timers",
-    "versions": "downcast upcast",
+    "service.timers": "Timers",
+    "base.versions": "downcast upcast",
 }
-_ROOM_OF = {name: room for room, names in _ROOMS.items() for name in names.split()}
+_MODULE_OF = {name: module for module, names in _MODULES.items() for name in names.split()}
 
-__all__ = sorted(_ROOM_OF)  # pyright: ignore[reportUnsupportedDunderAll]
+__all__ = sorted(_MODULE_OF)  # pyright: ignore[reportUnsupportedDunderAll]
 
 
 def __getattr__(name: str) -> Any:
     if name == "web":  # not in __all__, since it needs an extra
         return import_module(f"{__name__}.web")
-    room = _ROOM_OF.get(name)
-    if room is None:
+    module = _MODULE_OF.get(name)
+    if module is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = globals()[name] = getattr(import_module(f"{__name__}.{room}"), name)
+    value = globals()[name] = getattr(import_module(f"{__name__}.{module}"), name)
     return value
 
 

@@ -18,9 +18,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.asking.bank import Deployment
 from tests.brokers.nodes import KafkaNode, Node, RabbitMQNode
 from tests.conftest import fresh_database
+from tests.features.requests.bank import Deployment
 from tests.waiting import until
 
 REQUESTS, IN_FLIGHT, WITHIN_S, ANSWERED_MIN = 1_000, 4, 10.0, 990

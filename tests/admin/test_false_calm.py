@@ -24,9 +24,9 @@ from bothends.service.application import of
 from bothends.web import User, inputs, views
 from bothends.web.backend import DashboardBackend, DashboardRequestContext
 from tests.admin.shelf import Shelf
+from tests.engine.worker.conftest import TOPIC, Desk, prepared
+from tests.engine.worker.working import publish, working
 from tests.waiting import HANG_S, until
-from tests.worker.conftest import TOPIC, Desk, prepared
-from tests.worker.working import publish, working
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ from bothends.service.application import of
 from bothends.stores import Store
 from bothends.telemetry.metrics import TOPICS_MAX
 from tests.admin.shelf import Shelf
-from tests.metrics.scraping import samples
+from tests.telemetry.metrics.scraping import samples
 from tests.waiting import HANG_S, until
 
 

@@ -24,9 +24,9 @@ from bothends.engine.repairs.redrive_jobs import advance, cancel, job, jobs, sta
 from bothends.errors import ConfigError, Permanent
 from bothends.stores.transactions import in_transaction
 from tests.admin.shelf import Shelf
+from tests.engine.worker.conftest import TOPIC, Desk, Placed, prepared
+from tests.engine.worker.working import working
 from tests.waiting import HANG_S, until
-from tests.worker.conftest import TOPIC, Desk, Placed, prepared
-from tests.worker.working import working
 
 ANNA = AuditActor("anna", "mended")
 LETTERS = int(os.environ.get("BOTHENDS_TEST_LETTERS", "400"))

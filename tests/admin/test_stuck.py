@@ -43,11 +43,11 @@ from bothends.stores import troubles
 from bothends.stores.troubles import HealthProblem
 from bothends.testing.clock import earlier
 from tests.admin.shelf import Shelf
+from tests.engine.worker.conftest import TOPIC, Desk, prepared
+from tests.engine.worker.simulated import Stage, staged
+from tests.engine.worker.working import Run, join, publish
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
-from tests.worker.conftest import TOPIC, Desk, prepared
-from tests.worker.simulated import Stage, staged
-from tests.worker.working import Run, join, publish
 
 SERVERS = {"kafka": "kafka", "rabbitmq": "amqp", "queue": "amqp", "redis": "redis"}
 TIMEOUT_S, EVERY_S = 1.0, 2
@@ -346,11 +346,11 @@ def _watch(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ConsumerMaintenance, "do_round", counted)
     if Stage.current is None:
         clock = SimpleNamespace(monotonic=lambda: site.passed_s, time=lambda: time.time() + site.passed_s)
-        for module in ("worker.stall_detector", "telemetry.outages", "admin.lag", "admin.outbox_numbers"):
+        for module in ("engine.worker.stall_detector", "telemetry.outages", "admin.lag", "admin.outbox_numbers"):
             monkeypatch.setattr(f"bothends.{module}.time", clock)
         monkeypatch.setattr("bothends.telemetry.outages._outages", {})
         for name in ("maintenance._IDLE_S", "maintenance._OUTAGE_S", "worker._START_AGAIN_S"):
-            monkeypatch.setattr(f"bothends.worker.{name}", 0.05)
+            monkeypatch.setattr(f"bothends.engine.worker.{name}", 0.05)
         monkeypatch.setattr("bothends.engine.worker.maintenance._REPORT_S", 0.0)
 
 
@@ -542,7 +542,7 @@ from bothends import Service
 from bothends.brokers import open_broker
 from bothends.stores import open_store
 from bothends.engine.worker import Worker
-from tests.worker.conftest import Placed
+from tests.engine.worker.conftest import Placed
 
 consumer = Service("inventory").consumer("stock")
 consumer.handle(Placed)(lambda event: os._exit(9))

@@ -25,7 +25,7 @@ from bothends.testing.conformance.topics import numbered, values
 from tests.brokers.event_hubs import EventHubs
 from tests.brokers.patience import LONG_S
 from tests.cli.conftest import Cli, bothends, project  # noqa: F401
-from tests.relay.test_kafka import INSERT, Kafka, check, relaying
+from tests.engine.relay.test_kafka import INSERT, Kafka, check, relaying
 from tests.waiting import HANG_S, until
 
 

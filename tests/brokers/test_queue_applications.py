@@ -12,9 +12,9 @@ from bothends import Retry, RetryAfter, command, running
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.testing.conformance.members import publish
-from tests.asking.bank import Deployment
 from tests.brokers.mosquitto import be_patient_with_mqtt
 from tests.brokers.test_servicebus_conformance import with_options
+from tests.features.requests.bank import Deployment
 from tests.waiting import until
 
 _OPTIONS = {"sqs": "wait_s=1", "pubsub": "wait_s=0.3", "servicebus": "wait_s=0.2", "mqtt": "probe=0"}

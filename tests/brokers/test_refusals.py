@@ -32,10 +32,10 @@ from bothends.testing.conformance.topics import log_of, numbered
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.brokers.test_postgresql_trouble import add
+from tests.engine.worker.conftest import Desk, prepared
+from tests.engine.worker.working import publish
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
-from tests.worker.conftest import Desk, prepared
-from tests.worker.working import publish
 
 pytestmark = pytest.mark.usefixtures("patient")
 

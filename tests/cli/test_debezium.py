@@ -14,7 +14,7 @@ from bothends.admin.forecasting import totals
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.metrics import gauges
 from bothends.web.formats import _templates
-from tests.relay.test_debezium import add, database, status  # noqa: F401
+from tests.engine.relay.test_debezium import add, database, status  # noqa: F401
 
 
 def test_what_waits_for_debezium_is_not_shown_as_nothing(

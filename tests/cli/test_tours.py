@@ -4,7 +4,7 @@ import inspect
 
 from tests.cli import every_command
 from tests.docs.command_line import commands
-from tests.verifying.readers import reading_commands
+from tests.features.lost_events.readers import reading_commands
 
 
 def test_the_tour_of_rights_names_each_command():

@@ -5,8 +5,8 @@ from contextlib import closing
 
 from tests.django.project import Project
 from tests.django.task_projects import BACKEND, write_tasks
-from tests.metrics.scraping import curl, samples
 from tests.ports import reserved_port
+from tests.telemetry.metrics.scraping import curl, samples
 
 TASKS = """
 from pathlib import Path

@@ -11,10 +11,10 @@ from bothends.base.codecs.outbox_rows import LIMITS
 from bothends.base.config.schemes import SCHEMES
 from bothends.base.config.settings import reference as settings_reference
 from bothends.engine.handling.transactions.dead_letter_topic import HEADERS
+from tests.base.events.wire import to_headers
 from tests.docs.command_line import commands, options_of
 from tests.docs.command_line import reference as command_line_reference
 from tests.docs.pages import ROOT
-from tests.events.wire import to_headers
 
 REFERENCE = ROOT / "docs" / "reference"
 RAISED = [getattr(errors, name) for name in errors.__all__ if name not in ("Blame", "BothendsError")]
@@ -109,11 +109,11 @@ def test_the_limits_are_those_of_the_code() -> None:
     """Rows are in the order of these constants. None stands for a limit that has no constant."""
     found = [int(re.findall(r"[\d,]+", row[2])[0].replace(",", "")) for row in rows("limits.md")[1:]]
     constants = [
-        "handling.running.once.RESULT_MAX",
+        "engine.handling.running.once.RESULT_MAX",
         "core.error_texts.ERROR_MAX",
-        "asking.request._ID_BYTES_MAX",
-        "asking.request._TIMEOUT_MAX_S",
-        "asking.caller.IN_FLIGHT_MAX",
+        "service.requests.request._ID_BYTES_MAX",
+        "service.requests.request._TIMEOUT_MAX_S",
+        "service.requests.caller.IN_FLIGHT_MAX",
         "inbox.RESULT_MAX",
         None,
         "endpoints.http_calls.RESPONSE_MAX",
@@ -127,7 +127,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         "core.redaction.BODY_MAX",
         "core.redaction.SEARCHED_MAX",
         "core.redaction._PATH_MAX",
-        "config.resolving._FILE_MAX",
+        "base.config.resolving._FILE_MAX",
         "cli.bodies.BODY_MAX",
         "cli.dead_screen._BODY_MAX",
         "admin.diffs._EXACT_MAX",
@@ -135,13 +135,13 @@ def test_the_limits_are_those_of_the_code() -> None:
         "stores.operations.queries.COUNT_MAX",
         "admin.dead_letters.LIST_MAX",
         "stores.common.running.MARKERS_MAX",
-        "repairs.redrive_jobs.JOB_MAX",
+        "engine.repairs.redrive_jobs.JOB_MAX",
         "web.inputs.REQUEST_MAX",
         "web.bodies.SHOWN_MAX",
         "admin.dead_letters.LIST_MAX",
         "web.views._READ_MAX",
         *[None] * 5,
-        "verification.resend_rows.OTHERS_MAX",
+        "features.lost_events.resend_rows.OTHERS_MAX",
         None,
         "admin.resets.LOOKED_AT_MAX",
         "stores.restores.RECENT_S",

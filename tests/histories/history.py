@@ -141,7 +141,7 @@ def _replay(begin, ground_name, steps):
 
 def warm_up():
     """Does once what else each fork would."""
-    for module in ("brokers.memory", "brokers.queue.memory", "verification.verifier", "stores.sqlite"):
+    for module in ("brokers.memory", "brokers.queue.memory", "features.lost_events.verifier", "stores.sqlite"):
         importlib.import_module(f"bothends.{module}")
     commands.speed_up()
     gc.freeze()

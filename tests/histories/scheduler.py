@@ -1,7 +1,7 @@
 """Runs the threads of the product as greenlets, each until it waits. When all wait, the clock moves by one tick.
 
 A tick is seconds long, so every timer is late, as on a busy machine, and an idle minute takes a few turns of each loop.
-No thread is interrupted: races are the subject of ``tests/models``. Nothing here is undone, see ``forking.py``.
+No thread is interrupted: races are the subject of ``tests/engine/models``. Nothing here is undone, see ``forking.py``.
 """
 
 import math

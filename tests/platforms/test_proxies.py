@@ -16,7 +16,7 @@ from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
-from tests.ownership.network import Network
+from tests.engine.ownership.network import Network
 from tests.waiting import HANG_S
 
 BACKEND_KEY = b"K\0\0\0\x0c"

@@ -23,7 +23,7 @@ RECORDED = {"a.py::quick": Cost(0.1, 1), "a.py::computes": Cost(9, 1), "a.py::wa
 
 
 def test_the_gate_admits_what_is_quick_or_kept_or_new():
-    cases = [*RECORDED, "a.py::new", "ownership/test_long.py::new"]
+    cases = [*RECORDED, "a.py::new", "engine/ownership/test_long.py::new"]
     assert Gate(SMALL, RECORDED, {}).chosen(cases) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
     assert list(Gate(SMALL, RECORDED, {}).complaints([*RECORDED, "a.py::new"])) == []
 
@@ -33,7 +33,7 @@ def test_the_gate_admits_what_is_quick_or_kept_or_new():
     [
         ({f"b.py::quick[{n}]": Cost(0.1, 0) for n in range(20)}, "", "processor_s = 11 on record, and the budget is 10"),
         ({"a.py::kept[2]": Cost(0, 11)}, "", "elapsed_s = 21 on record, and the budget is 20"),
-        ({"asking/test_kills.py::smoke": Cost(2, 2)}, "", "processor_s = 11 on record"),
+        ({"features/requests/test_kills.py::smoke": Cost(2, 2)}, "", "processor_s = 11 on record"),
         (
             {"b.py::new": None, "c.py::new": None},
             "",

@@ -116,7 +116,7 @@ def test_a_test_has_its_broker_to_itself_and_a_smoke_test_the_machine(suite, mon
         def test_without_it(): assert not is_taken("mqtt")
     """
     smoke = 'from test_a import is_taken\ndef test_it(): assert is_taken("machine")'
-    suite.makepyfile(**{"test_a": source, "asking/test_kills": smoke})
+    suite.makepyfile(**{"test_a": source, "features/requests/test_kills": smoke})
     suite.runpytest_subprocess().assert_outcomes(passed=3)
 
 

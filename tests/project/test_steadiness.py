@@ -14,15 +14,15 @@ MAY_READ_THE_CLOCK = {
     "runs/ledger.py",  # these two measure
     "histories/__main__.py",
     "histories/search.py",  # these two show progress, and end a search after its minutes
-    "asking/bank.py",  # for `make prove`
+    "features/requests/bank.py",  # for `make prove`
     "brokers/test_kafka_coordinator.py",
     "brokers/test_stored_groups.py",  # to give the product a clock that is ahead
     "explorer/test_determinism.py",  # compares the explorer's clock with the real one
     "explorer/blind/proving_a.py",
     "explorer/blind/proving_b.py",  # they run without `waiting.py`, and detect hangs as it does
     "admin/test_stuck.py",
-    "worker/test_limits.py",
-    "worker/test_suspects_exclusive.py",  # the clock is simulated
+    "features/limits/test_limits.py",
+    "engine/worker/test_suspects_exclusive.py",  # the clock is simulated
 }
 SKIPS = {"skip", "skipif", "xfail", "importorskip", "flaky"}
 JUDGED = (ast.Call, ast.Attribute, ast.Assert)

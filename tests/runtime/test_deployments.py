@@ -19,8 +19,8 @@ from bothends.brokers.contract import Outgoing
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.cli.test_processes import Running
+from tests.engine.worker.conftest import attentive
 from tests.waiting import HANG_S, freeze, until
-from tests.worker.conftest import attentive
 
 APP = """
 import os, time

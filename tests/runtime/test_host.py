@@ -37,18 +37,18 @@ from bothends.service.application import observed, of
 from bothends.stores import Store
 from bothends.stores.postgresql import PostgresqlStore
 from bothends.stores.steps import Sql
-from tests.models.simulation import SimulatedConnection, SimulatedStore, Threading
-from tests.waiting import HANG_S, until
-from tests.worker.conftest import (
+from tests.engine.models.simulation import SimulatedConnection, SimulatedStore, Threading
+from tests.engine.worker.conftest import (
     TOPIC,
     Desk,
     Placed,
     pg_store,  # noqa: F401
     prepared,
 )
-from tests.worker.simulated import Stage, staged
-from tests.worker.test_host import broker, desk  # noqa: F401
-from tests.worker.working import publish
+from tests.engine.worker.simulated import Stage, staged
+from tests.engine.worker.test_host import broker, desk  # noqa: F401
+from tests.engine.worker.working import publish
+from tests.waiting import HANG_S, until
 
 STATEMENTS_MAX = 270
 """In an idle minute."""

@@ -18,10 +18,10 @@ from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.stores import Store
+from tests.engine.worker.conftest import TOPIC, Booked, Desk, Placed, pg_store, sqlite_store  # noqa: F401
+from tests.engine.worker.test_messages import desk, log, stored  # noqa: F401
 from tests.stores.logs import Log
 from tests.waiting import HANG_S, until
-from tests.worker.conftest import TOPIC, Booked, Desk, Placed, pg_store, sqlite_store  # noqa: F401
-from tests.worker.test_messages import desk, log, stored  # noqa: F401
 
 pytestmark = pytest.mark.needs("postgresql")
 

@@ -85,9 +85,9 @@ def test_the_module_of_a_supervisor_command_brings_nothing_that_it_does_not_need
         "bothends.admin",
         "bothends.cli.dead",
         "bothends.demo",
-        "bothends.relay",
-        "bothends.worker",
-        "bothends.app",
+        "bothends.engine.relay",
+        "bothends.engine.worker",
+        "bothends.service.application",
         "bothends.service",
         "bothends.stores",
     ):
@@ -103,14 +103,17 @@ def test_the_first_child_is_on_its_way_before_the_command_line_is_read(tmp_path:
         "bothends.core.thread_context",
         "bothends.runtime",
         "bothends.runtime.child_link",
-        "bothends.system",
+        "bothends.base",
+        "bothends.base.system",
         "bothends.base.system.deadline",
     }
 
 
 def test_a_child_imports_relay_and_worker_before_it_waits_for_its_task(tmp_path: Path) -> None:
     code = "import json, sys; import bothends.runtime.child; print(json.dumps(list(sys.modules)))"
-    assert {"bothends.app", "bothends.relay", "bothends.worker"} <= modules_after(code, cwd=tmp_path)
+    assert {"bothends.service.application", "bothends.engine.relay", "bothends.engine.worker"} <= modules_after(
+        code, cwd=tmp_path
+    )
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,8 @@ from bothends.stores.common.hosts import HostSteps
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
 from bothends.stores.rows import ExternalCallKey, OrderingKey
 from bothends.stores.steps import Steps, drive
+from tests.engine.worker.conftest import Desk, pg_store, sqlite_store, store  # noqa: F401
 from tests.waiting import HANG_S
-from tests.worker.conftest import Desk, pg_store, sqlite_store, store  # noqa: F401
 
 CALLS = 1_000
 

@@ -13,8 +13,8 @@ from bothends.stores.sqlite import write_lock_throttle
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql
 from bothends.testing import Harness
-from tests.worker.conftest import Desk, Placed, prepared
-from tests.worker.test_sessions import deliver_async
+from tests.engine.worker.conftest import Desk, Placed, prepared
+from tests.engine.worker.test_sessions import deliver_async
 
 SQLITES_SLEEP_S = 0.1
 

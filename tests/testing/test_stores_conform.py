@@ -101,11 +101,12 @@ def test_each_test_says_what_its_failure_means(suite: type) -> None:
 
 ELSEWHERE = {
     "AdminSteps": {"recent_times", "slots", "lock_ahead", "prepare"},  # through admin.status and stores.schema
-    # tests/stores/test_hosts.py, tests/worker/test_host.py: the defaults are made of steps that the suite calls
+    # tests/stores/test_hosts.py, tests/engine/worker/test_host.py: the defaults are made of steps that the suite calls
     "HostSteps": {"report", "checked", "with_open_manifests", "receive_heartbeats"},
-    "InboxSteps": {"settings_back"},  # tests/worker: each database has its own settings
-    "RelaySteps": {"log"},  # tests/relay: PostgreSQL's log
-    # tests/brokers: groups and topics in a database; tests/relay; tests/cli; tests/worker: each has its own guard and limits
+    "InboxSteps": {"settings_back"},  # tests/engine/worker: each database has its own settings
+    "RelaySteps": {"log"},  # tests/engine/relay: PostgreSQL's log
+    # tests/brokers: groups and topics in a database; tests/engine/relay; tests/cli; tests/engine/worker: each has its own guard
+    # and limits
     "Store": {"connect_groups", "log_tables", "replicate", "risks", "guard_class"},
 }
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.sagas.conftest import world as world
+from tests.features.sagas.conftest import world as world
 from tests.web.test_browser import browsing, look, press
 from tests.web.test_sagas import MARKUP
 from tests.web.test_sagas import travel as travel

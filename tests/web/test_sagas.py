@@ -11,8 +11,8 @@ from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from tests.sagas.conftest import world as world
-from tests.sagas.trips import HOUR, Book, Booked, Cancelled, Full, Wanted, declare
+from tests.features.sagas.conftest import world as world
+from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Full, Wanted, declare
 from tests.waiting import HANG_S
 from tests.web.shop import OPERATOR
 from tests.web.test_api import as_documented

@@ -32,7 +32,7 @@ _SAGA_TRANSACTION_S = 0.2
 
 def import_features() -> None:
     """Imports, ahead of time, the feature modules that relays and workers would import when they start."""
-    for module in ("legacy.carry_over", "verification.relay_hooks", "verification.verifier"):
+    for module in ("features.first_release.carry_over", "features.lost_events.relay_hooks", "features.lost_events.verifier"):
         import_module(f"bothends.{module}")
 
 

@@ -14,9 +14,9 @@ from bothends.message import RecordPosition
 from bothends.stores.inbox_types import NewInboxEntry
 from bothends.stores.meta import carried_over_row
 from tests.cli.conftest import bothends, project, shelf
+from tests.engine.worker.conftest import Desk, _fast_time, _real_time, attentive, pg_store, sqlite_store, store
+from tests.engine.worker.working import working
 from tests.waiting import HANG_S, until
-from tests.worker.conftest import Desk, _fast_time, _real_time, attentive, pg_store, sqlite_store, store
-from tests.worker.working import working
 
 __all__ = ["_fast_time", "_real_time", "bothends", "pg_store", "project", "shelf", "sqlite_store", "store"]
 

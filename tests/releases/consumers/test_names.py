@@ -13,11 +13,11 @@ from bothends.errors import PositionLost
 from bothends.message import Record, RecordPosition
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.transactions import in_transaction
+from tests.engine.worker.conftest import Booked
+from tests.engine.worker.looking import look
+from tests.engine.worker.working import Run, fast_time, working
 from tests.releases.consumers.conftest import body, both_brokers, cloud_event
 from tests.waiting import until
-from tests.worker.conftest import Booked
-from tests.worker.looking import look
-from tests.worker.working import Run, fast_time, working
 
 pytestmark = fast_time
 

@@ -16,9 +16,9 @@ from bothends.stores.consumers import by_name, recorded
 from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.transactions import in_transaction
+from tests.engine.worker.working import Run, fast_time
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event
 from tests.waiting import until
-from tests.worker.working import Run, fast_time
 
 pytestmark = fast_time
 

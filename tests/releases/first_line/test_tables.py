@@ -14,13 +14,13 @@ from bothends.base.system.processes import this_process
 from bothends.stores import drift, open_store, schema
 from bothends.stores.migration_files import newest, statements
 from bothends.stores.steps import Sql, run
+from tests.engine.worker.conftest import Placed
 from tests.releases.listed import RELEASES
 from tests.releases.stored import rows
 from tests.releases.stored.record import load
 from tests.releases.stored.sites import SQLITE, Site
 from tests.stores.test_shape import ask, do
 from tests.waiting import until
-from tests.worker.conftest import Placed
 
 POSTGRESQL = pytest.param("pg_database", marks=pytest.mark.needs("postgresql"))
 only_postgresql = pytest.mark.parametrize("site", [POSTGRESQL], indirect=True)

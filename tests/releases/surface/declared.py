@@ -110,11 +110,11 @@ def _command(name: str, command) -> Iterator[tuple[str, set[str]]]:
 def _settings() -> Surface:
     """Each setting is also a key of TOML and a variable, under a name that follows from its own."""
     surface: Surface = {}
-    for name, row in _module("config.settings", "settings").DECLARED.items():
+    for name, row in _module("base.config.settings", "config.settings", "settings").DECLARED.items():
         limits = {f"{limit}={value}" for limit, value in [("min", row.low), ("max", row.high)] if value is not None}
         kinds = {row.kind.__name__, *(["int"] if row.kind is float else [])}
         surface[f"setting {name}"] = kinds | limits | {f"takes={choice}" for choice in row.choices}
-    urls = _module("config.urls", "urls")
+    urls = _module("base.config.urls", "config.urls", "urls")
     return (
         surface
         | {f"scheme {name}": set() for name in (*urls.DATABASES, *urls.BROKERS)}
@@ -157,7 +157,9 @@ def routes() -> Surface:
             for method in route.methods - {"HEAD"}:
                 surface.setdefault(f"route {method} {route.path}", set())
         # A forecast needs a trend of ten seconds, so no story shows one.
-        surface |= {f"route GET /api/status .forecasts[].{name}": set() for name in _module("admin.outlook").Forecast._fields}
+        forecasting = _module("admin.forecasting")
+        forecast = forecasting.CapacityForecast if forecasting else _module("admin.outlook").Forecast
+        surface |= {f"route GET /api/status .forecasts[].{name}": set() for name in forecast._fields}
     return surface
 
 

@@ -23,12 +23,16 @@ import msgspec
 import psycopg
 
 import bothends
-from bothends.base.ids import derived_id
 from bothends.demo import result
 from tests.releases.surface import shop
 from tests.releases.surface.documents import Documents
 from tests.releases.surface.lines import Surface
 from tests.waiting import HANG_S, until
+
+try:
+    from bothends.base.ids import derived_id
+except ImportError:  # up to 0.3.0
+    from bothends.ids import derived_id
 
 _STOCK = "--consumer shop.stock"
 _DEAD = ("held", "edited", "redriven", "discarded", "in-job")
@@ -317,7 +321,7 @@ def _browsing(found: Documents, cause: str, letter: int, job: int) -> None:
 
 def _undoing(found: Documents) -> None:
     from bothends.testing import Harness
-    from tests.sagas import trips
+    from tests.features.sagas import trips
 
     url = "sqlite:///travel.db"
     with Harness(trips.travel, database=url) as h:

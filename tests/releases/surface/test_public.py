@@ -85,8 +85,8 @@ def test_the_pages_and_examples_use_only_listed_names():
     ("text", "unlisted"),
     [
         ("from bothends.core.retry import Retry", "bothends.core.retry.Retry"),
-        ("from bothends import (\n    event,\n    registry,\n)", "bothends.registry"),
-        ("Call `bothends.ids`.", "bothends.ids"),
+        ("from bothends import (\n    event,\n    runtime,\n)", "bothends.runtime"),
+        ("Call `bothends.engine`.", "bothends.engine"),
         ("from bothends.django.conf import configured", "bothends.django.conf.configured"),
         ("See `Outbox.check_reply`.", "bothends.Outbox.check_reply"),
         ("shop.outbox.tell('poll')", "bothends.Outbox.tell"),

@@ -26,28 +26,34 @@ from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
 from bothends.web.routes import ROUTES
-from tests.verifying.ends import QUICK
+from tests.features.lost_events.ends import QUICK
 from tests.waiting import HANG_S, until
 
 COUNTED = 100
 """Stands for each limit at which a count stops, so that tables of moderate size are far beyond it."""
 _LIMITS = ("COUNT_MAX", "SCAN_MAX", "_RECENT_MAX")
-_OPERATORS = ("bothends.admin.", "bothends.repairs.", "bothends.stores.operations.", "bothends.verification.")
+_OPERATORS = tuple(
+    f"bothends.{package}"
+    for package in (
+        *("admin", "engine.repairs", "features", "stores.operations"),
+        *("stores.erasure", "stores.lost_events.missing_events", "stores.requests", "stores.sagas", "stores.timers"),
+    )
+)
 """The packages whose modules have these limits."""
 _SHORT = QUICK | {
-    "verification.manifest_writer.EVERY_S": 0.2,
-    "codecs.manifests.HEARTBEAT_S": 1.0,
-    "verification.verifier.ROUND_S": 0.5,
-    "verification.verifier.REPORTED_S": 100 * HANG_S,
-    "worker.maintenance._REPORT_S": 0.2,
-    "worker.maintenance_thread._APPLICATIONS_S": 0.2,
-    "verification.verifier._CHECKED_S": 0.2,
-    "verification.inbox_comparison._MANIFESTS_MAX": 5,
-    "stores.received_manifests._ROWS_MAX": COUNTED,
-    "repairs.purge._BATCH_FIRST": 5,
+    "features.lost_events.manifest_writer.EVERY_S": 0.2,
+    "base.codecs.manifests.HEARTBEAT_S": 1.0,
+    "features.lost_events.verifier.ROUND_S": 0.5,
+    "features.lost_events.verifier.REPORTED_S": 100 * HANG_S,
+    "engine.worker.maintenance._REPORT_S": 0.2,
+    "engine.worker.maintenance_thread._APPLICATIONS_S": 0.2,
+    "features.lost_events.verifier._CHECKED_S": 0.2,
+    "features.lost_events.inbox_comparison._MANIFESTS_MAX": 5,
+    "stores.lost_events.received_manifests._ROWS_MAX": COUNTED,
+    "engine.repairs.purge._BATCH_FIRST": 5,
     "admin.metrics._JOBS_MAX": 5,
-    "worker.in_flight._LEASES_MAX": 4,
-    "sagas.deadline_thread.ROUND_S": 0.1,
+    "engine.worker.in_flight._LEASES_MAX": 4,
+    "features.sagas.deadline_thread.ROUND_S": 0.1,
     "web.backend.QUERY_S": HANG_S,
     "admin.metrics.WAIT_S": HANG_S,
 }

@@ -5,13 +5,17 @@ import socket
 from contextlib import closing
 from unittest.mock import patch
 
-from bothends.base.config.resolving import resolve
 from bothends.brokers import open_broker
 from bothends.brokers.contract import StartAt
 from bothends.stores import open_store
 from tests.releases.stored.depot import app, story
 from tests.releases.stored.depot.story import command, send, sql, wait_for, while_running
 from tests.waiting import until
+
+try:
+    from bothends.base.config.resolving import resolve
+except ImportError:  # 0.3.0
+    from bothends.config.resolving import resolve
 
 _IMPATIENT = {"worker.verifier.REPORTED_S": 0.0, "worker.verifier.QUIET_S": 3.0, "worker.comparing._START_S": 0.0}
 """With these an absent event soon counts as missing."""

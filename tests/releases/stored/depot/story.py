@@ -35,9 +35,9 @@ QUICK = {
     "admin.console._PING_S": HANG_S,
 }
 _MOVED = {
-    "relay.listing": "verification.manifest_writer",
-    "worker.verifier": "verification.verifier",
-    "worker.comparing": "verification.inbox_comparison",
+    "relay.listing": "features.lost_events.manifest_writer",
+    "worker.verifier": "features.lost_events.verifier",
+    "worker.comparing": "features.lost_events.inbox_comparison",
 }
 """Today's paths of the modules that constants are named by. The release has the old ones."""
 
@@ -47,7 +47,7 @@ def changed(constants):
     with contextlib.ExitStack() as stack:
         for name, value in constants.items():
             module, _, constant = name.rpartition(".")
-            if find_spec("bothends.verification"):
+            if find_spec("bothends.features"):
                 module = _MOVED.get(module, module)
             stack.enter_context(patch(f"bothends.{module}.{constant}", value))
         yield

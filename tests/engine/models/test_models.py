@@ -1,0 +1,54 @@
+"""The promises, with several relays and several workers, in whatever order things happen. ``make models`` runs many more."""
+
+from __future__ import annotations
+
+from hypothesis.stateful import run_state_machine_as_test
+
+from tests.conftest import fresh_database
+from tests.engine.models.grounds import PostgresqlGround
+from tests.engine.models.in_flight import PARTITIONS, Threads
+from tests.engine.models.lending import Loans
+from tests.engine.models.relays import Relays, RelaysOnPostgresql
+from tests.engine.models.resends import Resends
+from tests.engine.models.running import settings_for
+from tests.engine.models.workers import LostAnswers, Workers
+
+
+def test_each_message_in_flight_has_one_thread() -> None:
+    run_state_machine_as_test(Threads, settings=settings_for(100))
+
+
+def test_a_retry_begins_when_the_claimed_record_of_its_key_is_dropped() -> None:
+    model = Threads()
+    model.begin(threads=1, acknowledged_first=False, banded=False, poll=[(PARTITIONS[0], b"a")])
+    model.others_claim({0}, [0, 0, 0, 0])
+    model.lease("t", b"a", [])
+    assert not model.has_request
+    model.revoke(PARTITIONS[0], True, [])
+    assert model.has_request
+
+
+def test_each_connection_has_one_borrower_and_none_starves() -> None:
+    run_state_machine_as_test(Loans, settings=settings_for(100))
+
+
+def test_several_relays_keep_the_promises() -> None:
+    run_state_machine_as_test(Relays, settings=settings_for(50))
+
+
+def test_relays_keep_what_they_publish_and_no_resent_event_can_run_late() -> None:
+    run_state_machine_as_test(Resends, settings=settings_for(25))
+
+
+def test_several_workers_keep_the_promises() -> None:
+    run_state_machine_as_test(Workers, settings=settings_for(50))
+
+
+def test_workers_keep_them_when_the_answers_to_their_calls_are_lost() -> None:
+    run_state_machine_as_test(LostAnswers, settings=settings_for(5))
+
+
+def test_several_relays_keep_them_on_postgresql(postgresql_url: str) -> None:
+    with fresh_database(postgresql_url) as url:
+        PostgresqlGround.url = url
+        run_state_machine_as_test(RelaysOnPostgresql, settings=settings_for(5, steps=30))

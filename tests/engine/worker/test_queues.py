@@ -1,0 +1,418 @@
+"""Queues that other programs have declared and fill, read by workers that compete for the messages."""
+
+from __future__ import annotations
+
+import json
+import signal
+import subprocess
+import sys
+import textwrap
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from datetime import UTC, datetime
+from typing import Any
+
+import pika
+import pytest
+from pika.adapters.thread_safe_connection import Connection
+
+from bothends import ConfigError, ForeignJson, Retry, Service
+from bothends.brokers import open_broker
+from bothends.brokers.contract import Broker, Partition, StartAt
+from bothends.brokers.queue.subscription import QueueSubscription
+from bothends.engine.worker import Worker
+from bothends.engine.worker.events import BatchHandled
+from bothends.message import Record, RecordPosition
+from bothends.stores import Store
+from bothends.stores.consumers import LOST_TOPIC
+from bothends.telemetry import outages
+from tests.engine.worker.conftest import Desk
+from tests.engine.worker.looking import assigned
+from tests.engine.worker.working import Run, working
+from tests.waiting import HANG_S, until
+
+WORKER = """
+    import os, signal, sys, threading
+    from bothends.brokers import open_broker
+    from bothends.service import Service
+    from bothends.stores import open_store
+    from bothends.engine.worker import Worker
+    from tests.engine.worker.conftest import Placed
+
+    broker_url, store_url, name, topic, last = sys.argv[1:]
+    consumer = Service(name).consumer("stock", topic=topic, ordered=False)
+
+    @consumer.handle(Placed)
+    def note(event, ctx):
+        ctx.connection.execute(
+            "insert into log (consumer, id, attempt) values (%s, %s, %s)", (name, ctx.message.id, ctx.attempt))
+        if event.amount == int(last):
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    store = open_store(store_url)
+    Worker(consumer, store, open_broker(broker_url).grouped(store)).run(threading.Event(), threading.Event())
+"""
+
+
+@pytest.fixture
+def desk(pg_store: Store) -> Iterator[Desk]:
+    desk = Desk(pg_store)
+    yield desk
+    desk.close()
+
+
+@pytest.fixture
+def broker(amqp_url: str, desk: Desk) -> Iterator[Broker]:
+    broker = open_broker(amqp_url)
+    yield broker.grouped(desk.store)
+    broker.grouped(desk.store).forget(f"{desk.service.name}.stock")
+    broker.close()
+
+
+@pytest.fixture
+def channel(amqp_url: str) -> Iterator[Any]:
+    """Of a program that knows nothing of bothends."""
+    with Connection(pika.URLParameters(amqp_url)) as connection:
+        yield connection.channel()
+
+
+@pytest.fixture(params=["classic", "quorum"])
+def kind(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture
+def queue(channel: Any, topic_prefix: str, kind: str) -> Iterator[str]:
+    """A quorum queue drops a message that was returned once before."""
+    name = f"{topic_prefix}mails"
+    declare(channel, name, kind)
+    yield name
+    channel.queue_delete(name)
+
+
+def declare(channel: Any, name: str, kind: str) -> None:
+    limit = {"x-delivery-limit": 1} if kind == "quorum" else {}
+    channel.queue_declare(name, durable=True, arguments={"x-queue-type": kind, **limit})
+
+
+def send(channel: Any, queue: str, numbers: Sequence[int], **properties: Any) -> None:
+    """All have the same key, by which nothing waits here."""
+    for number in numbers:
+        told = {"message_id": f"m{number}", "type": "order.placed", "headers": {"ce_partitionkey": "same"}} | properties
+        channel.basic_publish("", queue, json.dumps({"order": "same", "amount": number}).encode(), pika.BasicProperties(**told))
+
+
+def ids(numbers: Sequence[int]) -> list[str]:
+    return sorted(f"m{number}" for number in numbers)
+
+
+def is_empty(channel: Any, queue: str) -> bool:
+    """Messages that a worker holds are not in it; they come back when it ends."""
+    return bool(channel.queue_declare(queue, passive=True).method.message_count == 0)
+
+
+def left_in(channel: Any, queue: str) -> int:
+    """The number of messages once the server has noticed that all readers are gone, and has taken back what they held."""
+
+    def found() -> Any:
+        state = channel.queue_declare(queue, passive=True).method
+        return state.consumer_count == 0 and state
+
+    return int(until(found).message_count)
+
+
+def read_out(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
+    """Workers settle all that is left, until nothing comes back when they end."""
+
+    def nothing_was_left() -> bool:
+        left, told = left_in(channel, queue), list[object]()
+        if left:
+            with working(desk, broker, observe=told.append):
+                until(lambda: sum(sum(one.outcomes.values()) for one in told if isinstance(one, BatchHandled)) >= left)
+        return not left
+
+    until(nothing_was_left)
+
+
+def test_a_killed_worker_loses_nothing_and_repeats_nothing(
+    amqp_url: str, desk: Desk, broker: Broker, channel: Any, queue: str
+) -> None:
+    """It dies in a handler, with messages that it has committed and not acknowledged, and others that it has not begun."""
+    topic, count = f"queue:{queue}", 400
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=topic, ordered=False)
+    send(channel, queue, range(count))
+    command = [sys.executable, "-c", textwrap.dedent(WORKER), amqp_url, desk.store.url, desk.service.name, topic, "70"]
+    with subprocess.Popen(command) as dying:
+        try:
+            assert dying.wait(HANG_S) == -signal.SIGKILL
+        finally:
+            dying.kill()
+    assert len(desk.effects()) < count
+    with working(desk, broker), working(desk, broker):
+        until(lambda: len(desk.effects()) >= count)
+    read_out(desk, broker, channel, queue)
+    assert sorted(desk.effects()) == ids(range(count))
+
+
+def test_what_was_not_acknowledged_comes_again_and_has_no_second_effect(
+    desk: Desk, broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
+    send(channel, queue, range(20))
+    with monkeypatch.context() as lost:
+        lost.setattr(QueueSubscription, "ack", lambda *_: None)
+        with working(desk, broker):
+            until(lambda: len(desk.effects()) == 20)
+    until(lambda: left_in(channel, queue) == 20)  # the server has them back
+    read_out(desk, broker, channel, queue)
+    assert sorted(desk.effects()) == ids(range(20))
+
+
+def test_a_failed_handler_is_parked_and_retried_while_others_go_on(
+    desk: Desk, broker: Broker, channel: Any, queue: str
+) -> None:
+    """The message is not returned to the queue, which would drop it."""
+    failing = True
+
+    def handler(event: Any, ctx: Any) -> None:
+        if event.amount == 3 and failing:
+            raise ValueError("the mail server says no")
+        desk.note(ctx)
+
+    desk.declare(handler, topic=f"queue:{queue}", ordered=False, retry=Retry(attempts=None, first_s=0.0))
+    with working(desk, broker):
+        send(channel, queue, range(10))
+        until(lambda: sorted(desk.effects()) == ids([0, 1, 2, 4, 5, 6, 7, 8, 9]))
+        until(lambda: desk.rows("attempts", "parked") >= [(3,)])
+        failing = False
+        until(lambda: len(desk.effects()) == 10)
+    assert dict(desk.attempts())["m3"] > 3
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_message_without_an_id_is_a_dead_letter_that_says_what_to_declare(
+    desk: Desk, broker: Broker, channel: Any, queue: str
+) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
+    send(channel, queue, [1, 2], message_id=None)
+    with working(desk, broker):
+        until(lambda: len(desk.rows("reason", "dead_letters")) == 2)
+    [(reason, error), _] = desk.rows("reason, error", "dead_letters")
+    assert reason == "no_id"
+    assert "message_id" in error
+    assert "format=ForeignJson(" in error
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_message_of_a_type_without_handler_is_a_dead_letter(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
+    """A queue forgets what is acknowledged. Without ``type`` a message has the queue's name as its type."""
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
+    send(channel, queue, [1], type=None)
+    send(channel, queue, [2])
+    with working(desk, broker):
+        until(lambda: desk.effects() == ids([2]) and bool(desk.rows("id", "dead_letters")))
+    [(id, reason, error)] = desk.rows("message_id, reason, error", "dead_letters")
+    assert (id, reason) == ("m1", "no_handler")
+    assert f"no handler for the type {queue!r}, only for order.placed; its type is its property type" in error
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_the_body_tells_messages_without_an_id_apart(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
+    desk.declare(
+        lambda event, ctx: desk.note(ctx),
+        topic=f"queue:{queue}",
+        ordered=False,
+        format=ForeignJson(id=ForeignJson.BODY_HASH, type="order.placed"),
+    )
+    send(channel, queue, [1, 1, 2], message_id=None)
+    with working(desk, broker):
+        until(lambda: len(desk.effects()) == 2)
+    read_out(desk, broker, channel, queue)
+    assert len(desk.effects()) == 2
+
+
+def test_a_queue_that_is_deleted_and_made_again_is_read_on(
+    desk: Desk, broker: Broker, channel: Any, queue: str, kind: str
+) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
+    with working(desk, broker) as worker:
+        send(channel, queue, [1])
+        until(lambda: len(desk.effects()) == 1)
+        channel.queue_delete(queue)
+        until(lambda: not assigned(worker))
+        declare(channel, queue, kind)
+        send(channel, queue, [2, 3])
+        until(lambda: len(desk.effects()) == 3 and losses(desk) == [f"queue:{queue}"])
+
+
+def losses(desk: Desk) -> list[str]:
+    found = desk.sql(
+        f"select detail from {desk.table('audit')} where verb = :verb and target = :name",
+        verb=LOST_TOPIC,
+        name=desk.consumer.name,
+    )
+    return [(json.loads(detail) if isinstance(detail, str) else detail)["topic"] for (detail,) in found]
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)  # RabbitMQ 3.10 does not tell the readers of a quorum queue
+def test_a_queue_that_is_declared_anew_at_once_is_reported_as_lost(
+    desk: Desk, broker: Broker, channel: Any, queue: str, kind: str
+) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
+    with working(desk, broker):
+        send(channel, queue, [1])
+        until(lambda: len(desk.effects()) == 1)
+        assert losses(desk) == []
+        channel.queue_delete(queue)
+        declare(channel, queue, kind)
+        until(lambda: losses(desk) == [f"queue:{queue}"])
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_queue_that_another_program_reads_exclusively_is_a_trouble(
+    desk: Desk, broker: Broker, channel: Any, queue: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The outage lasts across the worker's tries, so it becomes ``worker_cut_off``."""
+    monkeypatch.setattr("bothends.brokers.queue.subscription._AGAIN_S", 0.02)
+    monkeypatch.setattr("bothends.brokers.queue.subscription._AGAIN_MAX_S", 0.02)
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}", ordered=False)
+    tag = channel.basic_consume(queue, lambda *_: None, exclusive=True)
+    with working(desk, broker) as worker:
+        _, error = until(lambda: outages.lasting({worker.group}, 0.2))
+        assert "in exclusive use" in str(error)
+        channel.basic_cancel(tag)
+        send(channel, queue, [1])
+        until(lambda: len(desk.effects()) == 1)
+        assert outages.lasting({worker.group}, 0.0) is None
+    assert losses(desk) == []
+
+
+# Members, without a worker
+
+
+class Reader:
+    """One subscription. ``calls`` has what was assigned and revoked, and how many messages each poll brought."""
+
+    def __init__(self, broker: Broker, topic: str) -> None:
+        self.calls: list[object] = []
+        self.got: list[Record] = []
+        self.subscription = broker.subscribe(
+            "g",
+            [topic],
+            start=StartAt(),
+            assigned=lambda given: self.calls.append(list(given)),
+            revoked=lambda gone, lost: self.calls.append((list(gone), lost)),
+        )
+
+    def poll(self) -> int:
+        found = self.subscription.poll(500, 0.1)
+        self.got += found
+        if found:
+            self.calls.append(len(found))
+        return len(self.got)
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_the_next_worker_is_told_that_it_gets_what_another_had(broker: Broker, channel: Any, queue: str) -> None:
+    """The other one may have died of it: the marks that it left are read before the message runs."""
+    topic = f"queue:{queue}"
+    first, second = Reader(broker, topic), Reader(broker, topic)
+    send(channel, queue, [1])
+    until(lambda: first.poll() == 1)
+    until(lambda: second.poll() == 0 and second.calls == [[Partition(topic, 0)]])
+    first.subscription.close()
+    until(lambda: second.poll() == 1)
+    assert second.calls == [[Partition(topic, 0)], [], 1]
+    second.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_late_acknowledgement_meets_no_other_message(broker: Broker, channel: Any, queue: str) -> None:
+    """The queue was opened again meanwhile, and the server counts from one again."""
+    reader = Reader(broker, f"queue:{queue}")
+    send(channel, queue, [1])
+    until(lambda: reader.poll() == 1)
+    channel.queue_delete(queue)
+    declare(channel, queue, "classic")
+    send(channel, queue, [2])
+    until(lambda: reader.poll() == 2)
+    reader.subscription.ack([reader.got[0].origin])
+    reader.subscription.close()
+    until(lambda: not is_empty(channel, queue))
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_a_worker_that_is_paused_takes_no_messages(broker: Broker, channel: Any, queue: str) -> None:
+    topic = f"queue:{queue}"
+    reader, other = Reader(broker, topic), Reader(broker, topic)
+    reader.subscription.pause([Partition(topic, 0)])
+    until(lambda: reader.poll() == 0 and reader.calls)
+    send(channel, queue, range(20))
+    until(lambda: other.poll() == 20)
+    assert reader.poll() == 0
+    reader.subscription.close()
+    other.subscription.close()
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_operators_see_a_queue_and_cannot_move_in_it(broker: Broker, channel: Any, queue: str, topic_prefix: str) -> None:
+    topic, missing = f"queue:{queue}", f"queue:{topic_prefix}missing"
+    send(channel, queue, range(3))
+    until(lambda: [lag.high - lag.position for lag in broker.lag("g", [topic, missing])] == [3])
+    assert (broker.topic(topic).state, broker.topic(missing).state) == ("ok", "missing")
+    assert broker.read(topic, partition=0, offset=0, max_records=10) == []
+    assert not broker.create_topic(topic, 1)
+    refused: list[Callable[[], object]] = [
+        lambda: broker.create_topic(missing, 1),
+        lambda: broker.starts([topic], StartAt()),
+        lambda: broker.set_position("g", RecordPosition(topic, 0, 0)),
+    ]
+    for command in refused:
+        with pytest.raises(ConfigError, match="queue"):
+            command()
+
+
+# What is refused
+
+
+@pytest.mark.parametrize(
+    ("options", "way_out"),
+    [
+        ({"topic": "mails", "ordered": False}, "topic='queue:NAME'"),
+        ({"topic": ["queue:mails", "mails"], "ordered": False}, "a consumer for each kind"),
+        ({"topic": "queue:mails", "ordered": False, "at_most_once": True}, "no positions"),
+        ({"topic": "queue:mails", "ordered": False, "start": datetime(2026, 1, 1, tzinfo=UTC)}, "no positions"),
+        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id=ForeignJson.POSITION, type="t")}, "BODY_HASH"),
+        ({"topic": "queue:mails", "ordered": False, "format": ForeignJson(id="id", key="no", type="t")}, "no key="),
+    ],
+)
+def test_a_declaration_that_a_queue_cannot_keep_names_the_way_out(options: dict[str, Any], way_out: str) -> None:
+    service = Service("shop")
+    with pytest.raises(ConfigError, match=way_out):
+        service.consumer("mails", **options)
+    assert not service.consumers
+
+
+@pytest.mark.parametrize("kind", ["classic"], indirect=True)
+def test_an_ordered_consumer_is_refused_before_it_takes_a_message(desk: Desk, broker: Broker, channel: Any, queue: str) -> None:
+    desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}")
+    send(channel, queue, [1])
+    with pytest.raises(ConfigError, match="say ordered=False"):
+        Worker(desk.consumer, desk.store, broker).run(threading.Event(), threading.Event())
+    until(lambda: left_in(channel, queue) == 1)
+    assert desk.effects() == []
+
+
+def test_a_second_consumer_of_a_queue_is_refused() -> None:
+    service = Service("shop")
+    service.consumer("mails", topic=["queue:mails", "queue:letters"], ordered=False)
+    service.consumer("calls", topic="queue:calls", ordered=False)
+    with pytest.raises(ConfigError, match=r"shop\.mails and shop\.sms read 'queue:mails'.* a second queue"):
+        service.consumer("sms", topic="queue:mails", ordered=False)
+
+
+def test_a_broker_without_queues_is_refused(desk: Desk) -> None:
+    desk.declare(lambda event, ctx: None, topic="queue:mails", ordered=False)
+    run = Run(desk, open_broker("memory://no-queues"))
+    with pytest.raises(ConfigError, match="RabbitMQ"):
+        run.stop()
