@@ -9,9 +9,10 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from bothends.compat import moved_modules
+
 if TYPE_CHECKING:
     from bothends.base.codecs.foreign import ForeignJson as ForeignJson
-    from bothends.base.codecs.timer_calls import TimerOptions as TimerOptions
     from bothends.base.contexts import AsyncBatchContext as AsyncBatchContext
     from bothends.base.contexts import AsyncContext as AsyncContext
     from bothends.base.contexts import BatchContext as BatchContext
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from bothends.base.events import event as event
     from bothends.base.timers import AsyncContextTimers as AsyncContextTimers
     from bothends.base.timers import ContextTimers as ContextTimers
+    from bothends.base.timers import TimerOptions as TimerOptions
+    from bothends.base.timers import TimerSet as TimerSet
     from bothends.base.versions import downcast as downcast
     from bothends.base.versions import upcast as upcast
     from bothends.core.limits import Limit as Limit
@@ -70,17 +73,14 @@ if TYPE_CHECKING:
     from bothends.service.sagas.saga import Saga as Saga
     from bothends.service.sagas.saga_context import SagaContext as SagaContext
     from bothends.service.timers import Timers as Timers
-    from bothends.stores.timers.due_times import TimerSet as TimerSet
 
 __version__ = "0.4.0"
 
 _MODULES = {
-    "base.codecs.timer_calls": "TimerOptions",
-    "base.timers": "AsyncContextTimers ContextTimers",
+    "base.timers": "AsyncContextTimers ContextTimers TimerOptions TimerSet",
     "base.contexts": "AsyncBatchContext AsyncContext BatchContext Context",
     "core.limits": "Limit",
     "core.retry": "Retry",
-    "stores.timers.due_times": "TimerSet",
     "errors": "AddError BothendsError ConfigError DuplicateEventId EffectNotAllowed EventNotAwaited "
     "HandlerEndedTransaction InvalidEvent MissingKey NoTransaction NotSent Permanent RetryAfter Transient "
     "Unavailable UnsafeSavepoint InProgress NoResult PayloadConflict ReplyTimeout RequestFailed",
@@ -103,6 +103,8 @@ _MODULES = {
 _MODULE_OF = {name: module for module, names in _MODULES.items() for name in names.split()}
 
 __all__ = sorted(_MODULE_OF)  # pyright: ignore[reportUnsupportedDunderAll]
+
+moved_modules.install()
 
 
 def __getattr__(name: str) -> Any:

@@ -6,11 +6,11 @@ import time
 from datetime import UTC, datetime
 
 from bothends import Limit, SagaContext
+from bothends.base.timers import RelativeOrAbsoluteTime
 from bothends.service import Consumer
 from bothends.service.sagas import machine
 from bothends.stores.common.wait_queues import WaitQueueSteps
 from bothends.stores.limits.counter_rows import RateLimitSteps
-from bothends.stores.timers.due_times import RelativeOrAbsoluteTime
 from bothends.stores.timers.timer_rows import TimerSteps
 from tests.histories import application, commands
 from tests.histories.forking import in_fork

@@ -22,8 +22,7 @@ from bothends.stores import open_store
 from bothends.stores.schema import apply, grants
 from bothends.stores.steps import Sql, run
 from bothends.stores.table_resets import delete_messages
-from bothends.stores.timers import due_times as rules
-from bothends.stores.timers.timer_rows import has_fired_time
+from bothends.stores.timers.timer_rows import BATCH_MAX, has_fired_time
 from bothends.testing import context
 from bothends.testing.clock import clock_forward
 from tests.stores.handles import HeldAsync
@@ -240,11 +239,11 @@ async def test_a_forgotten_await_is_no_answer_and_no_commit(sqlite_url, service)
 
 
 def test_batches_are_bounded_and_in_the_order_of_due_times(bench):
-    count = rules.BATCH_MAX + 20
+    count = BATCH_MAX + 20
     begin = datetime(2090, 1, 1, tzinfo=UTC)
     with bench.transaction() as tx:
         ids = [bench.service.timers.set(tx, Remind("7"), name=str(n), at=begin - n * HOUR).id for n in range(count)]
-    assert (bench.fire(timedelta(days=36_000)), bench.fire_now()) == (rules.BATCH_MAX, 20)
+    assert (bench.fire(timedelta(days=36_000)), bench.fire_now()) == (BATCH_MAX, 20)
     assert bench.fired() == ids[::-1]
 
 

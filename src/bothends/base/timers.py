@@ -1,14 +1,145 @@
-"""ContextTimers and AsyncContextTimers: what a handler finds as ``ctx.timers``."""
+"""Declares what programs see of named timers: ``ctx.timers``, the options of ``set``, and its result.
+
+A call is checked here, before any SQL is sent. ``service/timers.py`` sets timers in the caller's transaction (ADR 73).
+"""
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
-from datetime import datetime, timedelta
-from typing import Any, Protocol, Unpack
+import math
+from collections.abc import Coroutine, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any, NamedTuple, Protocol, TypedDict, Unpack
 
-from bothends.base.codecs.timer_calls import SetTimerArguments, TimerOptions, check_name, timer_call
+from bothends.base.codecs.outbox_rows import LIMITS
+from bothends.base.events import Unset
 from bothends.errors import InvalidEvent
-from bothends.stores.timers.due_times import TimerSet
+
+NAME_MAX = 255
+_EPOCH = datetime.fromtimestamp(0, UTC)
+_INSTEAD = {
+    "id": "a timer's name identifies it, and each set makes a new id for its event",
+    "delay": "write after=",
+    "deliver_at": "write at=",
+}
+
+
+class TimerOptions(TypedDict, total=False):
+    """The options of a timer's event: the parameters of ``Outbox.add``, without ``id``, ``delay`` and ``deliver_at``."""
+
+    key: str | Unset | None
+    type: str
+    version: int
+    topic: str
+    subject: str
+    correlation_id: str
+    traceparent: str
+    content_type: str
+    headers: Sequence[tuple[str, bytes]]
+
+
+class SetTimerArguments(NamedTuple):
+    """The arguments of one ``timers.set`` call. Everything is validated except the event and the values of its options."""
+
+    event: object
+    name: str
+    times: RequestedTimerTimes
+    options: dict[str, Any]
+
+
+def timer_call(
+    event: object,
+    name: str,
+    after: timedelta | None,
+    at: datetime | None,
+    at_latest: timedelta | datetime | None,
+    options: Mapping[str, object],
+) -> SetTimerArguments:
+    """Validates the arguments of ``timers.set``. Raises InvalidEvent for a wrong name or time, and TypeError for an unknown
+    option."""
+    if unknown := sorted(options.keys() - TimerOptions.__annotations__.keys()):
+        instead = _INSTEAD.get(unknown[0], f"there are {', '.join(TimerOptions.__annotations__)}")
+        raise TypeError(f"timers.set has no option {unknown[0]!r}: {instead}")
+    check_name(name)
+    if (after is None) == (at is None):
+        raise InvalidEvent(f"the timer {name!r} needs either after= (a timedelta) or at= (a datetime), and not both")
+    wanted = _from_now("after", after) if at is None else _at("at", at)
+    if at_latest is None:
+        latest = RelativeOrAbsoluteTime()
+    elif isinstance(at_latest, datetime):
+        latest = _at("at_latest", at_latest)
+    else:
+        latest = _from_now("at_latest", at_latest)
+    return SetTimerArguments(event, name, RequestedTimerTimes(wanted, latest), dict(options))
+
+
+def check_name(name: object) -> None:
+    """Raises InvalidEvent unless ``name`` is a valid timer name: text of 1 to ``NAME_MAX`` characters."""
+    if not isinstance(name, str):
+        raise InvalidEvent(f"a timer's name is a str, got {type(name).__qualname__}; write name=f'remind-{{id}}'")
+    if not 0 < len(name) <= NAME_MAX:
+        raise InvalidEvent(f"a timer's name has 1 to {NAME_MAX} characters, not {len(name)}")
+    if "\0" in name or any("\ud800" <= character <= "\udfff" for character in name):
+        raise InvalidEvent("a timer's name holds a NUL or a lone surrogate, which is no text")
+
+
+def _from_now(field: str, duration: object) -> RelativeOrAbsoluteTime:
+    if not isinstance(duration, timedelta):
+        raise InvalidEvent(f"{field} is a timedelta, such as timedelta(minutes=5); got {type(duration).__qualname__}")
+    if duration > LIMITS.delay:
+        raise InvalidEvent(f"{field} is {duration.days} days, the limit is {LIMITS.delay.days}")
+    return RelativeOrAbsoluteTime(after_s=max(0.0, duration.total_seconds()))
+
+
+def _at(field: str, time: object) -> RelativeOrAbsoluteTime:
+    if not isinstance(time, datetime):
+        raise InvalidEvent(f"{field} is a datetime, got {type(time).__qualname__}")
+    if time.utcoffset() is None:
+        raise InvalidEvent(f"{field} has no time zone; use datetime.now(timezone.utc) + ...")
+    if time - datetime.now(UTC) > LIMITS.delay:
+        raise InvalidEvent(f"{field} {time.isoformat()} is beyond the limit of {LIMITS.delay.days} days ahead")
+    return RelativeOrAbsoluteTime(at_s=(time - _EPOCH).total_seconds())
+
+
+@dataclass(frozen=True, slots=True)
+class TimerSet:
+    """What ``Timers.set`` has done."""
+
+    id: str
+    """The id of the event that fires, unless the timer is set again or cancelled."""
+    due_at: datetime
+    """When it is due, in UTC and by the database's clock."""
+    moved: bool
+    """True if a timer of this name was waiting, and has been moved. False if a new one has begun."""
+
+
+class RelativeOrAbsoluteTime(NamedTuple):
+    """A timer's time, given either in seconds from the database's current time or in Unix seconds. With neither, no time is
+    set."""
+
+    after_s: float | None = None
+    at_s: float | None = None
+
+    def unix_s(self, now_s: float) -> float:
+        """Returns this time in Unix seconds, but not earlier than ``now_s``. Returns infinity if no time is set."""
+        if self.at_s is not None:
+            return max(now_s, self.at_s)
+        return math.inf if self.after_s is None else now_s + max(0.0, self.after_s)
+
+
+class RequestedTimerTimes(NamedTuple):
+    """The times that one ``timers.set`` call asks for: when the timer should fire, and the latest time to which it may be
+    moved."""
+
+    wanted: RelativeOrAbsoluteTime
+    latest: RelativeOrAbsoluteTime
+
+
+def due_and_latest(times: RequestedTimerTimes, now_s: float, latest_s: float = math.inf) -> tuple[float, float]:
+    """Returns a timer's due time and its latest allowed time after a ``set``, as the stores compute them. ``latest_s`` is the
+    latest time that earlier calls have allowed."""
+    latest_s = min(latest_s, times.latest.unix_s(now_s))
+    return min(times.wanted.unix_s(now_s), latest_s), latest_s
 
 
 class ContextTimerBackend(Protocol):

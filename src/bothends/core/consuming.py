@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Any, Literal
 
+from bothends.compat.moved_modules import recorded_path
 from bothends.core.error_texts import ERROR_MAX, attribute_of, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Unavailable, Undecodable
@@ -200,7 +201,7 @@ def fingerprint(error: BaseException, reason: str) -> str:
 
 
 def class_path(error: BaseException) -> str:
-    return f"{type(error).__module__}.{type(error).__qualname__}"
+    return recorded_path(type(error))
 
 
 def fingerprint_of_reason(reason: str, detail: str = "") -> str:

@@ -8,14 +8,13 @@ from typing import Any, TypeVar, Unpack
 
 from django.db import connections
 
-from bothends.base.codecs.timer_calls import TimerOptions
 from bothends.base.contexts import AsyncContext, Context
 from bothends.base.events import UNSET, EventId
+from bothends.base.timers import TimerOptions, TimerSet
 from bothends.django.conf import configured, database_url, project_service
 from bothends.django.orm import HANDLER
 from bothends.errors import ConfigError, EffectNotAllowed
 from bothends.outbox import AddOptions
-from bothends.stores.timers.due_times import TimerSet
 
 T = TypeVar("T")
 

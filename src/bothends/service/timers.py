@@ -7,15 +7,14 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, Unpack
 
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.base.codecs.timer_calls import SetTimerArguments, TimerOptions, check_name, timer_call
 from bothends.base.contexts import AsyncBatchContext, AsyncContext, BatchContext, Context
+from bothends.base.timers import SetTimerArguments, TimerOptions, TimerSet, check_name, timer_call
 from bothends.inbox import MustAwaitCoroutine
 from bothends.outbox import Outbox, join_when_awaited, watch_session
 from bothends.stores import open_store
 from bothends.stores.caller_transaction import Dialect, handle_of, handle_of_class, join
 from bothends.stores.contract import TimerSteps
 from bothends.stores.steps import Steps
-from bothends.stores.timers.due_times import TimerSet
 
 if TYPE_CHECKING:
     from bothends.outbox import AsyncTransaction, SyncTransaction

@@ -14,7 +14,6 @@ from typing_extensions import TypeVar
 
 from bothends.base.codecs.json import codec_for
 from bothends.base.codecs.outbox_rows import outbox_row, reply_row
-from bothends.base.codecs.timer_calls import SetTimerArguments
 from bothends.base.contexts import (
     AsyncBatchContext,
     AsyncContext,
@@ -26,6 +25,7 @@ from bothends.base.contexts import (
 )
 from bothends.base.events import NOT_DONE, EventId
 from bothends.base.ids import derived_id
+from bothends.base.timers import SetTimerArguments
 from bothends.engine.handling.running.once import KEY_MAX, NAME_MAX, effect_key
 from bothends.errors import EffectNotAllowed
 from bothends.inbox import MustAwaitCoroutine

@@ -6,8 +6,7 @@ import math
 import time
 from datetime import UTC, datetime, timedelta
 
-from bothends.base.codecs.timer_calls import SetTimerArguments
-from bothends.stores.timers.due_times import TimerSet, due_and_latest
+from bothends.base.timers import SetTimerArguments, TimerSet, due_and_latest
 
 _NEVER = (math.inf, math.inf)
 

@@ -12,10 +12,11 @@ from bothends import ForeignJson, Service, event, running
 from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import from_record
 from bothends.engine.relay.events import PublishingPaused, RelayLanesChanged
+from bothends.features.timers.firing import SWEEP_S, TimerFiringSchedule
 from bothends.stores import open_store, restores
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.stores.timers.due_times import BATCH_MAX, EVER_S, SWEEP_S, TimerFiringSchedule
+from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S
 from bothends.testing.clock import clock_forward
 from tests.engine.relay.conftest import NEVER_S
 from tests.engine.relay.test_debezium import database, waiting  # noqa: F401

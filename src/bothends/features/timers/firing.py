@@ -2,20 +2,71 @@
 
 from __future__ import annotations
 
+import math
 import time
 
 from bothends.stores.contract import TimerSteps
 from bothends.stores.faults import is_refusal, sqlstate_of
 from bothends.stores.steps import StepFunctionRunner
-from bothends.stores.timers.due_times import SWEEP_S, TimerFiringSchedule
+from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S
 from bothends.stores.troubles import safe_error_text
 from bothends.telemetry import logs
 
+SWEEP_S = 10.0
+"""Seconds between two sweeps, the probes that search the whole index for due timers."""
+_MARGIN_S = 2.0
+"""Seconds by which an ordinary probe overlaps the previous one, to find a timer whose transaction commits after its due
+time."""
+_GATHER_S = 0.02
+"""The minimum seconds between two batches that are not full, so that a stream of timers does not cost a commit for each."""
+_TICK_S = 0.001
+"""Seconds that are added to a due time. SQLite's clock has only milliseconds, so a timer that is just due could be missed."""
+_LOCKED_S = 0.1
+"""Seconds after which due timers are tried again if none of them could be locked."""
 RETRY_S = 60.0
 """Seconds until a timer is tried again after the outbox has refused its event."""
 _ALONE_MAX = 50
 """Most timers that are tried one by one after a batch has failed, so that a relay's lease does not run out meanwhile."""
 _log = logs.get("timers")
+
+
+class TimerFiringSchedule:
+    """Decides when one process fires timers next, and how far into the past its queries search. ``now`` is in monotonic
+    seconds.
+
+    A *probe* reads the first due time from the index. Each timer that has fired, or was moved or cancelled, leaves a dead entry
+    there until a vacuum. So a probe begins shortly before the first timer that the previous probe found, and only a *sweep*
+    begins at the start of the index.
+    """
+
+    def __init__(self) -> None:
+        self.fire_at = math.inf
+        self._since = -math.inf
+        self._sweep_at = -math.inf
+        self._rest_until = -math.inf
+
+    def back_s(self, now: float) -> float:
+        """Returns how many seconds into the past the next query for due timers must search."""
+        return EVER_S if now >= self._sweep_at else min(EVER_S, now - self._since)
+
+    def record_probe(self, now: float, back_s: float, due_in_s: float | None) -> None:
+        """Records the result of a query for the next due timer, and schedules the next firing. ``back_s`` is how far into the
+        past the query searched. ``due_in_s`` is the seconds until the first timer, or None if no timer is due soon."""
+        if back_s >= EVER_S:
+            self._sweep_at = now + SWEEP_S
+        self._since = now + min(0.0, due_in_s or 0.0) - _MARGIN_S
+        if due_in_s is None:
+            self.fire_at = math.inf
+        else:
+            self.fire_at = max(now + due_in_s + _TICK_S, self._rest_until)
+
+    def record_batch(self, now: float, fired: int) -> None:
+        self.rest(now, 0.0 if fired >= BATCH_MAX else _GATHER_S if fired else _LOCKED_S)
+
+    def rest(self, now: float, seconds: float) -> None:
+        """Postpones firing any timers until ``seconds`` after ``now``."""
+        self._rest_until = now + seconds
+        self.fire_at = max(self.fire_at, self._rest_until)
 
 
 class TimerFiring:

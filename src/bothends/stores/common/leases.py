@@ -11,8 +11,7 @@ from bothends.errors import StoreUnavailable
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Sql, Steps
-from bothends.stores.timers.due_times import EVER_S
-from bothends.stores.timers.timer_rows import PROBE, due_in_s
+from bothends.stores.timers.timer_rows import EVER_S, PROBE, due_in_s
 
 OTHERS_MAX = 256
 _OTHERS = f"select id, process from {{s}}.relays where id <> :me and process <> '' order by id limit {OTHERS_MAX}"

@@ -21,8 +21,7 @@ from bothends.stores.postgresql.relay_connection import RelayDatabaseConnection,
 from bothends.stores.postgresql.relay_rows import FENCE, ME, PostgresqlOutboxReader
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.steps import Sql, Steps
-from bothends.stores.timers.due_times import EVER_S
-from bothends.stores.timers.timer_rows import PROBE, due_in_s
+from bothends.stores.timers.timer_rows import EVER_S, PROBE, due_in_s
 
 CLOCK_MARGIN_S = 1.0
 """Seconds by which a lease may end later than the database's clock allows. Beyond that, the clock was set back."""

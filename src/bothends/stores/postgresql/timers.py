@@ -7,8 +7,7 @@ from functools import lru_cache
 from bothends.errors import StoreUnavailable
 from bothends.stores.common.held import FIELDS
 from bothends.stores.steps import Steps
-from bothends.stores.timers.due_times import BATCH_MAX, EVER_S
-from bothends.stores.timers.timer_rows import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
+from bothends.stores.timers.timer_rows import BATCH_MAX, BYTES_MAX, DUE, EVER_S, FIRED, NAMED, TimerName, TimerSteps
 
 _SCAN_MAX = 10 * BATCH_MAX
 """Most due timers among which a batch is chosen, while the keys of ``strict`` ones are locked."""

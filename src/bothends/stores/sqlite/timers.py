@@ -9,8 +9,7 @@ import sqlite3
 from bothends.core.lanes import lane
 from bothends.stores.common.held import FIELDS
 from bothends.stores.steps import Sql, Steps
-from bothends.stores.timers.due_times import BATCH_MAX, EVER_S
-from bothends.stores.timers.timer_rows import BYTES_MAX, DUE, FIRED, NAMED, TimerName, TimerSteps
+from bothends.stores.timers.timer_rows import BATCH_MAX, BYTES_MAX, DUE, EVER_S, FIRED, NAMED, TimerName, TimerSteps
 
 _ADD = (
     f"insert into {{s}}.outbox (key_lane, {FIELDS}) select chosen.lane, {FIRED} "

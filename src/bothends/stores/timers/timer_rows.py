@@ -7,11 +7,11 @@ from datetime import UTC, datetime
 from typing import ClassVar, NamedTuple
 
 from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.base.timers import RequestedTimerTimes, TimerSet
 from bothends.stores.common.held import FIELDS
 from bothends.stores.common.outbox import columns
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
-from bothends.stores.timers.due_times import BATCH_MAX, EVER_S, RequestedTimerTimes, TimerSet
 
 BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies and headers in one batch; its last timer may go beyond."""
@@ -30,6 +30,10 @@ _MOVE = (
     "latest_at = case when t.latest_at < excluded.latest_at then t.latest_at "
     f"else coalesce(excluded.latest_at, t.latest_at) end, moves = t.moves + 1, error = null, {_REPLACED}"
 )
+BATCH_MAX = 500
+"""Most timers that fire in one transaction."""
+EVER_S = 100 * 365 * 86_400.0
+"""Seconds that a probe looks back to find every due timer."""
 
 
 class TimerName(NamedTuple):

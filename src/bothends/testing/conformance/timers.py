@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from bothends.stores.timers.due_times import BATCH_MAX, EVER_S, RelativeOrAbsoluteTime, RequestedTimerTimes, TimerSet
-from bothends.stores.timers.timer_rows import TimerName
+from bothends.base.timers import RelativeOrAbsoluteTime, RequestedTimerTimes, TimerSet
+from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S, TimerName
 from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added, concerns
 
 _HOUR_S = 3_600.0

@@ -13,9 +13,9 @@ from typing import Any, ClassVar, Protocol, cast
 from msgspec.structs import asdict
 
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
-from bothends.base.codecs.timer_calls import SetTimerArguments
 from bothends.base.contexts import RUNNING, BatchCausationTracker, not_allowed, second_reply
 from bothends.base.ids import derived_id
+from bothends.base.timers import SetTimerArguments
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid
