@@ -19,7 +19,7 @@ from bothends.base.versions import chain, check_upcasters
 from bothends.brokers.contract import Broker
 from bothends.core.error_texts import text_of
 from bothends.core.risks import ConfigurationRisk
-from bothends.engine.repairs.purge import keep_of
+from bothends.engine.repairs.inbox_retention import keep_of
 from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.service import Consumer, Service
 from bothends.service.application import LoadedApplication

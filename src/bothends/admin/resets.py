@@ -25,7 +25,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, coverage
 from bothends.stores.carried_over import carried
 from bothends.stores.consumers import StoredConsumer
-from bothends.stores.lost_events.received_manifests import verify_from_now
+from bothends.stores.coverage import verify_from_now
 from bothends.stores.steps import Steps
 
 LOOKED_AT_MAX = 100_000

@@ -18,7 +18,7 @@ from typing import Any, Literal
 from bothends.compat.moved_modules import recorded_path
 from bothends.core.error_texts import ERROR_MAX, attribute_of, describe_error, plain, text_of, traceback_of
 from bothends.core.retry import DELAY_MAX_S, Retry
-from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, Transient, Unavailable, Undecodable
+from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, RetryAfter, Transient, Unavailable, Undecodable
 
 SHARED_CONSUMER_REMEDY = (
     "in a rolling release, nothing: this ends with the old workers. If one is a copy, stop it, and give its Service another "
@@ -227,3 +227,8 @@ def history_with(history: str, *, at: str, attempt: int, error: str, trace: str,
     if len(entries) > HISTORY_MAX:
         entries = entries[:1] + entries[-(HISTORY_MAX - 1) :]
     return json.dumps(entries, ensure_ascii=False)
+
+
+def is_not_sent(error: BaseException) -> bool:
+    """Returns whether this error, raised by the function of a ``ctx.once`` call, says that the outside call had no effect."""
+    return isinstance(error, NotSent) or (isinstance(error, Unavailable) and attribute_of(error, "not_sent") is True)

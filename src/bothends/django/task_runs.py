@@ -29,7 +29,7 @@ from bothends.django.task_interface import Task, TaskContext, TaskError, TaskRes
 from bothends.django.task_options import TaskOptions
 from bothends.django.task_results import in_order, now_text, ready, worker_id
 from bothends.engine.handling.running.handler_scope import HandlerScope
-from bothends.engine.handling.transactions.skipped_runs import skip_run
+from bothends.engine.handling.transactions.delivery import skip_run
 from bothends.errors import Permanent
 from bothends.message import Message
 from bothends.service import Handler

@@ -299,3 +299,54 @@ def recoveries(texts: SqlBuilder, consumer: int) -> Steps[dict[str, LostPosition
     """Returns, by topic, the partitions that the consumer reads again because the broker lost its position."""
     rows = yield from _read(texts, meta.RECOVERED, consumer)
     return {topic: LostPositionRecovery(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}
+
+
+def has_open(texts: SqlBuilder, consumer: int) -> Steps[bool]:
+    """Returns whether any of the consumer's manifests still awaits its check, or has missing events."""
+    text = "select 1 from {s}.manifests where consumer = :consumer order by missing limit 1"
+    return bool((yield texts.sql(text, consumer=consumer)).rows)
+
+
+def verify_from_now(texts: SqlBuilder, consumer: int, topic: str) -> Steps[None]:
+    """Records that the consumer's events of this topic are only verified from now on, because earlier checks left out events
+    that it may yet get. Runs in the caller's transaction."""
+    yield texts.change(
+        "update {s}.sources set since = until where consumer = :consumer and topic = :topic and since < until",
+        consumer=consumer,
+        topic=topic,
+    )
+
+
+def record_probe(
+    texts: SqlBuilder, consumer: int, resend: str, topic: str, key: bytes, number: int, newest: int
+) -> Steps[None]:
+    """Records that probe message ``number`` of a resend has arrived for this key, and the ``newest`` event that it found. A
+    probe that follows a lost one is not counted. Runs in the caller's transaction. Safe to repeat."""
+    yield from texts.upsert(
+        "insert into {s}.resent_keys as k (consumer, resend, topic, key, probes, newest, at) "
+        "values (:consumer, :resend, :topic, :key, :first, :newest, {unix})",
+        unique="consumer, resend, topic, key",
+        update="probes = case when k.probes + 1 = :number then k.probes + 1 else k.probes end, "
+        "newest = case when k.newest > excluded.newest then k.newest else excluded.newest end",
+        consumer=consumer,
+        resend=resend,
+        topic=topic,
+        key=key,
+        first=int(number == 1),
+        number=number,
+        newest=newest,
+    )
+
+
+def probed(texts: SqlBuilder, consumer: int, resend: str, topic: str, key: bytes) -> Steps[tuple[int, int]]:
+    """Returns how many probe messages of a resend have arrived for this key, and the place of the newest event that they found
+    in the inbox. Runs in the caller's transaction."""
+    result = yield texts.sql(
+        "select probes, newest from {s}.resent_keys where consumer = :consumer and resend = :resend and topic = :topic "
+        "and key = :key",
+        consumer=consumer,
+        resend=resend,
+        topic=topic,
+        key=key,
+    )
+    return (result.rows[0][0], result.rows[0][1]) if result.rows else (0, 0)

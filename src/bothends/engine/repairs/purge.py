@@ -15,13 +15,11 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 
 from bothends.base.config.settings import Settings
-from bothends.brokers.contract import Broker
-from bothends.core.retention import inbox_keep_s
+from bothends.engine.repairs.inbox_retention import _note_purge, inbox_cutoff_s
 from bothends.engine.repairs.retentions import record
-from bothends.service import Consumer
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
@@ -44,9 +42,6 @@ _UNSETTLED_MAX_S = 30 * 86_400.0
 """The maximum number of seconds for which a missing event delays the purge of its consumer's inbox."""
 _LOST_S = 90 * 86_400.0
 """Seconds after which the call of a task is taken as lost if no inbox knows it."""
-_SKEW_S = 3_600.0
-"""Seconds by which the clocks of a producer's and a consumer's database may differ. At most a quarter of the inbox's retention
-is allowed for."""
 _Delete = Callable[[int], Steps[int]]
 """A step function that deletes up to the given number of rows, and returns how many it has deleted."""
 
@@ -61,29 +56,6 @@ class PurgeStatistics:
 
     rows: Counter[str] = field(default_factory=Counter)
     longest_s: float = 0.0
-
-
-def keep_of(consumer: Consumer, broker: Broker | None) -> float | None:
-    """Returns the seconds that a processed inbox row is kept, from the retention of the topics; None means for ever.
-    A job has no topics, and needs no ``broker``.
-
-    Raises ConfigError for a declared retention that is too short, and PublishError if the broker does not answer.
-    """
-    return keeps_of([consumer], broker)[0]
-
-
-def keeps_of(consumers: Sequence[Consumer], broker: Broker | None) -> list[float | None]:
-    """Returns the inbox retention in seconds of each consumer, as ``keep_of`` does, but asks the broker only once for each
-    topic."""
-    window = None if broker is None else cache(broker.window)
-    return [
-        None
-        if consumer.inbox_keep == "forever" or (window is None and consumer.topics)
-        else inbox_keep_s(
-            consumer.name, consumer.inbox_keep, [window(topic) for topic in consumer.topics] if window else [], consumer.retry
-        )
-        for consumer in consumers
-    ]
 
 
 def with_old_rows(admin: AdminSteps, keeps: Mapping[str, float | None], grace_s: float) -> Steps[dict[str, float | None]]:
@@ -168,13 +140,6 @@ def purge(
         purge_history(connection, admin, longest_s, purged=purged, keep_going=keep_going)
 
 
-def inbox_cutoff_s(admin: AdminSteps, consumer: int, keep_s: float, grace_s: float) -> Steps[float | None]:
-    """Returns the age in seconds from which a consumer's inbox rows are purged: ``keep_s`` plus the age of its newest activity
-    that is older than ``grace_s``. Returns None if there is no such activity."""
-    last_s = yield from purge_rows.last_activity_s(admin, consumer, grace_s)
-    return None if last_s is None else last_s + keep_s
-
-
 def purge_inbox(
     connection: Connection,
     admin: AdminSteps,
@@ -199,20 +164,6 @@ def purge_inbox(
         return purge_rows.delete_inbox_rows(admin, limit, consumer=consumer, cutoff_s=cutoff_s + time.monotonic() - began)
 
     _batches(connection, admin, f"inbox {name}", purged, keep_going, batch)
-
-
-def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[None]:
-    """Records that all inbox rows old enough to be purged may already be gone, since earlier releases remove rows, oldest
-    first, without recording it. Runs outside a transaction."""
-    if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
-        oldest_s = yield from purge_rows.oldest_processed_s(admin, consumer)
-        yield from _note_purge(admin, consumer, cutoff_s if oldest_s is None else max(cutoff_s, oldest_s), keep_s)
-
-
-def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:
-    """Records, before inbox rows are deleted, that a missing row no longer proves an event of that time to be new. Runs outside
-    a transaction."""
-    yield from purge_rows.note_purged(admin, consumer, cutoff_s - min(_SKEW_S, keep_s / 4))
 
 
 def purge_kept(

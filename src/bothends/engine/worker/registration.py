@@ -17,7 +17,7 @@ from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.compat.retry_mode import asks_to_block
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
-from bothends.engine.repairs.purge import keep_of, note_purgeable
+from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.engine.worker.handler_coverage import HandlerCoverageRecorder, former_types
 from bothends.engine.worker.hooks import InheritedConsumerSettings, MakeUpgrade
@@ -35,9 +35,8 @@ from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumer_history import has_inbox_rows
 from bothends.stores.consumers import recorded
-from bothends.stores.coverage import LostPositionRecovery, note_no_inbox, note_recovery, recoveries
+from bothends.stores.coverage import LostPositionRecovery, has_open, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import RegisteredConsumer
-from bothends.stores.lost_events.received_manifests import has_open
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 

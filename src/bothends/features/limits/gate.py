@@ -14,11 +14,11 @@ from bothends.core.limits import WAIT_QUEUE_PREFIX, AppliedLimit
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, SleepCommand
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement
-from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
+from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity, cut_before
 from bothends.features.limits.counters import POLL_S, LimitCounters, LimitSlotGrant
 from bothends.features.limits.lateness import RateSlotLatenessTracker
 from bothends.features.limits.slots import AHEAD_MAX_S
-from bothends.features.limits.uses import cut_before, find_applicable_limits, separate_known_outcomes
+from bothends.features.limits.uses import find_applicable_limits, separate_known_outcomes
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.common.wait_queues import turn_of

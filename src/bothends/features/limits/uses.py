@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import takewhile
 
 from bothends.base.codecs.casts import event_of
 from bothends.core.error_texts import describe_error, quote_error
 from bothends.core.limits import AppliedLimit, By, text_of_value
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, WaitQueuePlacement
+from bothends.engine.handling.transactions.gates import cut_before
 from bothends.errors import Undecodable
 from bothends.service import Consumer
 from bothends.stores.steps import Steps
@@ -101,8 +101,3 @@ def separate_known_outcomes(config: ConsumerConfigView, part: Sequence[Delivery]
         if delivery.is_runnable:
             delivery.waiting = WaitQueuePlacement(find_applicable_limits(config.consumer, delivery)[0].line)
     return part
-
-
-def cut_before(part: Sequence[Delivery], later: Sequence[Delivery]) -> Sequence[Delivery]:
-    """Returns the messages before the first one of ``later``."""
-    return list(takewhile(lambda delivery: delivery is not later[0], part)) if later else part

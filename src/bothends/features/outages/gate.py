@@ -19,9 +19,8 @@ from bothends.core.retry import Retry
 from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement
+from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement, needs_run
 from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
-from bothends.engine.handling.transactions.skipped_runs import needs_run
 from bothends.errors import StoreUnavailable
 from bothends.features.limits.uses import find_circuit_use
 from bothends.features.outages.unavailability import MessageOutageWait, as_outage, find_unavailability, last_wait, wait_in

@@ -15,7 +15,14 @@ from typing import NamedTuple
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.core.consuming import FailureDecision, HandlerTimeout, SwallowedError, bounded_delay_s, fingerprint, members_of
+from bothends.core.consuming import (
+    FailureDecision,
+    HandlerTimeout,
+    SwallowedError,
+    bounded_delay_s,
+    fingerprint,
+    members_of,
+)
 from bothends.core.error_texts import attribute_of, plain, text_of
 from bothends.core.retry import Retry
 from bothends.errors import HandlerEndedTransaction, NotSent, Permanent, Transient, Unavailable, Undecodable
@@ -69,11 +76,6 @@ def find_unavailability(retry: Retry, error: BaseException, hide: Callable[[str]
             return UnavailableSystem(plain(hide(system)[:_SYSTEM_MAX])[:_SYSTEM_MAX], retry_after_s)
     listed = next((candidate for candidate in errors if _is_listed(retry, candidate)), None)
     return None if listed is None else UnavailableSystem(plain(type(listed).__name__)[:_SYSTEM_MAX])
-
-
-def is_not_sent(error: BaseException) -> bool:
-    """Returns whether this error, raised by the function of a ``ctx.once`` call, says that the outside call had no effect."""
-    return isinstance(error, NotSent) or (isinstance(error, Unavailable) and attribute_of(error, "not_sent") is True)
 
 
 def _find_wrapped(error: BaseException) -> BaseException | None:

@@ -25,7 +25,7 @@ from bothends.core.states import DeliveryOutcome, InboxState
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service import Consumer, Handler
-from bothends.service.requests.reply_rows import is_over, reply_row
+from bothends.service.requests.reply_rows import ReplyRow, is_over, reply_row
 from bothends.stores.requests.reply_rows import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
@@ -34,16 +34,6 @@ from bothends.telemetry import logs
 _log = logs.get("worker")
 _NO_REPLY = failure("no_reply", "the command was carried out, but its handler gave no answer: call ctx.reply before it returns")
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")
-
-
-class ReplyRow(OutboxRow, frozen=True):
-    """A reply to a request. It is buffered with the emitted events, so that rolling back a savepoint discards it like them.
-    ``source`` and ``id`` are those of the request."""
-
-    key_digest: bytes
-
-    def as_reply(self) -> EncodedReply:
-        return EncodedReply(self.type, self.version, self.body or b"", self.content_type)
 
 
 def store_replies(config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:

@@ -81,3 +81,13 @@ def reply_row(
         strict=False,
         given_id=False,
     )
+
+
+class ReplyRow(OutboxRow, frozen=True):
+    """A reply to a request. It is buffered with the emitted events, so that rolling back a savepoint discards it like them.
+    ``source`` and ``id`` are those of the request."""
+
+    key_digest: bytes
+
+    def as_reply(self) -> EncodedReply:
+        return EncodedReply(self.type, self.version, self.body or b"", self.content_type)

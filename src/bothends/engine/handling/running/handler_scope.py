@@ -27,7 +27,8 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
-from bothends.features.requests.replies import ReplyRow, waiting_commands
+from bothends.features.requests.replies import waiting_commands
+from bothends.service.requests.reply_rows import ReplyRow
 from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerRunRequests
 from bothends.service.timers import Timers, cancel_on, set_on
 from bothends.stores.connection import AsyncConnection, Connection

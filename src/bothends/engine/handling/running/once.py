@@ -21,12 +21,11 @@ from typing import Any, Literal
 from bothends.base.codecs import erased
 from bothends.base.codecs.json import Codec, codec_for
 from bothends.base.events import NotDone
-from bothends.core.consuming import OutcomeUnknown
+from bothends.core.consuming import OutcomeUnknown, is_not_sent
 from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move, pause_s
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
-from bothends.features.outages.unavailability import is_not_sent
 from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
 from bothends.stores.rows import ExternalCallKey, ExternalCallRow

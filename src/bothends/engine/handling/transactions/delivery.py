@@ -26,6 +26,7 @@ from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import DeliveryOutcome
 from bothends.errors import Undecodable
 from bothends.message import Message, Record
+from bothends.service import Handler
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.outages.circuit import HandlerCircuitBreaker
 from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers, queue_key
@@ -454,3 +455,14 @@ def problem_failure(delivery: Delivery, *, hold: bool) -> FailureDecision:
         history=delivery.history,
         hold=hold,
     )
+
+
+def needs_run(delivery: Delivery) -> bool:
+    """Returns whether the message's next transaction is to call the application's handler."""
+    return delivery.is_runnable and not (delivery.handler is not None and delivery.handler.skips_run)
+
+
+def skip_run(delivery: Delivery, substitute: Handler) -> None:
+    delivery.handler = substitute
+    delivery.event = None
+    delivery.uses = ()

@@ -11,14 +11,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement
+from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement, needs_run
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
-from bothends.engine.handling.transactions.skipped_runs import needs_run
-from bothends.features.limits.uses import cut_before
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
@@ -163,3 +162,8 @@ def wait_behind(deliveries: Sequence[Delivery]) -> None:
             wait_queues.setdefault(delivery.queue, delivery.waiting.line)
         elif wait_queues and delivery.is_runnable and (wait_queue := wait_queues.get(delivery.queue)) is not None:
             delivery.waiting = WaitQueuePlacement(wait_queue)
+
+
+def cut_before(part: Sequence[Delivery], later: Sequence[Delivery]) -> Sequence[Delivery]:
+    """Returns the messages before the first one of ``later``."""
+    return list(takewhile(lambda delivery: delivery is not later[0], part)) if later else part

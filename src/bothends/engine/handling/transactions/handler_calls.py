@@ -7,6 +7,7 @@ from itertools import chain
 from typing import TypeVar
 
 from bothends.core.batch_calls import grouped
+from bothends.core.consuming import is_not_sent
 from bothends.core.message_names import task_of
 from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import (
@@ -27,7 +28,6 @@ from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.verdict import HandlerFailed, UnresponsiveSide, is_cut_off, verdict, verdict_at_end
 from bothends.errors import Undecodable
-from bothends.features.outages.unavailability import is_not_sent
 
 T = TypeVar("T")
 W = TypeVar("W", bound=PendingWrites)

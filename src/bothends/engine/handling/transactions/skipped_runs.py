@@ -15,26 +15,14 @@ from typing import Any
 
 from bothends.base.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.handling.transactions.delivery import Delivery, needs_run, skip_run
 from bothends.features.requests.replies import EXPIRED, has_deadline, has_missed_deadline
-from bothends.service import Handler
 from bothends.service.requests.reply_rows import is_over
 from bothends.stores.common.begun import WaitingMessage, count_runs, record_withdrawals, select_not_begun
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 _log = logs.get("worker")
-
-
-def needs_run(delivery: Delivery) -> bool:
-    """Returns whether the message's next transaction is to call the application's handler."""
-    return delivery.is_runnable and not (delivery.handler is not None and delivery.handler.skips_run)
-
-
-def skip_run(delivery: Delivery, substitute: Handler) -> None:
-    delivery.handler = substitute
-    delivery.event = None
-    delivery.uses = ()
 
 
 def skip_needless_runs(config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:

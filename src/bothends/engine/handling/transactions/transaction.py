@@ -19,14 +19,14 @@ from bothends.engine.handling.transactions.bookkeeping import execute_bookkeepin
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect, Name
-from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.handling.transactions.delivery import Delivery, skip_run
 from bothends.engine.handling.transactions.discarded_runs import DEADLOCK, DiscardedRunCollector
 from bothends.engine.handling.transactions.gates import GateCheck, GatePermissionExpired
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
-from bothends.engine.handling.transactions.skipped_runs import count_step_runs, skip_needless_runs, skip_run
+from bothends.engine.handling.transactions.skipped_runs import count_step_runs, skip_needless_runs
 from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.verdict import (
     Contended,
