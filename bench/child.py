@@ -238,7 +238,7 @@ def worker(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     store = open_store(task["database"])
     broker = open_broker(task["broker"]).grouped(store)
     # A group belongs to one database, and each measurement has its own.
-    member = Worker(consumer, store, broker, prefix=f"{task['topic'][-10:]}.", observe=observe)
+    member = Worker(consumer, store, broker, prefix=f"{task['topic'][-10:]}.", observe=observe, features=wiring)
     over = threading.Event()
 
     def watch() -> None:

@@ -19,8 +19,8 @@ from bench.shop import backlog, records, sales, stock
 from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import NewMessageBatch
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import read
+from bothends.features import wiring
 from bothends.stores import open_store
 from bothends.stores.steps import run
 
@@ -203,7 +203,10 @@ def open_runner(url: str, topic: str) -> Iterator[SyncHandlerRunner]:
     ours = store.connect()
     number = run(store.inbox.register(name=consumer.name, service="bench", owner="", start_at="", topics=[topic]), ours).id
     ours.close()
-    made = SyncHandlerRunner(ConsumerConfig(consumer, number, consumer.name, store, "bench", 60.0, lambda: "", random.random))
+    config = wiring.configure_consumer(
+        consumer, number, consumer.name, store, worker="bench", lease_s=60.0, now=lambda: "", random=random.random
+    )
+    made = SyncHandlerRunner(config)
     made.connect()
     try:
         yield made

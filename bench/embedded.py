@@ -89,7 +89,7 @@ def one_round(events: int, alone: int) -> dict[str, float]:
             ctx.connection.execute("update stock set amount = amount - 1 where sku = ?", (sold.sku,))
 
         handled = Count(events)
-        worker = Worker(consumer, store, broker, observe=handled.observe)
+        worker = Worker(consumer, store, broker, observe=handled.observe, features=wiring)
         with timed(lambda stop: worker.run(stop, threading.Event()), handled, events) as rate:
             rates["worker_per_s"] = rate()
         broker.close()

@@ -1,7 +1,7 @@
 """Gives the relays of tests the features that the product's have.
 
-The tests of the engine must also pass with ``verification/`` deleted. Relays then get hooks that do nothing, also those of
-the test kit and the explorer. Tests of whole processes need that folder, so none is in ``tests/engine/relay`` or
+The tests of the engine must also pass with ``features/lost_events/`` deleted. Relays then get hooks that do nothing, also those
+of the test kit and the explorer. Tests of whole processes need that folder, so none is in ``tests/engine/relay`` or
 ``tests/engine/worker``.
 """
 
@@ -12,7 +12,7 @@ import pytest
 from bothends.engine.relay.hooks import RelayHooks
 from bothends.features import wiring
 
-HAS_VERIFICATION = (Path(wiring.__file__).parent / "verification" / "__init__.py").exists()
+HAS_VERIFICATION = (Path(wiring.__file__).parent / "lost_events" / "__init__.py").exists()
 
 if not HAS_VERIFICATION:
     wiring.relay_hooks = lambda store, pipeline: RelayHooks()

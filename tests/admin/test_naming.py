@@ -4,7 +4,7 @@ import pytest
 
 from bothends.admin import causes, dead_letters, keys, outbox, trace
 from bothends.base.codecs.cloudevents import pack_attributes
-from bothends.core.message_names import TASK_TYPE, cause_of_task
+from bothends.core.message_names import TASK_TYPE, cause_of_subtype
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
 from bothends.stores.rows import pack_headers
 from tests.admin.shelf import Shelf
@@ -55,7 +55,7 @@ def test_a_damaged_row_is_named_by_its_type(shelf: Shelf) -> None:
 @pytest.mark.parametrize(
     ("tasks", "fingerprint", "name", "in_status"),
     [
-        ([MAIL, MAIL, MAIL], cause_of_task(OLD, MAIL), MAIL, MAIL),
+        ([MAIL, MAIL, MAIL], cause_of_subtype(OLD, MAIL), MAIL, MAIL),
         ([MAIL, MAIL], OLD, MAIL, TASK_TYPE),
         ([MAIL, MAIL_ALL], OLD, TASK_TYPE, TASK_TYPE),
         ([MAIL, MAIL, MAIL, MAIL_ALL], OLD, TASK_TYPE, TASK_TYPE),

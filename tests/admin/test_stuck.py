@@ -407,7 +407,7 @@ def runs_never_begin(site: Site) -> Iterator[None]:
 @contextmanager
 def runs_are_not_planned(site: Site) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bothends.engine.worker.maintenance.plan", lambda *_, **__: 1 / 0)
+        patch.setattr("bothends.features.jobs.planning.plan", lambda *_, **__: 1 / 0)
         site.lets_pass(20)
         yield
 
@@ -542,11 +542,13 @@ from bothends import Service
 from bothends.brokers import open_broker
 from bothends.stores import open_store
 from bothends.engine.worker import Worker
+from bothends.features import wiring
 from tests.engine.worker.conftest import Placed
 
 consumer = Service("inventory").consumer("stock")
 consumer.handle(Placed)(lambda event: os._exit(9))
-Worker(consumer, open_store(sys.argv[1]), open_broker(sys.argv[2]), member="only").run(threading.Event(), threading.Event())
+worker = Worker(consumer, open_store(sys.argv[1]), open_broker(sys.argv[2]), member="only", features=wiring)
+worker.run(threading.Event(), threading.Event())
 """
 
 

@@ -16,6 +16,7 @@ from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.engine.worker import Worker
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.queue_prefetch import SOON_S, QueuePrefetch
+from bothends.features import wiring
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
 from bothends.stores.inbox_types import BlockedKeyLease
@@ -58,7 +59,7 @@ class Post:
     @contextmanager
     def working(self):
         self.stop = threading.Event()
-        worker = Worker(self.consumer, self.store, self.broker.grouped(self.store), lease_s=HANG_S)
+        worker = Worker(self.consumer, self.store, self.broker.grouped(self.store), lease_s=HANG_S, features=wiring)
         before = max(len(self.ran), self.quick)
         thread = threading.Thread(target=worker.run, args=(self.stop, threading.Event()), kwargs={"stop_timeout_s": HANG_S})
         thread.start()

@@ -23,6 +23,7 @@ from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.repairs.retentions import retentions_sharing_tables
 from bothends.engine.worker import Worker
 from bothends.errors import Blame, PublishError, StoreUnavailable
+from bothends.features import wiring
 from bothends.features.wiring import status_hooks
 from bothends.runtime.purger import RetentionPurger
 from bothends.service.application import of
@@ -100,7 +101,9 @@ def test_a_relay_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: S
 )
 def test_a_worker_reports_a_lasting_refusal_and_goes_on_when_it_is_mended(site: Site, table: str, kind: str) -> None:
     publish(site.broker, site.desk, [("m1", "o1")], "t")
-    with site.refusing(table, Worker(site.desk.consumer, site.desk.store, site.broker.grouped(site.desk.store)).run) as mend:
+    with site.refusing(
+        table, Worker(site.desk.consumer, site.desk.store, site.broker.grouped(site.desk.store), features=wiring).run
+    ) as mend:
         assert site.is_told(kind)
         mend()
         until(lambda: site.desk.effects() == ["m1"] and kind not in site.health())

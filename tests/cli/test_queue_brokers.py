@@ -18,6 +18,7 @@ from bothends.brokers.queue.memory import MemoryQueueServer
 from bothends.brokers.queue.refusing import check_consumer
 from bothends.engine.worker import Worker
 from bothends.errors import Blame, PublishError
+from bothends.features import wiring
 from bothends.features.wiring import status_hooks
 from bothends.service.application import load
 from bothends.stores import open_store
@@ -62,7 +63,7 @@ def seen():
 
 
 def worker_of(broker, consumer=None, **options):
-    return Worker(consumer or load("shop").declared()[0], open_store("sqlite:///shop.db"), broker, **options)
+    return Worker(consumer or load("shop").declared()[0], open_store("sqlite:///shop.db"), broker, features=wiring, **options)
 
 
 @contextmanager

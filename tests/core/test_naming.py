@@ -2,7 +2,7 @@
 
 import pytest
 
-from bothends.core.message_names import NAME_MAX, cause_of_task, is_cause_of, message_name, name_from
+from bothends.core.message_names import NAME_MAX, cause_of_subtype, is_cause_of, message_name, name_from
 from bothends.message import Message
 
 
@@ -26,7 +26,7 @@ def test_only_a_dotted_path_names_a_task(subject):
 
 def test_a_fingerprint_tells_whether_it_is_of_one_task():
     shared = "0123456789abcdef"
-    own = cause_of_task(shared, "a.b")
+    own = cause_of_subtype(shared, "a.b")
     assert len(own) == len(shared)
     assert (is_cause_of(own, "a.b"), is_cause_of(own, "a.c"), is_cause_of(shared, "a.b")) == (True, False, False)
-    assert (cause_of_task(own, "a.b"), cause_of_task(shared, None), cause_of_task("", "a.b")) == (own, shared, "")
+    assert (cause_of_subtype(own, "a.b"), cause_of_subtype(shared, None), cause_of_subtype("", "a.b")) == (own, shared, "")

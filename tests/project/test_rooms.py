@@ -34,7 +34,7 @@ print(*(name for name in sys.modules if name.startswith(("bothends.demo", "bothe
 
 def test_each_relay_and_worker_of_the_package_gets_its_features_from_the_wiring() -> None:
     """Without them the engine runs all the same, and nothing says that no event is verified."""
-    needed = {"Relay": "hooks=wiring.relay_hooks", "Worker": "upgrade=wiring.upgrade"}
+    needed = {"Relay": "hooks=wiring.relay_hooks", "Worker": "features=wiring"}
     calls = [
         (f"{path.relative_to(ROOT)}:{node.lineno}", name, {ast.unparse(keyword) for keyword in node.keywords})
         for path in (ROOT / "src").rglob("*.py")

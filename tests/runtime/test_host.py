@@ -29,6 +29,7 @@ from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.maintenance import ConsumerMaintenance
 from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
 from bothends.errors import StoreUnavailable
+from bothends.features import wiring
 from bothends.features.lost_events import verifier
 from bothends.features.lost_events.verifier import DeliveryVerifier
 from bothends.runtime.assembly import RelayAndWorkerBuilder
@@ -109,7 +110,7 @@ def simulated_process(desk: Desk, broker: Broker, consumers: int, jobs: int = 0)
         stage.on_forward = age
         store: Any = Counted(desk.store, stage)
         host, mine = WorkerHost(store), list(app.consumers(None, ()))
-        workers = [Worker(one, store, broker, host=host, isolation=CrashSuspectIsolation()) for one in mine]
+        workers = [Worker(one, store, broker, host=host, isolation=CrashSuspectIsolation(), features=wiring) for one in mine]
         one_for_all = DeliveryVerifier(workers[0])
         for worker in workers[1:consumers]:
             one_for_all.add(worker)

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterator, Sequence
 
 from bothends.admin.console import AdminDatabase
-from bothends.core.connection_loans import OTHER_CONNECTIONS, THREADS, WITH_DJANGO, ConnectionBudget, budget
+from bothends.core.connection_loans import OTHER_CONNECTIONS, THREADS, WITH_OWN_ORM_CONNECTION, ConnectionBudget, budget
 from bothends.core.risks import ConfigurationRisk
 from bothends.service import Consumer
 from bothends.stores.connection import is_pooled
@@ -30,7 +30,7 @@ def risks(database: AdminDatabase, consumers: Sequence[Consumer], setting: int |
     if math.isinf(limit.least):
         return
     processes = max(1, database.ask(_processes(database.store.admin)))
-    each = 1 if all(consumer.service.orm is None for consumer in consumers) else WITH_DJANGO
+    each = 1 if all(consumer.service.orm is None for consumer in consumers) else WITH_OWN_ORM_CONNECTION
     wanted = _at_once(consumers, budget(setting, math.inf))
     of_tasks = _task_connections(consumers)
     others = OTHER_CONNECTIONS + of_tasks

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol
 from typing_extensions import TypeVar
 
 from bothends.base.events import UNSET, EventId, NotDone, Unset
-from bothends.base.timers import AsyncContextTimers, ContextTimerBackend, ContextTimers
+from bothends.base.timers import AsyncContextTimers, ContextTimers
 from bothends.errors import EffectNotAllowed, InvalidEvent
 from bothends.message import Message
 
@@ -54,11 +54,15 @@ RUNNING: ContextVar[_CurrentHandlerRun | None] = ContextVar("bothends_running", 
 """The handler run that the current thread or task belongs to."""
 
 
-class HandlerContextBackend(ContextTimerBackend, Protocol):
+class HandlerContextBackend(Protocol):
     """Carries out the calls of a handler's context, for one run of one message.
 
     For an ``AsyncContext``, ``begin`` and ``once`` return awaitables, and ``reading`` returns an asynchronous context manager.
     """
+
+    def extension(self, name: str) -> Any:
+        """Returns the object with which a feature implements ``ctx.<name>`` for this run."""
+        ...
 
     def session(self) -> Any:
         """Returns the SQLAlchemy session of this run. It is created at the first use."""
@@ -159,7 +163,7 @@ class Context(_SingleMessageContextBase[D]):
     @property
     def timers(self) -> ContextTimers:
         """Sets and cancels named timers in this run's transaction."""
-        return ContextTimers(self._scope)
+        return ContextTimers(self._scope.extension("timers"))
 
     def begin(self) -> D:
         """Begins the transaction and writes the inbox row. Only with ``effects=True``. Make no outside call after it."""
@@ -201,7 +205,7 @@ class AsyncContext(_SingleMessageContextBase[D]):
     @property
     def timers(self) -> AsyncContextTimers:
         """As ``Context.timers``; its calls are awaited."""
-        return AsyncContextTimers(self._scope)
+        return AsyncContextTimers(self._scope.extension("timers"))
 
     async def begin(self) -> D:
         """As ``Context.begin``."""
@@ -277,7 +281,7 @@ class BatchContext(_BatchContextBase[D]):
     @property
     def timers(self) -> ContextTimers:
         """As ``Context.timers``; ``set`` needs a ``cause``."""
-        return ContextTimers(self._scope, is_batch=True)
+        return ContextTimers(self._scope.extension("timers"), is_batch=True)
 
 
 class AsyncBatchContext(_BatchContextBase[D]):
@@ -286,7 +290,7 @@ class AsyncBatchContext(_BatchContextBase[D]):
     @property
     def timers(self) -> AsyncContextTimers:
         """As ``AsyncContext.timers``; ``set`` needs a ``cause``."""
-        return AsyncContextTimers(self._scope, is_batch=True)
+        return AsyncContextTimers(self._scope.extension("timers"), is_batch=True)
 
 
 class BatchCausationTracker:

@@ -14,6 +14,7 @@ from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, Servi
 from bothends.cli.output import as_json, ask, say
 from bothends.engine.repairs import purge as operations
 from bothends.engine.repairs.audit import audit
+from bothends.engine.repairs.inbox_retention import keep_of
 from bothends.engine.repairs.retentions import retentions_sharing_tables
 
 
@@ -35,7 +36,7 @@ def purge(
         for declared in app_console.app.chosen(service):
             database, purged = app_console.database(declared), operations.PurgeStatistics()
             keeps = {
-                app_console.app.full_name(consumer): operations.keep_of(
+                app_console.app.full_name(consumer): keep_of(
                     consumer, app_console.broker(declared) if consumer.topics else None
                 )
                 for consumer in declared.consumers.values()

@@ -27,7 +27,7 @@ SHARED = 8
 """Connections that the handlers of a process share, unless the setting ``connections`` gives another number."""
 OTHER_CONNECTIONS = 10
 """Most connections of a worker process with a relay, besides those of its handlers."""
-WITH_DJANGO = 2
+WITH_OWN_ORM_CONNECTION = 2
 """Connections that one loan can take: Django opens its own for a run's ``on_commit`` callbacks, before the loan ends."""
 STARVED_S = 1.0
 """Seconds in which no shared connection has come back, after which a consumer that holds none gets an extra one."""

@@ -12,6 +12,8 @@ from functools import lru_cache
 from bothends.message import Message
 
 TASK_TYPE = "django.task"
+SUBTYPE_LABEL = "task"
+"""What logs and findings call a subtype."""
 NAME_MAX = 200
 """Most characters of a task's name."""
 
@@ -19,7 +21,7 @@ NAME_MAX = 200
 def message_name(message: Message | None) -> str:
     """Returns a message's display name: the task's name for a task call, and otherwise the event type. Returns an empty string
     for None, which stands for a message whose envelope could not be read."""
-    return "" if message is None else task_of(message) or message.type
+    return "" if message is None else subtype_of(message) or message.type
 
 
 def name_from(type: str, subject: str | None) -> str:
@@ -28,8 +30,13 @@ def name_from(type: str, subject: str | None) -> str:
     return task_from(type, subject) or type
 
 
-def task_of(message: Message | None) -> str | None:
-    """Returns the name of the task that ``message`` calls. None for any other message."""
+def has_subtypes(type: str) -> bool:
+    return type == TASK_TYPE
+
+
+def subtype_of(message: Message | None) -> str | None:
+    """Returns the *subtype* of a message whose type stands for many kinds of work: the name of the task that it calls. Returns
+    None for any other message."""
     return None if message is None or message.type != TASK_TYPE else task_from(message.type, message.subject)
 
 
@@ -37,7 +44,7 @@ def task_from(type: str, subject: str | None) -> str | None:
     return subject if type == TASK_TYPE and subject and is_task_name(subject) else None
 
 
-def cause_of_task(fingerprint: str, task: str | None) -> str:
+def cause_of_subtype(fingerprint: str, task: str | None) -> str:
     """Makes a failure's fingerprint specific to ``task``, so that other tasks that fail in the same way are grouped separately.
     Returns it unchanged if it is empty, if there is no task, or if it is already specific to this task."""
     if not fingerprint or task is None or is_cause_of(fingerprint, task):

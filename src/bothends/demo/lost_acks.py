@@ -109,7 +109,7 @@ def main() -> None:
         broker,
         prefix=settings.group_prefix,
         by_message=settings.relay_source == "message",
-        upgrade=wiring.upgrade,
+        features=wiring,
     )
     worker.run(threading.Event(), threading.Event())
 

@@ -27,6 +27,8 @@ from bothends.message import Message
 from bothends.outbox import AddOptions
 from bothends.service import Consumer, Handler
 
+_DEADLOCK_FIX = "give that task the option 'atomic': False, with which it keeps no locks, or let it lock rows in one order"
+
 
 class Backend(BaseTaskBackend):
     """Enqueues tasks in the caller's transaction. By default each runs in one transaction with its inbox row.
@@ -67,6 +69,7 @@ class Backend(BaseTaskBackend):
             )
             consumer.fed_by_service = True
             consumer.find_cancelled = find_cancelled
+            consumer.subtype_deadlock_fix = _DEADLOCK_FIX
             task_bands.declare_bands(consumer, queue, options.priorities)
             consumer.handle(TaskCall)(self._handler(queue))
             self._refine(consumer)
@@ -177,7 +180,7 @@ class Backend(BaseTaskBackend):
         """Makes the consumer choose the handler for each task call by that task's options, such as timeout, retry policy and
         limits."""
         [(type_, declared)] = consumer.handlers.items()
-        common = replace(declared, after_dead=task_logging.report_dead_task)
+        common = replace(declared, after_dead=task_logging.report_dead_task, copies_may_overlap=False)
 
         @cache
         def handler(options: TaskOptions, is_async: bool) -> Handler:

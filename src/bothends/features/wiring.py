@@ -13,34 +13,47 @@ from typing import TYPE_CHECKING, TypeAlias
 if TYPE_CHECKING:
     from bothends.admin.hooks import StatusHooks
     from bothends.brokers.contract import Broker
+    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.engine.handling.transactions.hooks import ConsumerPolicy
     from bothends.engine.relay.hooks import RelayHooks
     from bothends.engine.relay.pipeline import PublishPipeline
     from bothends.engine.worker import Worker
-    from bothends.engine.worker.hooks import ConsumerUpgradeHook
+    from bothends.engine.worker.hooks import ConsumerUpgradeHook, RunPlanner
     from bothends.engine.worker.host import WorkerHost
     from bothends.features.lost_events.verifier import DeliveryVerifier
+    from bothends.features.outages.gate import OutageGate
     from bothends.features.sagas.deadline_thread import SagaDeadlineThread
     from bothends.service import Consumer
     from bothends.stores import Store
     from bothends.stores.connection import Connection
     from bothends.stores.consumers import StoredConsumer
+    from bothends.stores.contract import AdminSteps
+    from bothends.stores.steps import Steps
 
 
 _Threads: TypeAlias = "dict[str, DeliveryVerifier | SagaDeadlineThread]"
 _SAGA_TRANSACTION_S = 0.2
+_IMPORTED_AT_START = (
+    *("first_release.carry_over", "jobs.planning", "limits.gate", "lost_events.relay_hooks", "lost_events.verifier"),
+    *("outages.gate", "sagas.reply_topics", "sagas.withdrawal", "timers.firing", "timers.in_handlers"),
+)
 
 
 def import_features() -> None:
     """Imports, ahead of time, the feature modules that relays and workers would import when they start."""
-    for module in ("features.first_release.carry_over", "features.lost_events.relay_hooks", "features.lost_events.verifier"):
-        import_module(f"bothends.{module}")
+    for module in _IMPORTED_AT_START:
+        import_module(f"bothends.features.{module}")
 
 
-def relay_hooks(store: Store, pipeline: PublishPipeline) -> RelayHooks:
-    """Returns the hooks through which a relay keeps published events and sends their manifests."""
+def relay_hooks(store: Store, pipeline: PublishPipeline, *, fires_timers: bool = True) -> RelayHooks:
+    """Returns the hooks through which a relay keeps published events, sends their manifests, and fires timers."""
     from bothends.features.lost_events.relay_hooks import VerificationRelayHooks
+    from bothends.features.timers.firing import RelayTimerSchedule, TimerFiring
 
-    return VerificationRelayHooks(store, pipeline)
+    hooks = VerificationRelayHooks(store, pipeline)
+    if fires_timers:
+        hooks.schedule = RelayTimerSchedule(TimerFiring(store.timers, pipeline.settings.lease_s), pipeline.run)
+    return hooks
 
 
 def status_hooks() -> StatusHooks:
@@ -50,6 +63,74 @@ def status_hooks() -> StatusHooks:
     from bothends.features.sagas.status_hooks import SagaStatusHooks
 
     return CompositeStatusHooks(VerificationStatusHooks(), SagaStatusHooks())
+
+
+def policy_of(consumer: Consumer) -> ConsumerPolicy:
+    """Translates what a consumer declares into the policy that the engine reads."""
+    from bothends.engine.handling.transactions.hooks import ConsumerPolicy
+
+    return ConsumerPolicy(
+        may_repeat_runs=not consumer.at_most_once,
+        acknowledges_first=consumer.at_most_once,
+        keys_are_independent=consumer.saga is None,  # any two records of a saga may concern the same instance
+        reads_broker=consumer.schedule is None,
+    )
+
+
+def configure_consumer(
+    consumer: Consumer,
+    number: int,
+    group: str,
+    store: Store,
+    *,
+    worker: str,
+    lease_s: float,
+    now: Callable[[], str],
+    random: Callable[[], float],
+    is_stopping: Callable[[], bool] | None = None,
+    outages: OutageGate | None = None,
+    obeys_limits: bool = True,
+) -> ConsumerConfig:
+    """Returns the configuration of a consumer's transactions with all features, for workers, the test kit and the explorer.
+
+    ``is_stopping`` is for ``LimitGate``. Simulations give an ``outages`` gate of their own, and may ignore limits.
+    """
+    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.engine.handling.transactions.hooks import CancelledMessageHook, TransactionHook
+    from bothends.features.limits.gate import limit_gates
+    from bothends.features.outages.gate import OutageGate
+    from bothends.features.requests.replies import RequestReplyHook
+    from bothends.features.sagas.withdrawal import SagaStepWithdrawalHook
+    from bothends.features.timers.in_handlers import HandlerRunTimers
+    from bothends.integrations import django_writes
+
+    hooks: list[TransactionHook] = [] if consumer.find_cancelled is None else [CancelledMessageHook()]
+    if consumer.commands:
+        hooks += [RequestReplyHook(), SagaStepWithdrawalHook()]
+    return ConsumerConfig(
+        *(consumer, number, group, store, worker, lease_s, now, random),
+        gates=limit_gates(consumer, is_stopping) if obeys_limits else (),
+        failure_gate=outages or OutageGate(),
+        policy=policy_of(consumer),
+        hooks=hooks,
+        context_extensions={"timers": HandlerRunTimers},
+        prepare_thread=django_writes.listen,
+    )
+
+
+def make_planner(config: ConsumerConfig, now_s: Callable[[], float]) -> RunPlanner | None:
+    """Returns the planner of a job's runs, or None for any other consumer."""
+    from bothends.features.jobs.planning import JobRunPlanner
+
+    schedule = config.consumer.schedule
+    return None if schedule is None else JobRunPlanner(config, schedule, now_s)
+
+
+def check_restart(admin: AdminSteps, consumer: Consumer, row: StoredConsumer) -> Steps[None]:
+    """Raises ConfigError if a saga would leave the topic in which its open steps are answered."""
+    from bothends.features.sagas.reply_topics import check_reply_topic
+
+    return check_reply_topic(admin, consumer, row)
 
 
 def upgrade(

@@ -319,7 +319,7 @@ class RelayAndWorkerBuilder:
             services=[service.name for service in self._app.services],
             timed=timed,
             succeeds=assignment.get("handover") is not None,
-            upgrade=wiring.upgrade,
+            features=wiring,
             host=self.host(settings, consumer.service.schema),
         )
         component = self._component(

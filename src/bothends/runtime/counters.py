@@ -68,7 +68,7 @@ class MessageCountLogger:
         if record.outcome == "dead":
             _log.error("message_dead", **fields, do="bothends dead list")
             return
-        failure_key = (record.consumer, record.outcome, record.fingerprint, record.task)
+        failure_key = (record.consumer, record.outcome, record.fingerprint, record.subtype)
         now = time.monotonic()
         with self._lock:
             seen = self._failures.get(failure_key)

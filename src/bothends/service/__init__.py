@@ -120,6 +120,8 @@ class Consumer:
     """True for a queue of Django's tasks: its own service publishes to its topic, which no event class names."""
     find_cancelled: Callable[[AdminSteps, Sequence[Message]], Steps[dict[tuple[str, str], Handler]]] | None = None
     """Finds the messages that their sender has cancelled. Returns the handler that settles each of them, by source and id."""
+    subtype_deadlock_fix: str = ""
+    """What ``health`` advises if most of the consumer's deadlocks are those of one subtype, such as one task."""
     preload: Callable[[], None] | None = None
     """Imports code that only this consumer's workers need. Workers call it when they start. Raises ConfigError."""
     bands: tuple[str, ...] = ()

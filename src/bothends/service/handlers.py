@@ -59,6 +59,9 @@ class Handler:
     """Returns the value that a limit's ``by`` selects from an event."""
     skips_run: bool = False
     """Whether this is a stand-in for the handler of a message that needs no run. It bypasses all gates and middleware."""
+    copies_may_overlap: bool = True
+    """Whether two workers may run copies of one message at the same time, with ``effects=True``. False for handlers that have
+    neither a key nor ``ctx.once`` to keep their copies apart."""
     takes_event: bool = True
     """False for a job without parameters."""
     skips_on_dead: bool = False

@@ -110,14 +110,14 @@ class Timers:
     def _set(self, tx: object, call: SetTimerArguments, *, asynchronous: bool) -> Any:
         _check_handle(tx, "set", asynchronous=asynchronous)
         if isinstance(tx, Context | AsyncContext):
-            return tx._scope.set_timer(call, self._outbox.source)
+            return tx._scope.extension("timers").set_timer(call, self._outbox.source)
         return set_on(self, tx, call, self._outbox._row(call.event, call.options))
 
     def _cancel(self, tx: object, name: str, *, asynchronous: bool) -> Any:
         _check_handle(tx, "cancel", asynchronous=asynchronous)
         check_name(name)
         if isinstance(tx, Context | AsyncContext):
-            return tx._scope.cancel_timer(name, self._outbox.source)
+            return tx._scope.extension("timers").cancel_timer(name, self._outbox.source)
         return cancel_on(self, tx, name)
 
     def _join(self, tx: object, call: str, work: Callable[[TimerSteps], Steps[T]]) -> Any:

@@ -301,7 +301,7 @@ def recoveries(texts: SqlBuilder, consumer: int) -> Steps[dict[str, LostPosition
     return {topic: LostPositionRecovery(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}
 
 
-def has_open(texts: SqlBuilder, consumer: int) -> Steps[bool]:
+def has_unverified_events(texts: SqlBuilder, consumer: int) -> Steps[bool]:
     """Returns whether any of the consumer's manifests still awaits its check, or has missing events."""
     text = "select 1 from {s}.manifests where consumer = :consumer order by missing limit 1"
     return bool((yield texts.sql(text, consumer=consumer)).rows)

@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from bothends.base.codecs import manifests
 from bothends.core.relay_rules import MESSAGE_SEQ
 from bothends.stores import dated_rows, meta
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
+from bothends.stores.timers.timer_rows import has_fired_time
 
 RECENT_S = 300.0
 """Seconds within which a duplicate counts as a normal repeat after a crash, which every inbox still recognises. A failover
@@ -71,6 +73,16 @@ def recorded(texts: SqlBuilder) -> Steps[list[DatabaseRestoreRecord]]:
     """Returns the most recently recorded restores of this database."""
     rows = yield from dated_rows.read(texts, meta.RESTORED, _RESTORES_MAX)
     return [DatabaseRestoreRecord(row.fields[0], row.fields[1], row.fields[2], row.at_s) for row in rows]
+
+
+def is_application_event(type: str) -> bool:
+    """Returns whether an outbox row of this type is an application's event, and neither a resent copy nor a manifest."""
+    return type not in ("", manifests.TYPE)
+
+
+def is_numbered_when_due(time: bytes) -> bool:
+    """Returns whether the event with this ``time`` is a timer's, which enters the outbox only when the timer fires."""
+    return has_fired_time(time)
 
 
 def due_times(texts: SqlBuilder, seqs: Sequence[int]) -> Steps[dict[int, float]]:

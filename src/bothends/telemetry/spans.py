@@ -16,7 +16,7 @@ from bothends.base.codecs.cloudevents import carrier_of
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import FailureDecision
 from bothends.core.error_texts import describe_error, plain, traceback_of
-from bothends.core.message_names import task_from, task_of
+from bothends.core.message_names import subtype_of, task_from
 from bothends.message import Message
 from bothends.telemetry import logs
 
@@ -206,7 +206,7 @@ def _message_attributes(message: Message) -> dict[str, Any]:
         "messaging.message.conversation_id": message.correlation_id,
         "messaging.destination.partition.id": str(message.partition) if message.partition >= 0 else None,
         "cloudevents.event_type": message.type,
-        _TASK: task_of(message),
+        _TASK: subtype_of(message),
         "cloudevents.event_source": message.source,
     }
 

@@ -15,12 +15,11 @@ from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.engine.handling.transactions.commands import Commands
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, read
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker, WokenKeys
+from bothends.features import wiring
 from bothends.features.jobs.planning import plan
-from bothends.features.limits.gate import limit_gates
 from bothends.features.sagas.deadlines import SagaDeadlineEmitter
 from bothends.message import Record
 from bothends.service import Consumer
@@ -94,17 +93,17 @@ class HarnessConsumerDriver:
         self.number: int = registered.id
         database.run(inbox.wake_schema(self.number))
         self.outages = HarnessOutageGate(sets_aside=obeys_limits)
-        self.plan = ConsumerConfig(
-            consumer=consumer,
-            number=self.number,
-            group=registered.group,
-            store=database.store,
+        self.plan = wiring.configure_consumer(
+            consumer,
+            self.number,
+            registered.group,
+            database.store,
             worker=f"harness-{uuid.uuid4().hex}",
             lease_s=LEASE_S,
             now=clock.now,
             random=lambda: 0.0,
             outages=self.outages,
-            gates=limit_gates(consumer) if obeys_limits else (),
+            obeys_limits=obeys_limits,
         )
         self._waker = WaitQueueWaker(self.plan)
         self.has_lines = False

@@ -100,6 +100,9 @@ class _HandlerContextRecorder:
         self._id_count += 1
         return row.id
 
+    def extension(self, name: str) -> Any:
+        return self
+
     def set_timer(self, call: SetTimerArguments, source: str | None = None) -> Any:
         self._require_transaction("timers")
         id = self._check_next_event(call.event, call.options)

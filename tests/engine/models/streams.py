@@ -217,7 +217,7 @@ class Player:
         desk = self.desk
         self.now_s += STEP_S
         desk.forward(STEP_S)
-        desk.run(desk.config.outages.refresh(desk.config))
+        desk.run(desk.config.failure_gate.refresh(desk.config))
         desk.run(WaitQueueWaker(desk.config).wake_all_lines())
         desk.retry_keys(forward_s=0.01, runner=runner)
 

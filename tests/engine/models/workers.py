@@ -20,6 +20,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.redrive import decision, redrive
 from bothends.engine.worker import Worker
 from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
+from bothends.features import wiring
 from bothends.message import Record
 from bothends.stores.transactions import in_transaction
 from tests.engine.models.brokers import number_of
@@ -85,6 +86,7 @@ class Workers(Several):
                 isolation=CrashSuspectIsolation(),
                 retire_process=retire,
                 transaction_s=math.inf,
+                features=wiring,
             )
             worker.run(process.stopping, process.stopping.__class__())
             leave()  # handlers that hang do not keep a process

@@ -21,6 +21,7 @@ from bothends.brokers import open_broker
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.worker import Worker
+from bothends.features import wiring
 from bothends.message import Message, Record
 from bothends.stores import open_store
 from bothends.stores.schema import apply
@@ -160,7 +161,7 @@ def site(pg_database: str, kafka_url: str, topic_prefix: str, tmp_path: Path) ->
         for topic in (site.topic, site.odd, site.dead, site.replies, f"{topic_prefix}beat.shop"):
             site.broker.create_topic(topic, PARTITIONS)
         sql(pg_database, f"create role {site.role} login replication password 'secret'")
-        with running(Worker(site.consumer, site.store, site.broker, prefix=topic_prefix)):
+        with running(Worker(site.consumer, site.store, site.broker, prefix=topic_prefix, features=wiring)):
             yield site
         sql(pg_database, f"drop owned by {site.role}; drop role {site.role}")
 
@@ -200,7 +201,7 @@ def check_odd_events(site: Site, said: Callable[[], str]) -> None:
     copy = unpacked(site.records(site.dead)[0]).headers
     assert [value for name, value in copy if name == "ce_id"] == [poison.encode()]
     assert [header for header in copy if header in HEADERS] == HEADERS
-    with running(Worker(site.service.consumers["replies"], site.store, site.broker, prefix=site.prefix)):
+    with running(Worker(site.service.consumers["replies"], site.store, site.broker, prefix=site.prefix, features=wiring)):
         assert site.service.ask(site.double(21), reply=Counted, timeout_s=HANG_S) == Counted("answer", 42)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +24,7 @@ from bothends.engine.handling.transactions.commands import Command, Commands
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, read
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.features import wiring
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores import Store, open_store
@@ -166,17 +167,15 @@ class Desk:
         return self._config
 
     def new_config(self, number: int, worker: str | None = None) -> ConsumerConfig:
-        return ConsumerConfig(
-            self.consumer,
-            number,
-            self.consumer.name,
-            self.store,
-            worker or self.worker,
-            LEASE_S,
-            lambda: "2026-01-01T00:00:00Z",
-            lambda: 0.0,
-            pipeline=self.store.dialect.pipelines,
+        config = wiring.configure_consumer(
+            *(self.consumer, number, self.consumer.name, self.store),
+            worker=worker or self.worker,
+            lease_s=LEASE_S,
+            now=lambda: "2026-01-01T00:00:00Z",
+            random=lambda: 0.0,
+            obeys_limits=False,
         )
+        return replace(config, pipeline=self.store.dialect.pipelines)
 
     def runner(
         self,

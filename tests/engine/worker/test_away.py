@@ -17,6 +17,7 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.engine.worker import Worker
+from bothends.features import wiring
 from bothends.telemetry import outages
 from tests.engine.worker.conftest import TOPIC, Desk
 from tests.engine.worker.working import fast_time, join, publish, working
@@ -77,7 +78,7 @@ def test_a_worker_that_starts_while_kafka_is_away_writes_one_line_and_is_not_rea
     proxied = open_broker(f"kafka://{there.host}:{there.port}/?session.timeout.ms={int(HANG_S * 1000)}")
     desk.declare(lambda event, ctx: desk.note(ctx), topic=topic)
     stop, ready = threading.Event(), threading.Event()
-    worker = Worker(desk.consumer, desk.store, proxied)
+    worker = Worker(desk.consumer, desk.store, proxied, features=wiring)
     thread = threading.Thread(target=worker.run, args=(stop, ready), daemon=True)
     thread.start()
     try:

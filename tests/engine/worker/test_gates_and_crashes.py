@@ -115,7 +115,7 @@ def test_at_most_once_gives_back_no_message_that_has_run_although_an_old_circuit
     shop.deliver("a")
     desk.declare(lambda event, ctx: desk.note(ctx), at_most_once=True)
     shop.restart()
-    assert shop.config.outages.is_active()
+    assert shop.config.failure_gate.is_active()
     permit = Stopping()
     batch = NewMessageBatch(shop.config, desk.read(desk.record("b", "b")))
     with closing(desk.runner(shop.config, permit=permit)) as runner:

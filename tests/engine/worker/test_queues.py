@@ -22,6 +22,7 @@ from bothends.brokers.contract import Broker, Partition, StartAt
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.engine.worker import Worker
 from bothends.engine.worker.events import BatchHandled
+from bothends.features import wiring
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
 from bothends.stores.consumers import LOST_TOPIC
@@ -37,6 +38,7 @@ WORKER = """
     from bothends.service import Service
     from bothends.stores import open_store
     from bothends.engine.worker import Worker
+from bothends.features import wiring
     from tests.engine.worker.conftest import Placed
 
     broker_url, store_url, name, topic, last = sys.argv[1:]
@@ -50,7 +52,7 @@ WORKER = """
             os.kill(os.getpid(), signal.SIGKILL)
 
     store = open_store(store_url)
-    Worker(consumer, store, open_broker(broker_url).grouped(store)).run(threading.Event(), threading.Event())
+    Worker(consumer, store, open_broker(broker_url).grouped(store), features=wiring).run(threading.Event(), threading.Event())
 """
 
 
@@ -398,7 +400,7 @@ def test_an_ordered_consumer_is_refused_before_it_takes_a_message(desk: Desk, br
     desk.declare(lambda event, ctx: desk.note(ctx), topic=f"queue:{queue}")
     send(channel, queue, [1])
     with pytest.raises(ConfigError, match="say ordered=False"):
-        Worker(desk.consumer, desk.store, broker).run(threading.Event(), threading.Event())
+        Worker(desk.consumer, desk.store, broker, features=wiring).run(threading.Event(), threading.Event())
     until(lambda: left_in(channel, queue) == 1)
     assert desk.effects() == []
 

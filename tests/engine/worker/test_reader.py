@@ -12,6 +12,7 @@ from bothends.brokers.log.subscription import LogSubscription
 from bothends.core import connection_loans
 from bothends.engine.worker import Worker
 from bothends.engine.worker.host import WorkerHost
+from bothends.features import wiring
 from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
 from tests.brokers.patience import LONG_S, be_patient
 from tests.engine.worker.conftest import LEASE_S, TOPIC, Desk, prepared
@@ -34,7 +35,7 @@ class Process:
         for desk, handler in zip(self.desks, handlers, strict=True):
             desk.declare(handler, timeout_s=HANG_S, **options)
         self.workers = [
-            Worker(desk.consumer, self.store, self.broker, host=host, lease_s=LEASE_S, connections=connections)
+            Worker(desk.consumer, self.store, self.broker, host=host, lease_s=LEASE_S, connections=connections, features=wiring)
             for desk in self.desks
         ]
         self.threads = ComponentThreadGroup(

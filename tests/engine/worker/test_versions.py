@@ -17,6 +17,7 @@ from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.brokers import open_broker
 from bothends.core.redaction import Redactor
 from bothends.engine.worker import Worker
+from bothends.features import wiring
 from bothends.message import Record
 from bothends.service.application import of
 from bothends.testing import Harness
@@ -132,7 +133,7 @@ def test_a_gap_in_the_chain_is_refused_at_start(desk: Desk) -> None:
     upcast(version(2), new)(lambda old: new(old.order))
     desk.declare(lambda _: None, event=new)
     stop.set()
-    worker = Worker(desk.consumer, desk.store, open_broker("memory://"))
+    worker = Worker(desk.consumer, desk.store, open_broker("memory://"), features=wiring)
     for start in (lambda: worker.run(stop, stop), of(desk.service).consumers, Harness(desk.service).__enter__):
         with pytest.raises(ConfigError, match="no upcaster from version 1 to 2"):
             start()

@@ -19,6 +19,7 @@ from bothends.engine.worker.abandoned_threads import ABANDONED_MAX
 from bothends.engine.worker.events import MessageFailed
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.errors import PositionLost
+from bothends.features import wiring
 from tests.engine.worker.conftest import TOPIC, Desk, Placed
 from tests.engine.worker.looking import assigned, look, paused, unacknowledged
 from tests.engine.worker.simulated import Stage
@@ -417,13 +418,13 @@ def test_a_position_that_the_broker_forgot_stops_the_consumer(desk: Desk, broker
 
 def test_what_can_never_work_is_refused(desk: Desk, broker: Broker) -> None:
     with pytest.raises(ConfigError, match="no handler"):
-        Worker(desk.consumer, desk.store, broker).run(threading.Event(), threading.Event())
+        Worker(desk.consumer, desk.store, broker, features=wiring).run(threading.Event(), threading.Event())
 
     async def handler(event: Placed) -> None: ...
 
     desk.declare(handler)
     with pytest.raises(ConfigError, match="event loop"):
-        Worker(desk.consumer, desk.store, broker).run(threading.Event(), threading.Event())
+        Worker(desk.consumer, desk.store, broker, features=wiring).run(threading.Event(), threading.Event())
 
 
 @pytest.mark.parametrize("stuck", [True, False])

@@ -103,7 +103,7 @@ class Run:
         self._stop_timeout_s = stop_timeout_s
         self.error: BaseException | None = None
         options.setdefault("lease_s", LEASE_S)
-        options.setdefault("upgrade", wiring.upgrade)
+        options.setdefault("features", wiring)
         if (stage := Stage.current) is None:
             self.worker = Worker(desk.consumer, desk.store, broker, **options)
             self._thread = threading.Thread(target=self._target, daemon=True)

@@ -34,6 +34,7 @@ from bothends import Service
 from bothends.brokers import open_broker
 from bothends.stores import open_store
 from bothends.engine.worker import Worker
+from bothends.features import wiring
 
 service = Service(sys.argv[2])
 
@@ -42,7 +43,8 @@ def tick(run, ctx):
     ctx.connection.execute(f"insert into log (consumer, id) values ('{service.name}', '{ctx.message.id}')")
     os.kill(os.getpid(), signal.SIGKILL)
 
-Worker(service.consumers["tick"], open_store(sys.argv[1]), open_broker("memory://")).run(threading.Event(), threading.Event())
+worker = Worker(service.consumers["tick"], open_store(sys.argv[1]), open_broker("memory://"), features=wiring)
+worker.run(threading.Event(), threading.Event())
 """
 
 

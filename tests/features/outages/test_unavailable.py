@@ -39,9 +39,9 @@ class Shop:
     def restart(self):
         """Becomes a worker that knows only what the database has."""
         self.config = replace(
-            self.desk.config, now=lambda: rfc3339(self.now_s), outages=OutageGate(), gates=limit_gates(self.desk.consumer)
+            self.desk.config, now=lambda: rfc3339(self.now_s), failure_gate=OutageGate(), gates=limit_gates(self.desk.consumer)
         )
-        self.desk.run(self.config.outages.refresh(self.config))
+        self.desk.run(self.config.failure_gate.refresh(self.config))
 
     def call(self, name, **how):
         self.calls.append(name)
@@ -60,7 +60,7 @@ class Shop:
 
     def lease(self):
         desk = self.desk
-        desk.run(self.config.outages.refresh(self.config))
+        desk.run(self.config.failure_gate.refresh(self.config))
         desk.run(WaitQueueWaker(self.config).wake_next_lines())
         return desk.run(desk.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100))
 
@@ -107,7 +107,7 @@ def test_an_outage_costs_no_attempt_and_few_calls_and_then_all_run_in_order(desk
     shop.wait(30, times=6)
     assert sorted(desk.effects(), key=lambda id: id[0]) == sorted(ids)
     assert {attempt for _, attempt in desk.attempts()} == {1}
-    assert (shop.dead(), desk.rows("handler", "outages"), shop.config.outages.is_active()) == ([], [], False)
+    assert (shop.dead(), desk.rows("handler", "outages"), shop.config.failure_gate.is_active()) == ([], [], False)
     assert [caplog.text.count(event) for event in ("system_unavailable", "system_wait_ended")] == [1, 1]
 
 

@@ -2,14 +2,41 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 
 from bothends.engine.relay.records import Row
+from bothends.stores.common.leases import RelayLeaseRenewalResult
+
+
+class OutboxRowSchedule:
+    """The base class of a feature that adds rows to the outbox at planned times. This class never adds any.
+
+    The statement that renews the relay's lease also looks for the next planned time, so an idle relay sends no further one.
+    """
+
+    @property
+    def due_at(self) -> float:
+        """When ``add_due_rows`` is to be called, in monotonic seconds."""
+        return math.inf
+
+    def add_due_rows(self) -> int:
+        """Returns how many rows it has added."""
+        return 0
+
+    def look_back_s(self, now: float) -> float:
+        """Returns how many seconds into the past the next renewal must look for planned times."""
+        return 0.0
+
+    def note_renewal(self, look_back_s: float, result: RelayLeaseRenewalResult) -> None:
+        """Receives what a renewal has found."""
 
 
 class RelayHooks:
     """Base class of a relay's hooks. The defaults do nothing, and a feature overrides them. One instance serves one
     registration of the relay, and any hook may raise RelayFencedOff."""
+
+    schedule = OutboxRowSchedule()
 
     @property
     def stores_confirmed(self) -> bool:

@@ -36,7 +36,6 @@ from bothends.engine.relay.retries import BROKER_TIMEOUT_S, HeldEventPublisher
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.relay.table_source import OutboxTableSource
 from bothends.errors import Blame, PublishError
-from bothends.features.timers.firing import TimerFiring
 from bothends.stores import Store
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import is_pooled
@@ -103,9 +102,9 @@ class LeasedRelayLoop:
         self._run = self._pipeline.run
         self._pipeline.restores = restores
         self._retries = HeldEventPublisher(self._pipeline, observe)
-        self._timers = TimerFiring(store.timers, settings.lease_s)
         self._frozen_workers = FrozenWorkerWatch(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
+        self._schedule = self._pipeline.hooks.schedule
         self._source = OutboxTableSource(self._pipeline)
         if replicate is not None:
             from bothends.engine.relay.wal.source import WalSource
@@ -155,8 +154,8 @@ class LeasedRelayLoop:
         if self._pipeline.failure is not None:
             self._recover_from_publish_failure()
         self._report_published()
-        # Timers that fire add rows to the outbox, so fetch at once instead of waiting for the next poll.
-        if now >= self._timers.schedule.fire_at and not stopping and self._timers.fire_batch(self._run):
+        # If rows were planned for now, fetch them at once instead of waiting for the next poll.
+        if now >= self._schedule.due_at and not stopping and self._schedule.add_due_rows():
             self._source.request_fetch()
         if self._breaker.open:
             self._source.advance_phase(now, broker_away=True)
@@ -196,8 +195,8 @@ class LeasedRelayLoop:
         return more
 
     def _wait_for_work(self, now: float, stopping: bool) -> None:
-        """Waits until the broker reports, an event or timer is due, a notification comes, or the lease must be renewed."""
-        until = duty_at = self._next_renewal_at if stopping else min(self._next_renewal_at, self._timers.schedule.fire_at)
+        """Waits until the broker reports, an event is due, a notification comes, or the lease must be renewed."""
+        until = duty_at = self._next_renewal_at if stopping else min(self._next_renewal_at, self._schedule.due_at)
         if self._breaker.open:
             until = min(until, self._breaker.probe_at)
         elif not stopping:
@@ -305,11 +304,11 @@ class LeasedRelayLoop:
                 else ""
             )
         )
-        timers_back_s = self._timers.schedule.back_s(now)
+        look_back_s = self._schedule.look_back_s(now)
         survey = self._run(
             self._steps.leases.renew_and_survey(
                 self.me,
-                timers_back_s,
+                look_back_s,
                 lease_s=settings.lease_s,
                 state="paused" if self._breaker.open else "ok",
                 detail=detail[:500],
@@ -320,8 +319,7 @@ class LeasedRelayLoop:
         )
         if survey is None:
             raise RelayFencedOff
-        if settings.fires_timers:
-            self._timers.schedule.record_probe(time.monotonic(), timers_back_s, survey.timer_in_s)
+        self._schedule.note_renewal(look_back_s, survey)
         self._renewed_at = now
         self._stored_source = self._source.name
         return survey

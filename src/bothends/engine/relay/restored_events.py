@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from bothends.base.codecs import manifests, resent
+from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import pack_headers, unpack_headers
 from bothends.engine.relay.records import HEADERS, SEQ, TIME, TYPE, Row, added_at
 from bothends.stores import restores
@@ -13,7 +13,6 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.lost_events import kept_events
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import Steps
-from bothends.stores.timers.timer_rows import has_fired_time
 
 
 def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
@@ -22,7 +21,7 @@ def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], row
     seqs = {
         row[SEQ]
         for row in rows
-        if row[TYPE] not in ("", manifests.TYPE) and any(_was_in_backup(row, restore) for restore in known)
+        if restores.is_application_event(row[TYPE]) and any(_was_in_backup(row, restore) for restore in known)
     }
     if not seqs:
         return rows
@@ -32,9 +31,9 @@ def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], row
 
 
 def _was_in_backup(row: Row, restore: DatabaseRestoreRecord) -> bool:
-    """Returns whether the row was in the restored backup. A timer's event gets its sequence number only when the timer fires,
-    so its time decides whether the original database may have fired it too."""
-    return restore.has(row[SEQ]) or (has_fired_time(row[TIME]) and added_at(row) < restore.until)
+    """Returns whether the row was in the restored backup. For an event that gets its sequence number only when it is due,
+    its time decides whether the original database may have published it too."""
+    return restore.has(row[SEQ]) or (restores.is_numbered_when_due(row[TIME]) and added_at(row) < restore.until)
 
 
 def _add_restored_header(row: Row, known: Sequence[DatabaseRestoreRecord], due_s: float, now_s: float) -> Row:

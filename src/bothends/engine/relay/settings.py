@@ -42,8 +42,6 @@ class RelaySettings:
     silence_s: float = 10.0
     """A publisher that has unconfirmed records and reports nothing for this long is replaced by a new one."""
     adopt: bool = False
-    fires_timers: bool = True
-    """False in the crash explorer, which decides by itself when a timer fires."""
     count_topics: bool = False
     """Whether published records are counted by topic, for metrics."""
     runtime_dir: str | None = None

@@ -34,7 +34,7 @@ class DeadLetterFilter:
     seen: str | None = None
     """A token from ``seen_now``. Excludes dead letters that were added, have failed again or were edited since."""
     name: str | None = None
-    """The name of a task, or an event's type."""
+    """The message's subtype, or else its type."""
 
     def narrow(self) -> bool:
         """Returns whether the filter has any condition. A command on all dead letters needs an explicit option."""

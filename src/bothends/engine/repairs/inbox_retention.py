@@ -52,10 +52,10 @@ def note_purgeable(admin: AdminSteps, consumer: int, keep_s: float) -> Steps[Non
     first, without recording it. Runs outside a transaction."""
     if (cutoff_s := (yield from inbox_cutoff_s(admin, consumer, keep_s, 0.0))) is not None:
         oldest_s = yield from purge_rows.oldest_processed_s(admin, consumer)
-        yield from _note_purge(admin, consumer, cutoff_s if oldest_s is None else max(cutoff_s, oldest_s), keep_s)
+        yield from note_purge(admin, consumer, cutoff_s if oldest_s is None else max(cutoff_s, oldest_s), keep_s)
 
 
-def _note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:
+def note_purge(admin: AdminSteps, consumer: int, cutoff_s: float, keep_s: float) -> Steps[None]:
     """Records, before inbox rows are deleted, that a missing row no longer proves an event of that time to be new. Runs outside
     a transaction."""
     yield from purge_rows.note_purged(admin, consumer, cutoff_s - min(_SKEW_S, keep_s / 4))

@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from bothends.base.config.settings import Settings
-from bothends.engine.repairs.inbox_retention import _note_purge, inbox_cutoff_s
+from bothends.engine.repairs.inbox_retention import inbox_cutoff_s, note_purge
 from bothends.engine.repairs.retentions import record
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
@@ -157,7 +157,7 @@ def purge_inbox(
     if cutoff_s is None:
         return
     began = time.monotonic()
-    run(_note_purge(admin, consumer, cutoff_s, keep_s), connection)
+    run(note_purge(admin, consumer, cutoff_s, keep_s), connection)
 
     # Increase the cutoff age as time passes. Otherwise a long purge would delete rows newer than the time recorded above.
     def batch(limit: int) -> Steps[int]:

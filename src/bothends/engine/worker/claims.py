@@ -86,7 +86,7 @@ class OtherWorkersClaims:
         consumer = self._config.consumer
         most_s = self._config.claim_s
         now = time.monotonic()
-        if consumer.at_most_once:  # no run is ever repeated, so there is nothing to wait for
+        if not self._shared.config.policy.may_repeat_runs:  # there is nothing to wait for
             return []
         # Without an inbox a run cannot commit after losing its partition. So only the markers of crash suspects are waited for,
         # to see whether their process dies.

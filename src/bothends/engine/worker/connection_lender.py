@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from bothends.core.connection_loans import (
-    WITH_DJANGO,
+    WITH_OWN_ORM_CONNECTION,
     ConnectionAllocator,
     ConnectionBudget,
     ConnectionLoan,
@@ -120,7 +120,7 @@ class ConnectionLender:
                 self._lending.close_idle()
             self._server = pooled.server
             self.first_server = self.first_server or pooled.server
-            each = WITH_DJANGO if any(consumer.service.orm is not None for consumer in self._borrowers) else 1
+            each = WITH_OWN_ORM_CONNECTION if any(consumer.service.orm is not None for consumer in self._borrowers) else 1
             self._lending.budget = budget(self._configured_max, limit, each)
             self._lending.opened(loan, pooled, time.monotonic())
             self._follow_up()

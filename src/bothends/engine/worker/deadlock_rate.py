@@ -6,6 +6,7 @@ import math
 import time
 from collections import Counter, deque
 
+from bothends.core.message_names import SUBTYPE_LABEL
 from bothends.stores import warnings
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
@@ -15,7 +16,6 @@ from bothends.telemetry import logs
 MANY = 10
 _WITHIN_S = 60.0
 _FIX = "let its handlers lock rows in one order, or give the consumer concurrency=1 in one process"
-_FIX_FOR_TASKS = "give that task the option 'atomic': False, with which it keeps no locks, or let it lock rows in one order"
 _log = logs.get("worker")
 
 
@@ -27,22 +27,22 @@ class DeadlockRateMonitor:
         self._recent_deadlocks: deque[tuple[float, str | None]] = deque(maxlen=MANY)
         self._reported_at_s = -math.inf
 
-    def note_deadlock(self, task: str | None) -> None:
-        self._recent_deadlocks.append((time.monotonic(), task))
+    def note_deadlock(self, subtype: str | None) -> None:
+        self._recent_deadlocks.append((time.monotonic(), subtype))
 
     def is_frequent(self) -> bool:
         """Returns whether there were ``MANY`` deadlocks in the last minute, and none was reported in that time."""
         recent = self._recent_deadlocks
         return len(recent) == MANY and self._reported_at_s <= time.monotonic() - _WITHIN_S < recent[0][0]
 
-    def report(self, texts: SqlBuilder, consumer: str) -> Steps[None]:
-        [(task, _)] = Counter(task for _, task in self._recent_deadlocks.copy()).most_common(1)
+    def report(self, texts: SqlBuilder, consumer: str, subtype_fix: str) -> Steps[None]:
+        [(subtype, _)] = Counter(subtype for _, subtype in self._recent_deadlocks.copy()).most_common(1)
         description = (
             f"its runs have lost {MANY} or more deadlocks in a minute, each of which holds them up for deadlock_timeout"
         )
-        description, fix = (
-            (description, _FIX) if task is None else (f"{description}; most often the task {task}", _FIX_FOR_TASKS)
-        )
+        fix = _FIX
+        if subtype is not None:
+            description, fix = f"{description}; most often the {SUBTYPE_LABEL} {subtype}", subtype_fix or _FIX
         yield from warnings.note(texts, consumer, HealthProblem("deadlocks", description, fix), 2 * _WITHIN_S)
-        _log.warning("deadlocks", consumer=consumer, task=task, effect="messages are handled later", do=fix)
+        _log.warning("deadlocks", consumer=consumer, **{SUBTYPE_LABEL: subtype}, effect="messages are handled later", do=fix)
         self._reported_at_s = time.monotonic()

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from bothends.core.consuming import FailureDecision, fingerprint
 from bothends.core.error_texts import describe_error
-from bothends.core.message_names import task_of
+from bothends.core.message_names import subtype_of
 from bothends.engine.handling.transactions.delivery import Delivery, hide_all, problem_failure
 
 
@@ -34,7 +34,7 @@ class MessageFailed(NamedTuple):
     reason: str
     error: str
     fingerprint: str
-    task: str | None = None
+    subtype: str | None = None
 
 
 def failure_of(delivery: Delivery) -> FailureDecision | None:
@@ -59,7 +59,7 @@ def failed_of(consumer: str, delivery: Delivery) -> MessageFailed | None:
         failure.reason,
         failure.error,
         failure.fingerprint,
-        task_of(delivery.message),
+        subtype_of(delivery.message),
     )
 
 

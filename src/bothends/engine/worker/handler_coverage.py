@@ -18,7 +18,6 @@ from bothends.stores import coverage as answered
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.coverage import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
-from bothends.stores.lost_events import received_manifests
 from bothends.stores.steps import StepFunctionRunner, Steps
 from bothends.telemetry import logs
 
@@ -103,7 +102,7 @@ class HandlerCoverageRecorder:
             if not waited_for_position and not all(
                 self._had_handler_until_now(coverage, topic, type_, handled_types) for type_ in functions
             ):
-                yield from received_manifests.verify_from_now(admin, number, topic)
+                yield from answered.verify_from_now(admin, number, topic)
 
     def _has_read_topic(self, topic: str) -> bool:
         return self._own_row is not None and topic in self._own_row.topics

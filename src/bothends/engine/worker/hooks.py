@@ -1,4 +1,4 @@
-"""Defines the hooks through which a feature extends a worker's start."""
+"""Defines what a worker asks of the features. ``features/wiring.py`` provides it."""
 
 from __future__ import annotations
 
@@ -7,11 +7,16 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from bothends.brokers.contract import Broker
+from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.hooks import ConsumerPolicy
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores import Store
+from bothends.stores.common.hosts import PolledConsumerState
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
 
 
 @dataclass(frozen=True)
@@ -36,5 +41,41 @@ class ConsumerUpgradeHook(Protocol):
         last step."""
 
 
-MakeUpgrade = Callable[[Consumer, str, StoredConsumer, Store, Connection, Broker], ConsumerUpgradeHook]
-"""Creates the upgrade for a consumer that has run before, from the consumer, its full name and its row."""
+class RunPlanner(Protocol):
+    """Creates the messages of a consumer that reads no broker, as parked messages. The maintenance thread calls it."""
+
+    def is_due(self, state: PolledConsumerState) -> bool:
+        """Returns whether ``plan`` must be called, given the consumer's latest state in the database."""
+
+    def plan(self, connection: Connection, *, again_s: float) -> None:
+        """Parks the next message if its time has come. Work that must be repeated is due again after ``again_s`` seconds."""
+
+
+class WorkerFeatures(Protocol):
+    """The functions through which features configure a worker, and take part in its start."""
+
+    def policy_of(self, consumer: Consumer) -> ConsumerPolicy: ...
+
+    def check_restart(self, admin: AdminSteps, consumer: Consumer, row: StoredConsumer) -> Steps[None]:
+        """Raises ConfigError if a consumer that has run before must not start as it is declared now."""
+
+    def upgrade(
+        self, consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
+    ) -> ConsumerUpgradeHook:
+        """Returns the upgrade for a consumer that has run before. ``name`` is its full name."""
+
+    def configure_consumer(
+        self,
+        consumer: Consumer,
+        number: int,
+        group: str,
+        store: Store,
+        *,
+        worker: str,
+        lease_s: float,
+        now: Callable[[], str],
+        random: Callable[[], float],
+        is_stopping: Callable[[], bool] | None,
+    ) -> ConsumerConfig: ...
+
+    def make_planner(self, config: ConsumerConfig, now_s: Callable[[], float]) -> RunPlanner | None: ...

@@ -74,7 +74,7 @@ class InFlightTracker:
     """Tracks a consumer's records from the poll to their acknowledgement, and hands them to *slots*. A slot handles one work
     item at a time.
 
-    With ``acknowledged_first`` (``at_most_once``) records are acknowledged before they run. No other group member gets them
+    With ``acknowledged_first``, records are acknowledged before they run. No other group member gets them
     then, so they stay with this worker even if their partition is revoked. With ``positions_in_database`` the consumer's
     positions are stored in the handlers' database, and a failover rolls them back with it. With ``soon_s`` the records come
     from queues, and only as many are fetched as will run in about that time. With ``bands`` these are the consumer's topics in

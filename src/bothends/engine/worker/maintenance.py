@@ -21,11 +21,11 @@ from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
 from bothends.engine.worker.connection_waits import ConnectionWaitMonitor
 from bothends.engine.worker.gap_patience import SequenceGapWaitExtender
+from bothends.engine.worker.hooks import RunPlanner
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.stall_detector import StallDetector
 from bothends.engine.worker.wait_queue_maintenance import WaitQueueMaintenance
 from bothends.errors import ConfigError
-from bothends.features.jobs.planning import plan
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
 from bothends.stores.common.hosts import ConsumerProgressReport, PendingHourlyCounts, PolledConsumerState
@@ -47,8 +47,6 @@ _HOURLY_COUNTS_S = 10.0
 _STALL_S = 15.0
 """Seconds for which a thread's work must fail before ``health`` is told, and between two such reports."""
 _STALL_TEXT_MAX = 500
-_RECORD_SCHEDULE_S = 60.0
-"""Seconds after which a worker records its job's schedule again, in case a worker of another release has replaced it."""
 _NEWER_S = 300.0
 """Seconds between two retries of events whose version was too new for a worker, unless partitions are assigned in between."""
 _MEASURE_SHARE = 20
@@ -77,7 +75,8 @@ class ConsumerMaintenance:
     problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
     they say otherwise."""
 
-    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity, planner: RunPlanner | None) -> None:
+        self._planner = planner
         self.shared = shared
         self._config = shared.config
         self._in_flight_lock = shared.in_flight_lock
@@ -97,8 +96,7 @@ class ConsumerMaintenance:
         self._lines = WaitQueueMaintenance(shared, room.for_waiting())
         self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
         """The result of the last poll."""
-        self._started_s = int(shared.host.clock.now_s())
-        self._backoff_until = self._plan_at = self._lease_at = self._report_stalls_at = 0.0
+        self._backoff_until = self._lease_at = self._report_stalls_at = 0.0
         self._measure_at = self._retry_too_new_at = self._counts_taken_at = 0.0
         self.counts_due_at = math.inf
         """When ``take_counts`` is to be called; never while nothing has been counted."""
@@ -143,7 +141,7 @@ class ConsumerMaintenance:
         self.owes_report = news is None or unseen or self._processed > 0
         if news is not None:
             self._lines.note_poll_result(has_lines=news.has_lines)
-            self._must_read_circuits = news.has_outages or self._config.outages.is_active()
+            self._must_read_circuits = news.has_outages or self._config.failure_gate.is_active()
             self._lease_at = math.inf if news.due_s is None else now + news.due_s
         return processed is not None
 
@@ -251,18 +249,20 @@ class ConsumerMaintenance:
         if (waited_s := shared.host.lender.longest_wait_s(shared.group)) is not None:
             self._execute_in_transaction(self._connection_waits.report_if_long(waited_s))
         if shared.deadlocks.is_frequent():
-            self._execute_in_transaction(shared.deadlocks.report(config.store.admin, shared.group))
+            self._execute_in_transaction(
+                shared.deadlocks.report(config.store.admin, shared.group, config.consumer.subtype_deadlock_fix)
+            )
         if now >= self._retry_too_new_at:
             self._retry_too_new_events()
         if self._must_read_circuits:
-            self._execute_without_transaction(config.outages.refresh(config))
+            self._execute_without_transaction(config.failure_gate.refresh(config))
             self._must_read_circuits = False
         if self._lines.has_duties():
             self._has_retry_work |= self._execute_without_transaction(self._lines.wake_keys())
             self._execute_without_transaction(self._lines.limit_fetching())
         if config.consumer.sequenced:
             self._execute_without_transaction(self._gap_patience.extend_waits(has_lines=news.has_lines))
-        if self._has_retry_work or self._lease_at < math.inf or config.consumer.schedule is not None:
+        if self._has_retry_work or self._lease_at < math.inf or self._planner is not None:
             self._lease_due_keys()
         if (self._must_measure_parked or self._is_parking_full or self._lines.is_full or news.full) and now >= self._measure_at:
             self._pause_if_too_much_parked()
@@ -310,7 +310,7 @@ class ConsumerMaintenance:
         return _LOCKED_REST_S if is_locked and lasts_s else min(_OUTAGE_S, self._config.lease_s / 8)
 
     def _report_failure(self, error: Exception, misfit: ConfigError | None) -> None:
-        self.stall_detector.reset_stall_timer()
+        self.stall_detector.reset_stall_clock()
         if misfit is not None:
             self.shared.fail(misfit)
         else:
@@ -415,16 +415,16 @@ class ConsumerMaintenance:
             self._has_retry_work = bool(in_flight.leases())
         # A version that closes a gap makes a waiting key due without notifying this thread.
         has_gaps = config.consumer.sequenced and self._lease_at < math.inf
-        must_plan = self._must_plan_job()
+        planner = self._planner
+        must_plan = planner is not None and planner.is_due(self._news)
         if not (was_busy or has_gaps or must_plan or now >= self._lease_at):
             return
         if was_busy or now >= self._lease_at:  # an estimate, until the next poll gives the real time
             self._lease_at = min(now + _IDLE_S, self._lease_at if self._lease_at > now else math.inf)
         if capacity <= 0:
             return
-        if must_plan:
-            is_recorded = plan(config, self._connection, started_s=self._started_s)
-            self._plan_at = now + (_RECORD_SCHEDULE_S if is_recorded else _IDLE_S)
+        if planner is not None and must_plan:
+            planner.plan(self._connection, again_s=_IDLE_S)
         due = self._execute_without_transaction(
             self._inbox.lease_due(self.number, config.worker, lease_s=config.lease_s, most=capacity, claim_s=config.claim_s)
         )
@@ -432,14 +432,6 @@ class ConsumerMaintenance:
         with self._in_flight_lock as in_flight:
             for lease in due:
                 in_flight.take_in_key(lease)
-
-    def _must_plan_job(self) -> bool:
-        schedule = self._config.consumer.schedule
-        news = self._news
-        if schedule is None or not news.planned_s or time.monotonic() >= self._plan_at:
-            return schedule is not None
-        is_held = news.has_parked and news.due_s is None
-        return not is_held and schedule.after(news.planned_s) <= self.shared.host.clock.now_s()
 
     def _pause_if_too_much_parked(self) -> None:
         """Pauses the consumer while its parked messages are at the limit. They are still retried, which frees capacity

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from functools import partial
 
-from bothends.core.message_names import task_of
+from bothends.core.message_names import subtype_of
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running.context_variables import report_dead
 from bothends.engine.handling.running.spans import trace_outcomes
@@ -62,7 +62,7 @@ def log_discarded_runs(shared: WorkerSharedState, transaction: HandlerTransactio
     for deliveries, reason, is_routine in transaction.discarded_runs.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
         if reason == DEADLOCK:
-            shared.deadlocks.note_deadlock(task_of(deliveries[0].message))
+            shared.deadlocks.note_deadlock(subtype_of(deliveries[0].message))
         if is_routine:
             _log.info("run_discarded", **fields)
         else:

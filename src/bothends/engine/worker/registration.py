@@ -20,13 +20,12 @@ from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.engine.worker.handler_coverage import HandlerCoverageRecorder, former_types
-from bothends.engine.worker.hooks import InheritedConsumerSettings, MakeUpgrade
+from bothends.engine.worker.hooks import InheritedConsumerSettings, WorkerFeatures
 from bothends.engine.worker.maintenance import process_name
 from bothends.engine.worker.moved_handlers import check_moves, handler_names
 from bothends.engine.worker.renamed_consumers import find_consumer_row
 from bothends.engine.worker.stall_detector import note_start
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.features.sagas.reply_topics import check_reply_topic
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import Store, schema
@@ -35,7 +34,7 @@ from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumer_history import has_inbox_rows
 from bothends.stores.consumers import recorded
-from bothends.stores.coverage import LostPositionRecovery, has_open, note_no_inbox, note_recovery, recoveries
+from bothends.stores.coverage import LostPositionRecovery, has_unverified_events, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.steps import run
 from bothends.telemetry import logs
@@ -60,7 +59,7 @@ class ConsumerRegistration:
     """By topic, the records that are read again because the broker lost the position. ``claim_group`` may add entries before
     any record is read."""
     former_types: dict[str, float]
-    has_open_manifests: bool
+    has_unverified_events: bool
 
 
 def check_configuration(
@@ -99,7 +98,7 @@ def register(
     go_on: Callable[[], bool],
     connect: ConnectionFactory | None = None,
     succeeds: bool = False,
-    make_upgrade: MakeUpgrade | None = None,
+    features: WorkerFeatures,
 ) -> ConsumerRegistration | None:
     """Finds or creates the consumer's row in the database, and records its declaration. Returns None if ``go_on()`` returns
     False while the consumer is being migrated from an earlier release."""
@@ -121,13 +120,13 @@ def register(
         run(check_moves(store.admin, consumer, prefix, known, rows, services, has_backlog), connection)
         # Skip this for a detached copy of the database. It must be able to leave the reply topic of its original.
         if known is not None and group == known.group:
-            run(check_reply_topic(store.admin, consumer, known), connection)
+            run(features.check_restart(store.admin, consumer, known), connection)
         if consumer.topics and (adopt or known is None or not known.topics or group != known.group):
             # Claim the group before anything is recorded, because another database may own it.
             broker.claim(group, database, adopt=adopt)
-        if known is not None and make_upgrade is not None:
+        if known is not None:
             # Migrate before the topics are recorded, because ``status`` counts the lag of the old retry topics until then.
-            upgrade = make_upgrade(consumer, name, known, store, connection, broker)
+            upgrade = features.upgrade(consumer, name, known, store, connection, broker)
             if not all(go_on() for _ in upgrade.steps()):
                 return None
             inherited = upgrade.inherited()
@@ -171,7 +170,7 @@ def _record_declaration(
         run(store.inbox.saw(row.id, "handler", handler_names(consumer)), connection)
     if consumer.reads_bands:
         run(store.inbox.saw(row.id, "bands", [process_name()]), connection)
-    # A release that had no manifests may have run this consumer without an inbox.
+    # A release that did not verify deliveries may have run this consumer without an inbox.
     if cannot_verify(consumer) or (row.processed and not run(has_inbox_rows(store.admin, row.id), connection)):
         run(note_no_inbox(store.admin, row.id, consumer.topics), connection)
     if consumer.sequenced:
@@ -189,7 +188,7 @@ def _load_registration(
     """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
     recovered = run(recoveries(store.admin, row.id), connection)
     former = run(former_types(store.admin, consumer, row.id), connection)
-    is_open = run(has_open(store.admin, row.id), connection)
+    is_open = run(has_unverified_events(store.admin, row.id), connection)
     now_s = run(store.inbox.consumed(row.id, 0), connection).now_s
     return ConsumerRegistration(row, database, inherited, now_s, recovered, former, is_open)
 

@@ -108,7 +108,7 @@ class HandlerSlot:
     @property
     def batch_size(self) -> int:
         """The maximum number of records in the slot's next work item."""
-        return 1 if self._config.consumer.at_most_once else max(1, int(self._batch_size))
+        return max(1, int(self._batch_size)) if self._config.policy.may_repeat_runs else 1
 
     def connect(self) -> Waits[None]:
         """Opens a connection while the worker is joining its group, so that the first message need not wait for one."""

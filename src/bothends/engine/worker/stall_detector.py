@@ -102,7 +102,7 @@ class StallDetector:
         self._old_backlog_trouble = None
         self.note_progress()
 
-    def reset_stall_timer(self) -> None:
+    def reset_stall_clock(self) -> None:
         """Restarts the measurement of the time without progress, because the worker had no reason or no means to finish
         anything until now. The poll thread may call it too."""
         self._progress_at = time.monotonic()

@@ -19,7 +19,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar, cast
+from typing import TypeVar
 
 from bothends.base.events import queue_of
 from bothends.base.registry import ConfluentRegistryClient
@@ -27,8 +27,6 @@ from bothends.base.system.processes import this_process
 from bothends.base.versions import chain
 from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTopic, Subscription, queues_for
 from bothends.brokers.log.broker import RecordsBroker
-from bothends.brokers.log.subscription import LogSubscription
-from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.time_limit import stopping_when
 from bothends.core.capacity import ParkingCapacity
 from bothends.core.connection_loans import THREADS
@@ -36,10 +34,10 @@ from bothends.core.stop_times import rollback_s
 from bothends.core.thread_context import Suspension
 from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import read_envelope
+from bothends.engine.handling.transactions.hooks import ConsumerPolicy
 from bothends.engine.handling.transactions.writer_schemas import without_schema
-from bothends.engine.worker.hooks import MakeUpgrade
+from bothends.engine.worker.hooks import WorkerFeatures
 from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.in_flight_lock import InFlightLock
@@ -49,10 +47,10 @@ from bothends.engine.worker.queue_prefetch import SOON_S
 from bothends.engine.worker.registration import ConsumerRegistration, check_configuration, claim_group, register
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slots import HandlerSlotScheduler
+from bothends.engine.worker.subscription_extras import SubscriptionExtras, extras_of
 from bothends.engine.worker.suspect_isolation import PROCESS, CrashSuspectIsolation
 from bothends.engine.worker.work import DispatchKey
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
-from bothends.features.limits.gate import limit_gates
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores import Store, schema
@@ -92,7 +90,7 @@ class Worker:
     service is detected. ``host`` is shared with the process's other workers on this store; without it the worker has its own.
 
     For ``timed`` see ``BatchSizer``, for ``retire_process`` see ``AbandonedThreadWatcher``, and for ``succeeds`` see
-    ``note_start``. ``upgrade`` migrates from an earlier release; see ``wiring.upgrade``.
+    ``note_start``. ``features`` is the module ``features/wiring.py``.
     """
 
     loop_count = 0
@@ -120,6 +118,7 @@ class Worker:
         store: Store,
         broker: Broker,
         *,
+        features: WorkerFeatures,
         prefix: str = "",
         member: str | None = None,
         lease_s: float = 4.0,
@@ -138,11 +137,12 @@ class Worker:
         timed: Callable[[str, float, bool, str | None], None] | None = None,
         host: WorkerHost | None = None,
         succeeds: bool = False,
-        upgrade: MakeUpgrade | None = None,
     ) -> None:
         self._is_retiring = False
         self._has_stop_timeout_begun = False
         self.consumer = consumer
+        self._features = features
+        self._policy = features.policy_of(consumer)
         self.store = store
         self.broker = broker
         self.host = host or WorkerHost(store)
@@ -160,7 +160,7 @@ class Worker:
             services=services,
             connect=self.host.connect,
             succeeds=succeeds,
-            make_upgrade=upgrade,
+            features=features,
         )
         self._batch_sizer = BatchSizer(transaction_s, timed=timed)
         self._broker_id = ""
@@ -174,13 +174,14 @@ class Worker:
         self._parking_limit = room
         self._connections = connections
         reads_queues = any(queues_for(broker, topic) is not None for topic in consumer.topics)
-        self._must_finish_taken_records = reads_queues or consumer.at_most_once
+        self._must_finish_taken_records = reads_queues or self._policy.acknowledges_first
         slot_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
-        self._in_flight = _make_in_flight(consumer, broker, slot_count, transaction_s, reads_queues)
+        self._in_flight = _make_in_flight(consumer, self._policy, broker, slot_count, transaction_s, reads_queues)
         self.in_flight_lock = InFlightLock(self._in_flight, self.host.lock)
         self._has_key_function = consumer.format is not None and consumer.format.key is not None
         self._stop = threading.Event()
         self._subscription: Subscription | None = None
+        self._extras = SubscriptionExtras()
         self._fetched_at = 0.0
         self._denied_until: float | None = None
         """The time at which the broker's latest denial of access counts as over. An assignment does not show that, because a
@@ -217,7 +218,7 @@ class Worker:
             return
         self._start_threads(registration)
         try:
-            if self.consumer.schedule is not None:  # a job needs no broker: the maintenance thread schedules its runs
+            if not self._policy.reads_broker:  # the maintenance thread plans its runs
                 self._maintenance.note_joined("", {})
                 ready.set()
                 yield partial(self.host.get_reader(None).add, self, None)
@@ -229,16 +230,14 @@ class Worker:
             while self._count_loop_and_continue():
                 with stopping_when(self._is_stopping):
                     self._poll_once(waits=not has_slept)
-                subscription = self._subscription
-                if not isinstance(subscription, LogSubscription):
-                    continue
+                subscription = self._extras.shareable
                 # Hand the subscription to the shared poll thread, until this worker needs its own thread again. A key function
                 # is user code that may block, so such a consumer keeps its own thread.
-                if not self._has_key_function and (poller := subscription.poller()) is not None:
+                if subscription is not None and not self._has_key_function and (poller := subscription.poller()) is not None:
                     yield partial(self.host.get_reader(poller).add, self, subscription)
                     has_slept = True
                 else:
-                    has_slept = subscription.rest(_IDLE_SLEEP_S, self._must_wake_up)
+                    has_slept = self._extras.rest(_IDLE_SLEEP_S, self._must_wake_up)
             stop_timeout_s -= self._finish_taken_queue_messages(stop_timeout_s)
         except Exception:
             self._maintenance.stall_detector.note_worker_failed()
@@ -263,8 +262,8 @@ class Worker:
 
     def needs_partitions(self) -> bool:
         """Returns whether this worker must stay in its group until its last run has ended. That is so without an inbox, and
-        with ``at_most_once``."""
-        return bool(self.consumer.topics) and (self.consumer.at_most_once or not self.consumer.inbox)
+        if records are acknowledged before they run."""
+        return bool(self.consumer.topics) and (self._policy.acknowledges_first or not self.consumer.inbox)
 
     def _is_stopping(self) -> bool:
         return self._is_retiring or self._stop.is_set()
@@ -304,15 +303,19 @@ class Worker:
         inherited = registration.inherited
         clock = self.host.clock
         clock.set(registration.now_s)
-        config = ConsumerConfig(
+        config = self._features.configure_consumer(
             self.consumer if inherited is None else inherited.consumer,
             row.id,
             row.group,
             self.store,
-            this_process(self.store.dialect.has_server),
-            self._lease_s,
-            clock.now,
-            random.random,
+            worker=this_process(self.store.dialect.has_server),
+            lease_s=self._lease_s,
+            now=clock.now,
+            random=random.random,
+            is_stopping=lambda: self._in_flight.phase is not WorkerPhase.RUNNING,
+        )
+        config = replace(
+            config,
             watch=clock.watch_for_silence,
             by_message=self.by_message,
             former_id_name=None if inherited is None else inherited.id_name(row.group),
@@ -323,7 +326,6 @@ class Worker:
             on_queues=not self.broker.features.positions,
             recovered=registration.recovered,
             former_types=registration.former_types,
-            gates=limit_gates(self.consumer, lambda: self._in_flight.phase is not WorkerPhase.RUNNING),
         )
         check_middleware(config)
         self._registration = registration
@@ -332,7 +334,8 @@ class Worker:
         )
         self._slots = HandlerSlotScheduler(self._shared, self._retire_process, self.request_poll)
         self._load_reporter = WorkerLoadReporter(self._shared)
-        self._maintenance = ConsumerMaintenance(self._shared, self._parking_limit)
+        planner = self._features.make_planner(config, clock.now_s)
+        self._maintenance = ConsumerMaintenance(self._shared, self._parking_limit, planner)
         with self.in_flight_lock as in_flight:
             in_flight.pause("operator", row.paused)
         self.host.add_worker(self._maintenance)
@@ -371,12 +374,13 @@ class Worker:
                 member=self._member,
                 assigned=self._on_partitions_assigned,
                 revoked=self._on_partitions_revoked,
-                at_most_once=consumer.at_most_once,
+                at_most_once=self._policy.acknowledges_first,
                 database=database,
             )
-        if isinstance(self._subscription, LogSubscription) and self.store.dialect.has_server and not self.needs_partitions():
-            self._load_reporter.report_to(self._subscription.seat)
-        self.on_wake = self._subscription.wake if isinstance(self._subscription, QueueSubscription) else None
+        extras = self._extras = extras_of(self._subscription)
+        if extras.membership is not None and self.store.dialect.has_server and not self.needs_partitions():
+            self._load_reporter.report_to(extras.membership)
+        self.on_wake = extras.wake
         self._note_topic_ids()
 
     def _note_topic_ids(self) -> None:
@@ -414,12 +418,8 @@ class Worker:
             self._denied_until = None
             outages.back(self.broker.url, self.group)
         self.take_records(records)
-        if records and isinstance(subscription, QueueSubscription) and (prefetch := self._in_flight.prefetch) is not None:
-            sent_ms = records[-1].timestamp_ms
-            with self.in_flight_lock as in_flight:
-                prefetch.note_message_age(time.time() - sent_ms / 1000 if sent_ms > 0 else 0.0)
-                oldest = in_flight.find_oldest_band_record() or records[0]
-            self._maintenance.stall_detector.note_queue_message_age(oldest, subscription.state(oldest.origin.topic))
+        if records:
+            self._extras.note_fetched(records, self.in_flight_lock, self._maintenance.stall_detector)
 
     def prepare_poll(self) -> int:
         """Acknowledges finished records, and pauses or resumes partitions. Returns how many records the next poll may fetch."""
@@ -427,13 +427,12 @@ class Worker:
         self.needs_poll = False
         if (subscription := self._subscription) is None:
             return 0
-        is_queue = isinstance(subscription, QueueSubscription)
-        for_one_thread = is_queue and cast(QueueSubscription, subscription).must_spare_keys()
+        for_one_thread = self._extras.must_spare_keys()
         with self.in_flight_lock as in_flight:
             settled = in_flight.acknowledge()
             pause, resume = in_flight.choose_partitions_to_pause_and_resume()
             max_records = in_flight.count_records_to_fetch(now_s := time.monotonic(), for_one_thread=for_one_thread)
-            limits = is_queue and in_flight.count_records_to_fetch_by_band(now_s, for_one_thread=for_one_thread)
+            limits = self._extras.choose_topic_limits(in_flight, now_s, for_one_thread=for_one_thread)
         # Call the subscription only after releasing the lock, which all consumers of the host share.
         if settled:
             subscription.ack(settled)
@@ -442,7 +441,7 @@ class Worker:
         if resume:
             subscription.resume(resume)
         if limits:
-            cast(QueueSubscription, subscription).limit(limits)
+            self._extras.limit_topics(limits)
         return max_records
 
     def take_records(self, records: list[Record]) -> None:
@@ -453,7 +452,7 @@ class Worker:
             self._note_idle()
 
     def may_stay_with_reader(self) -> bool:
-        subscription = cast(LogSubscription | None, self._subscription)
+        subscription = self._extras.shareable
         has_trouble = self._in_flight.must_rejoin or self._shared.error is not None
         return self._count_loop_and_continue() and not has_trouble and (subscription is None or bool(subscription.poller()))
 
@@ -477,12 +476,13 @@ class Worker:
             if not in_flight.is_idle():
                 return
             is_between = in_flight.prefetch is not None and in_flight.prefetch.expects_more(time.monotonic())
-            self.idle_loop_count += in_flight.is_reading() and not is_between
-            reads = bool(in_flight.partitions) or self.consumer.schedule is not None
+            if in_flight.is_reading() and not is_between:
+                self.idle_loop_count += 1
+            reads = bool(in_flight.partitions) or not self._policy.reads_broker
         if reads and not is_between:
             self._maintenance.stall_detector.note_idle()
         else:
-            self._maintenance.stall_detector.reset_stall_timer()
+            self._maintenance.stall_detector.reset_stall_clock()
 
     def _queue_records(self, records: list[Record]) -> None:
         if (inherited := self._registration.inherited) is not None:
@@ -577,9 +577,8 @@ class Worker:
         a message back would use up one of its deliveries. Returns the seconds that this took."""
         subscription = self._subscription
         began_s = time.monotonic()
-        if not isinstance(subscription, QueueSubscription) or (prefetch := self._in_flight.prefetch) is None:
+        if (prefetch := self._in_flight.prefetch) is None or not self._extras.stop_taking():
             return 0.0
-        subscription.stop_taking()
         most_s = _FINISHING_SHARE * stop_timeout_s
         while self._subscription is subscription:
             with self.in_flight_lock as in_flight:
@@ -619,7 +618,7 @@ class Worker:
         has_time()
         with self.in_flight_lock as in_flight:
             in_flight.pause("stopping", True)
-        while self.consumer.at_most_once and self._has_records_in_flight() and not self.problem() and has_time():
+        while self._policy.acknowledges_first and self._has_records_in_flight() and not self.problem() and has_time():
             # These records are already acknowledged, so they would be lost unless this worker runs them.
             self._queue_records(self._poll_to_stay_in_group())
             time.sleep(_BUSY_POLL_S)
@@ -651,11 +650,10 @@ class Worker:
                 in_flight.drop_waiting_keys()
         if subscription is not None and settled:
             subscription.ack(settled)
-        if isinstance(subscription, QueueSubscription):
-            subscription.keep_only(running)
-        elif not needs_partitions:
+        has_given_back = self._extras.keep_only(running)
+        if not has_given_back and not needs_partitions:
             self._leave_group()
-        self.has_handed_over = self._subscription is None or isinstance(subscription, QueueSubscription)
+        self.has_handed_over = self._subscription is None or has_given_back
 
     def _poll_to_stay_in_group(self) -> list[Record]:
         """Polls, so that this worker stays in the group while the last batches run. Returns records that still come."""
@@ -671,6 +669,7 @@ class Worker:
 
     def _leave_group(self) -> None:
         subscription, self._subscription = self._subscription, None
+        self._extras = SubscriptionExtras()
         if subscription is not None:
             self._acknowledge_settled(subscription)
             subscription.close()
@@ -683,15 +682,15 @@ def _make_registry(consumer: Consumer, url: str | None) -> ConfluentRegistryClie
 
 
 def _make_in_flight(
-    consumer: Consumer, broker: Broker, slots: int, transaction_s: float, reads_queues: bool
+    consumer: Consumer, policy: ConsumerPolicy, broker: Broker, slots: int, transaction_s: float, reads_queues: bool
 ) -> InFlightTracker:
     stores_positions = isinstance(broker, RecordsBroker) and not any(map(queue_of, consumer.topics))
     return InFlightTracker(
         slots,
         consumer.batch_max,
-        acknowledged_first=consumer.at_most_once,
+        acknowledged_first=policy.acknowledges_first,
         coroutines=consumer.is_async,
-        positions_in_database=stores_positions and not consumer.at_most_once,
+        positions_in_database=stores_positions and not policy.acknowledges_first,
         soon_s=max(SOON_S, transaction_s) if reads_queues else None,
         bands=consumer.bands if consumer.reads_bands else (),
     )

@@ -14,6 +14,7 @@ import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any, TypeVar
 
 from bothends.brokers.contract import StartAt, Subscription
@@ -30,7 +31,6 @@ from bothends.engine.handling.transactions.commands import (
     HandlerResult,
     Released,
 )
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, read
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.engine.relay import Relay
@@ -126,8 +126,9 @@ class SimulatedRelay(Relay):
     """Runs the real relay in the explorer's thread, until no event waits."""
 
     def __init__(self, store: Store, broker: FaultInjectingBroker, publish: Retry, clock: SimulatedClock) -> None:
-        settings = RelaySettings(publish=publish, adopt=True, fires_timers=False)
-        super().__init__(store, broker, name="explored", settings=settings, hooks=wiring.relay_hooks)
+        settings = RelaySettings(publish=publish, adopt=True)
+        hooks = partial(wiring.relay_hooks, fires_timers=False)  # the explorer decides when a timer fires
+        super().__init__(store, broker, name="explored", settings=settings, hooks=hooks)
         self._clock = clock
         self._sessions = SessionSteps()  # no simulated worker freezes, and each statement would be one more place to crash
 
@@ -185,16 +186,17 @@ class SimulatedConsumer:
                 topics=consumer.topics,
             )
         )
-        self.plan = ConsumerConfig(
-            consumer=consumer,
-            number=registered.id,
-            group=registered.group,
-            store=store,
+        self.plan = wiring.configure_consumer(
+            consumer,
+            registered.id,
+            registered.group,
+            store,
             worker=f"explored:{life}:{life}",
             lease_s=lease_s,
             now=clock.now,
             random=lambda: 0.0,
             outages=OutageGate(patience_max_s=_OUTAGE_PATIENCE_S, sets_aside=False),
+            obeys_limits=False,
         )
         self.ask(store.inbox.wake_schema(self.plan.number))
         self.plan.suspects.load(self.ask(self.plan.open_runs()))

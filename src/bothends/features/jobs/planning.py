@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Callable
 from datetime import UTC, datetime
 
 from bothends.base.codecs.json import encode
@@ -12,6 +14,7 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import read
 from bothends.message import Record, RecordPosition
 from bothends.service.jobs import JobRun
+from bothends.stores.common.hosts import PolledConsumerState
 from bothends.stores.common.sequences import JOB, PeriodicJobState
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import SqlBuilder
@@ -23,7 +26,31 @@ from bothends.telemetry import logs
 
 _JOB_RUNS_KEY = OrderingKey(JOB.topic, False, JOB.key.encode())
 """All runs of a job wait under this key, so its lease lets one worker at a time run them."""
+_RECORD_SCHEDULE_S = 60.0
+"""Seconds after which a worker records its job's schedule again, in case a worker of another release has replaced it."""
 _log = logs.get("worker")
+
+
+class JobRunPlanner:
+    """Plans the runs of one job for a worker, as its ``RunPlanner``. ``now_s`` returns the database's time."""
+
+    def __init__(self, config: ConsumerConfig, schedule: JobSchedule, now_s: Callable[[], float]) -> None:
+        self._config = config
+        self._schedule = schedule
+        self._now_s = now_s
+        self._started_s = int(now_s())
+        self._plan_at = 0.0
+
+    def is_due(self, state: PolledConsumerState) -> bool:
+        if not state.planned_s or time.monotonic() >= self._plan_at:
+            return True
+        is_held = state.has_parked and state.due_s is None
+        return not is_held and self._schedule.after(state.planned_s) <= self._now_s()
+
+    def plan(self, connection: Connection, *, again_s: float) -> None:
+        now = time.monotonic()
+        is_recorded = plan(self._config, connection, started_s=self._started_s)
+        self._plan_at = now + (_RECORD_SCHEDULE_S if is_recorded else again_s)
 
 
 def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = None, *, started_s: int | None = None) -> bool:

@@ -14,7 +14,7 @@ from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.features.lost_events.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
 from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
 from bothends.message import Record, RecordPosition
-from bothends.stores import warnings
+from bothends.stores import coverage, warnings
 from bothends.stores.common.running import has_slow_run
 from bothends.stores.connection import Connection
 from bothends.stores.faults import is_refusal, sqlstate_of
@@ -83,7 +83,7 @@ class ManifestReader:
         if not self.group and (registration := self._worker.active_registration) is not None:
             self.consumer_id = registration.row.id
             self.group = registration.row.group
-            self.has_open = registration.has_open_manifests
+            self.has_open = registration.has_unverified_events
         return bool(self.group)
 
     @property
@@ -168,7 +168,7 @@ class ManifestReader:
         """Runs one round of comparing manifests with the inbox. A last round runs after all manifests are settled, which resets
         the comparison's back-off."""
         self._connection, now, admin = connection, time.monotonic(), self._store.admin
-        self.has_open = run(received_manifests.has_open(admin, self.consumer_id), connection)
+        self.has_open = run(coverage.has_unverified_events(admin, self.consumer_id), connection)
         self._round_at = now if self._comparison.compare_round(connection, now) else time.monotonic() + round_s
         self.is_full = self.has_open and run(received_manifests.pending(admin, self.consumer_id), connection)[0] >= PENDING_MAX
         if not self.has_open and not self.topics:

@@ -20,7 +20,7 @@ from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement, needs_run
-from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
+from bothends.engine.handling.transactions.gates import FailureGate, WaitQueueCapacity
 from bothends.errors import StoreUnavailable
 from bothends.features.limits.uses import find_circuit_use
 from bothends.features.outages.unavailability import MessageOutageWait, as_outage, find_unavailability, last_wait, wait_in
@@ -64,7 +64,7 @@ class OutageFailure(NamedTuple):
         return as_outage(judged, error, self.wait, is_excused=self.is_excused, delay_s=self.delay_s)
 
 
-class OutageGate(AdmissionGate):
+class OutageGate(FailureGate):
     """The gate that parks messages while their circuit is open, because the system that their handler calls is down. Sends no
     statement while the consumer has no circuit. Threads share the attributes without a lock, because a lost update only causes
     extra calls."""

@@ -14,7 +14,6 @@ from bothends.base.codecs.requests import (
     DEADLINE,
     DISCARDED_LETTER,
     REPLY_TO,
-    WAITING,
     EncodedReply,
     FailureReply,
     dead_letter_failure,
@@ -23,8 +22,9 @@ from bothends.base.codecs.requests import (
 from bothends.base.events import describe
 from bothends.core.states import DeliveryOutcome, InboxState
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.service import Consumer, Handler
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, needs_run, skip_run
+from bothends.engine.handling.transactions.hooks import TransactionHook
+from bothends.service import Handler
 from bothends.service.requests.reply_rows import ReplyRow, is_over, reply_row
 from bothends.stores.requests.reply_rows import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
@@ -36,44 +36,59 @@ _NO_REPLY = failure("no_reply", "the command was carried out, but its handler ga
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")
 
 
-def store_replies(config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[list[OutboxRow]]:
-    """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
-    for row in rows:
-        if isinstance(row, ReplyRow):
-            encoded = msgspec.msgpack.encode(row.as_reply())
-            yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded, row.key_digest)
-    return [row for row in rows if not isinstance(row, ReplyRow)]
+class RequestReplyHook(TransactionHook):
+    """Answers the requests that a consumer receives, and skips those whose caller has given up."""
 
+    def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
+        for delivery in filter(needs_run, deliveries):
+            is_late = has_deadline(delivery) and is_over(dict(delivery.record.headers), config.now())
+            if is_late and (not delivery.effects or (yield from _has_missed_deadline(config, delivery))):
+                skip_run(delivery, EXPIRED)
 
-def send_replies(
-    config: ConsumerConfigView,
-    outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
-    letters: Mapping[Delivery, StoredMessage],
-    rows_added: Sequence[OutboxRow],
-) -> Steps[None]:
-    """Adds a reply to the outbox for each request that this transaction settles. ``letters`` are its dead letters. Must run
-    after its other writes."""
-    dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in letters.items()}
-    new_replies = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, ReplyRow)}
-    rows = []
-    for delivery, outcome in outcomes:
-        headers = dict(delivery.record.headers)
-        ignored = delivery.decoded is DecodeResult.IGNORE
-        is_request = not ignored if delivery.handler is None else delivery.handler.event.command
-        if REPLY_TO not in headers or not is_request or outcome is DeliveryOutcome.PARKED:
-            continue
-        reply = new_replies.get(delivery.name) if outcome is DeliveryOutcome.PROCESSED else dead.get(delivery)
-        reply = reply or (yield from _read_stored_reply(config, delivery))
-        if ignored and reply in (None, _NO_REPLY):
-            reply = _DROPPED
-        if reply is None:
-            continue
-        source = config.consumer.service.source
-        allowed = config.consumer.reply_to
-        if (row := reply_row(delivery.name[1], headers, reply, source=source, allowed=allowed, now=config.now())) is not None:
-            rows.append(row)
-    if rows:
-        yield from config.outbox.add(rows)
+    def skips_effects(self, config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
+        if is_missed := (yield from _has_missed_deadline(config, delivery)):
+            skip_run(delivery, EXPIRED)
+        return is_missed
+
+    def filter_emitted(self, config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[Sequence[OutboxRow]]:
+        """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
+        for row in rows:
+            if isinstance(row, ReplyRow):
+                encoded = msgspec.msgpack.encode(row.as_reply())
+                yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded, row.key_digest)
+        return [row for row in rows if not isinstance(row, ReplyRow)]
+
+    def after_writes(
+        self,
+        config: ConsumerConfigView,
+        outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
+        dead_letters: Mapping[Delivery, StoredMessage],
+        rows_added: Sequence[OutboxRow],
+    ) -> Steps[None]:
+        """Adds a reply to the outbox for each request that this transaction settles."""
+        dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in dead_letters.items()}
+        new_replies = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, ReplyRow)}
+        rows = []
+        for delivery, outcome in outcomes:
+            headers = dict(delivery.record.headers)
+            ignored = delivery.decoded is DecodeResult.IGNORE
+            is_request = not ignored if delivery.handler is None else delivery.handler.event.command
+            if REPLY_TO not in headers or not is_request or outcome is DeliveryOutcome.PARKED:
+                continue
+            reply = new_replies.get(delivery.name) if outcome is DeliveryOutcome.PROCESSED else dead.get(delivery)
+            reply = reply or (yield from _read_stored_reply(config, delivery))
+            if ignored and reply in (None, _NO_REPLY):
+                reply = _DROPPED
+            if reply is None:
+                continue
+            source = config.consumer.service.source
+            allowed = config.consumer.reply_to
+            if (
+                row := reply_row(delivery.name[1], headers, reply, source=source, allowed=allowed, now=config.now())
+            ) is not None:
+                rows.append(row)
+        if rows:
+            yield from config.outbox.add(rows)
 
 
 def _read_stored_reply(config: ConsumerConfigView, delivery: Delivery) -> Steps[EncodedReply | None]:
@@ -118,7 +133,7 @@ def has_deadline(delivery: Delivery, header: str = DEADLINE) -> bool:
     return delivery.handler is not None and delivery.handler.event.command and header in dict(delivery.record.headers)
 
 
-def has_missed_deadline(config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
+def _has_missed_deadline(config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
     """Returns whether a request has missed its deadline, and so must not run in a handler with ``effects=True``. No rollback
     undoes such a run, so the first decision is stored with the ``ctx.once`` calls, and binds all later runs and all workers.
     Runs outside a transaction."""
@@ -126,13 +141,3 @@ def has_missed_deadline(config: ConsumerConfigView, delivery: Delivery) -> Steps
         return False
     is_missed = is_over(dict(delivery.record.headers), config.now())
     return (yield from record_deadline(config.store.admin, config.number, delivery.name, is_missed=is_missed))
-
-
-def waiting_commands(consumer: Consumer, delivery: Delivery) -> list[str]:
-    """Returns the command types whose consumers are blocked while this message's handler waits: those of its own consumer, and
-    those of its callers."""
-    try:
-        callers = msgspec.json.decode(dict(delivery.record.headers).get(WAITING, b"[]"), type=list[str])
-    except (msgspec.DecodeError, UnicodeError):  # another program's header of that name
-        callers = []
-    return sorted({*callers, *consumer.commands})

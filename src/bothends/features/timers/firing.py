@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 import time
 
+from bothends.engine.relay.hooks import OutboxRowSchedule
+from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.contract import TimerSteps
 from bothends.stores.faults import is_refusal, sqlstate_of
 from bothends.stores.steps import StepFunctionRunner
@@ -127,6 +129,27 @@ class TimerFiring:
                     effect=f"it is tried again in {RETRY_S:.0f} s; other timers fire meanwhile",
                 )
         return fired
+
+
+class RelayTimerSchedule(OutboxRowSchedule):
+    """Lets a relay fire timers, on its own thread and connection."""
+
+    def __init__(self, firing: TimerFiring, run: StepFunctionRunner) -> None:
+        self._firing = firing
+        self._run = run
+
+    @property
+    def due_at(self) -> float:
+        return self._firing.schedule.fire_at
+
+    def add_due_rows(self) -> int:
+        return self._firing.fire_batch(self._run)
+
+    def look_back_s(self, now: float) -> float:
+        return self._firing.schedule.back_s(now)
+
+    def note_renewal(self, look_back_s: float, result: RelayLeaseRenewalResult) -> None:
+        self._firing.schedule.record_probe(time.monotonic(), look_back_s, result.timer_in_s)
 
 
 def _describe(error: Exception) -> str:

@@ -7,6 +7,8 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime
 from fnmatch import fnmatchcase
 
+import msgspec
+
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.codecs.requests import (
     DEADLINE,
@@ -15,6 +17,7 @@ from bothends.base.codecs.requests import (
     REQUEST_ID,
     REQUEST_SOURCE,
     TO_QUEUES,
+    WAITING,
     EncodedReply,
     is_reply_queue,
     is_reply_topic,
@@ -91,3 +94,13 @@ class ReplyRow(OutboxRow, frozen=True):
 
     def as_reply(self) -> EncodedReply:
         return EncodedReply(self.type, self.version, self.body or b"", self.content_type)
+
+
+def waiting_commands(commands: Sequence[str], headers: Mapping[str, bytes]) -> list[str]:
+    """Returns the command types whose consumers are blocked while the handler of a message with these ``headers`` waits:
+    the ``commands`` of its own consumer, and those of its callers."""
+    try:
+        callers = msgspec.json.decode(headers.get(WAITING, b"[]"), type=list[str])
+    except (msgspec.DecodeError, UnicodeError):  # another program's header of that name
+        callers = []
+    return sorted({*callers, *commands})

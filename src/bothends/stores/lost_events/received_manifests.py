@@ -72,9 +72,8 @@ class UnresolvedManifest(NamedTuple):
 
 def sources(texts: SqlBuilder, consumer: int) -> Steps[list[ManifestSourceState]]:
     result = yield texts.sql(
-        f"select {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer order "
-        "by id desc "
-        f"limit {_ROWS_MAX}",
+        f"select {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer "
+        f"order by id desc limit {_ROWS_MAX}",
         consumer=consumer,
     )
     return [source_of(ManifestSourceState(*row), now_s) for *row, now_s in reversed(result.rows)]

@@ -153,9 +153,8 @@ class PostgresqlMultiConsumerSteps(HostSteps):
         names = {received_manifests.lock_of(consumer): consumer for consumer in received}
         locked = yield self._texts.sql(_LOCK, names=texts(names), schema=self._texts.quoted)
         result = yield self._texts.sql(
-            f"select consumer, {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources where consumer "
-            f"{{any:consumers}} "
-            f"order by id limit {_SOURCES_MAX}",
+            f"select consumer, {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources "
+            f"where consumer {{any:consumers}} order by id limit {_SOURCES_MAX}",
             consumers=[names[name] for (name,) in locked.rows],
         )
         if not 0 < len(result.rows) < _SOURCES_MAX:

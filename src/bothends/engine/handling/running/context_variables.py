@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from contextvars import Context, copy_context
 from functools import partial
 
-from bothends.core.message_names import TASK_TYPE, message_name
+from bothends.core.message_names import has_subtypes, message_name
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.delivery import Delivery, PendingOnDeadCall, hide_all, log_fields
 from bothends.service import name_of
@@ -66,10 +66,10 @@ def _create_sentry_scopes(
 
 
 def _get_handler_name(delivery: Delivery) -> str | None:
-    """Returns the dotted name of the handler, or of the Django task that it runs."""
+    """Returns the dotted name of the handler, or the message's subtype if its type has any."""
     if delivery.handler is None or delivery.message is None:
         return None
-    if delivery.message.type == TASK_TYPE:
+    if has_subtypes(delivery.message.type):
         return message_name(delivery.message)
     function = delivery.handler.function
     while isinstance(function, partial):

@@ -15,7 +15,6 @@ from msgspec.structs import asdict
 from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row, reply_row
 from bothends.base.contexts import RUNNING, BatchCausationTracker, not_allowed, second_reply
 from bothends.base.ids import derived_id
-from bothends.base.timers import SetTimerArguments
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid
@@ -26,11 +25,9 @@ from bothends.engine.handling.transactions.commands import SleepCommand, Superse
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
-from bothends.errors import ConfigError, EffectNotAllowed, StoreUnavailable
-from bothends.features.requests.replies import waiting_commands
-from bothends.service.requests.reply_rows import ReplyRow
+from bothends.errors import EffectNotAllowed, StoreUnavailable
+from bothends.service.requests.reply_rows import ReplyRow, waiting_commands
 from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerRunRequests
-from bothends.service.timers import Timers, cancel_on, set_on
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import StoreFault, cannot_work, fault_of
 from bothends.stores.guard import too_late
@@ -59,7 +56,7 @@ class HandlerRunnerProtocol(Protocol):
 
 
 class HandlerScope:
-    """Implements the ``ctx`` of an ordinary handler for one run: its session, its connection, ``emit``, timers and
+    """Implements the ``ctx`` of an ordinary handler for one run: its session, its connection, ``emit`` and
     ``reply``."""
 
     begun = True
@@ -129,32 +126,23 @@ class HandlerScope:
 
     def emit(self, event: object, arguments: dict[str, Any]) -> str:
         self._require_handler_running("emit()")
-        row = self._make_next_row(event, arguments)
+        row = self.make_next_row(event, arguments)
         self._buffer_outbox_row(row)
         return row.id
 
-    def set_timer(self, call: SetTimerArguments, source: str | None = None) -> Any:
-        return set_on(self._require_timers(source), self.connection(), call, self._make_next_row(call.event, call.options))
+    def extension(self, name: str) -> Any:
+        return self.runner.config.context_extensions[name](self)
 
-    def cancel_timer(self, name: str, source: str | None = None) -> Any:
-        return cancel_on(self._require_timers(source), self.connection(), name)
-
-    def _require_timers(self, source: str | None) -> Timers:
-        self._require_handler_running("timers")
-        self._require_transaction("timers")
-        service = self.runner.config.consumer.service
-        if source not in (None, service.source):
-            raise ConfigError(
-                f"the timers of {source!r} got the ctx of a handler of {service.name!r}: use ctx.timers for that service's "
-                f"own, or pass ctx.connection if both have one database"
-            )
-        return service.timers
+    def require_open_transaction(self, what: str) -> None:
+        """Raises EffectNotAllowed unless the handler is still running, and has a transaction for ``ctx.<what>``."""
+        self._require_handler_running(what)
+        self._require_transaction(what)
 
     def _require_transaction(self, what: str) -> None:
         if not self.begun:
             raise EffectNotAllowed(f"ctx.{what} before ctx.begin(): there is no transaction yet; read with ctx.reading()")
 
-    def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
+    def make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
         row = self._make_row(self._delivery, self._emitted_count, event, arguments)
         # Count the event even if a savepoint later takes it back, so that the next run derives the same ids.
         self._emitted_count += 1
@@ -162,7 +150,7 @@ class HandlerScope:
 
     def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
         """Builds the next outbox row for an event that is caused by ``cause``, one of this call's messages."""
-        return self._make_next_row(event, arguments)
+        return self.make_next_row(event, arguments)
 
     def _make_row(self, delivery: Delivery, ordinal: int, event: object, arguments: dict[str, Any]) -> OutboxRow:
         message = delivery.message
@@ -204,7 +192,7 @@ class HandlerScope:
 
     def waiting(self) -> list[str]:
         """Returns the command types that this handler must not ``ask``, because their consumers are waiting for it."""
-        return waiting_commands(self.runner.config.consumer, self._delivery)
+        return waiting_commands(self.runner.config.consumer.commands, dict(self._delivery.record.headers))
 
     def has_recorded(self, consumer: str, source: str, id: str) -> bool:
         """Returns whether the worker has written this inbox row for the present run."""
@@ -235,9 +223,9 @@ class BatchHandlerScope(HandlerScope):
         self._deliveries = deliveries
 
     def make_row_for(self, cause: object, event: object, arguments: dict[str, Any]) -> OutboxRow:
-        return self._make_next_row(event, arguments | {"cause": cause})
+        return self.make_next_row(event, arguments | {"cause": cause})
 
-    def _make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
+    def make_next_row(self, event: object, arguments: dict[str, Any]) -> OutboxRow:
         index, ordinal = self._causes.look_up(arguments.pop("cause"))
         row = self._make_row(self._deliveries[index], ordinal, event, arguments)
         self._causes.count(index)

@@ -47,7 +47,6 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, hide_all, log_fields
 from bothends.engine.handling.transactions.verdict import with_cause
 from bothends.errors import Permanent, StoreUnavailable
-from bothends.integrations import django_writes
 from bothends.service import Handler
 from bothends.service.requests.run_requests import ASKING
 from bothends.stores.connection import AsyncConnection, Connection, DriverTransactionState, PipelineGivenUp
@@ -84,7 +83,7 @@ class HandlerRunnerBase(ConnectionOwner[K]):
         """The statement that began the transaction."""
         self._wrapped_handlers: dict[int, Callable[[Any, Any], Any]] = {}
         listen()
-        django_writes.listen()
+        config.prepare_thread()
         watch_dropped()
 
     # Calls that wait, each runner in its own way. On an asynchronous runner these return coroutines.

@@ -25,7 +25,7 @@ class BatchSizer:
 
     ``transaction_s`` is the time that the messages of one transaction may take together. ``clock`` returns the seconds of a
     monotonic clock; the default is ``time.monotonic`` as it is when this object is created. ``timed`` is called for each
-    handler call, for metrics, with the event type, the seconds, whether it failed, and the Django task if it ran one.
+    handler call, for metrics, with the event type, the seconds, whether it failed, and the message's subtype.
     """
 
     def __init__(
@@ -41,10 +41,12 @@ class BatchSizer:
         self._pipeline_s: dict[str, float] = {}  # likewise, for the writes that it leaves in a pipeline
         self._warned_at_s: dict[str, float] = {}  # by handler
 
-    def record_call(self, type: str, seconds: float, messages: int = 1, failed: bool = False, task: str | None = None) -> None:
+    def record_call(
+        self, type: str, seconds: float, messages: int = 1, failed: bool = False, subtype: str | None = None
+    ) -> None:
         """Notes how long a call with messages of this type took."""
         if self._report_call is not None:
-            self._report_call(type, seconds, failed, task)
+            self._report_call(type, seconds, failed, subtype)
         each_s = seconds / messages
         known_s = self._message_s.get(type, each_s)
         if messages == 1 and seconds < self.transaction_s:

@@ -13,11 +13,11 @@ from bothends.engine.handling.transactions.commands import Commands, SleepComman
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
+from bothends.engine.handling.transactions.gates import GatedFailure
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import plan_on_dead
 from bothends.engine.handling.transactions.verdict import Contended, may_be_excused, with_cause
 from bothends.errors import Permanent, StoreUnavailable
-from bothends.features.outages.gate import OutageFailure
 from bothends.stores.connection import PipelineGivenUp
 from bothends.telemetry import logs, sentry
 
@@ -26,6 +26,7 @@ CONTENDED_SHARE = 2
 CONTENTIONS_MAX = 50
 """The number of deadlocks and serialization failures that one message may have before they count as a failed attempt."""
 _LOCK_CONFLICT_BACKOFF = Backoff(0.001, 0.05)
+_NOT_REPEATED = "with at_most_once nothing is run twice"
 _log = logs.get("worker")
 
 
@@ -36,7 +37,7 @@ class FailureAttribution:
     def __init__(self, config: ConsumerConfig, calls: HandlerCaller) -> None:
         self._config = config
         self._calls = calls
-        self.messages_max: int | None = 1 if config.consumer.at_most_once else None
+        self.messages_max: int | None = None if config.policy.may_repeat_runs else 1
         """The maximum number of messages per transaction for the rest of this work item. None for no limit."""
         self.contended = False
         """Whether a transaction met a lock. The next batches should then be smaller."""
@@ -50,7 +51,7 @@ class FailureAttribution:
         head = deliveries[0]
         # Report an outage to the circuit only if nothing else in the transaction can have caused the failure.
         is_alone = len(deliveries) == 1 and not self._calls.succeeded_count and self._calls.on_dead is None
-        if is_alone and (outage := (yield from self._config.outages.note_failure(self._config, head, error))) is not None:
+        if is_alone and (outage := (yield from self._config.failure_gate.note_failure(self._config, head, error))) is not None:
             self._count_failed_attempt(head, error, outage)
         else:
             self._attribute_failure(deliveries, error)
@@ -116,19 +117,19 @@ class FailureAttribution:
             raise StoreUnavailable(f"the outcome of a message cannot be stored: {describe_error(error)}") from error
 
     def fail_if_run_must_not_repeat(self, delivery: Delivery) -> None:
-        """With ``at_most_once``, a run that has begun and was not committed counts as failed, whatever has undone it."""
-        if self._config.consumer.at_most_once and delivery.begun and delivery.failure is None:
+        """If runs must not repeat, counts a run that has begun and was not committed as failed, whatever has undone it."""
+        if not self._config.policy.may_repeat_runs and delivery.begun and delivery.failure is None:
             self._count_failed_attempt(
                 delivery,
-                StoreUnavailable("the run was undone, or its COMMIT got no answer; with at_most_once nothing is run twice"),
+                StoreUnavailable(f"the run was undone, or its COMMIT got no answer; {_NOT_REPEATED}"),
             )
 
     def fail_if_begun_elsewhere(self, delivery: Delivery, *, is_suspect: bool) -> None:
-        """With ``at_most_once``, counts a run that an earlier worker or work item left unfinished as failed. For a parked
+        """If runs must not repeat, counts a run that an earlier worker or work item left unfinished as failed. For a parked
         message, its row shows such a run. For a record from the broker, only the start marker does."""
         has_begun = is_suspect if delivery.stored is None else delivery.stored.crashes > 0
-        if self._config.consumer.at_most_once and has_begun and delivery.is_runnable:
-            text = "a worker has begun this message, and has not finished it; with at_most_once nothing is run twice"
+        if not self._config.policy.may_repeat_runs and has_begun and delivery.is_runnable:
+            text = f"a worker has begun this message, and has not finished it; {_NOT_REPEATED}"
             self._count_failed_attempt(delivery, Permanent(text, reason="worker_lost"))
 
     def count_crashes(self, delivery: Delivery, suspect: CrashSuspect) -> None:
@@ -171,7 +172,7 @@ class FailureAttribution:
         else:
             self._count_failed_attempt(delivery, error)
 
-    def _count_failed_attempt(self, delivery: Delivery, error: BaseException, outage: OutageFailure | None = None) -> None:
+    def _count_failed_attempt(self, delivery: Delivery, error: BaseException, outage: GatedFailure | None = None) -> None:
         # The ``on_dead`` function failed, not the handler. The dead letter keeps its original cause.
         if delivery.on_dead is not None:
             delivery.on_dead.fail(error)

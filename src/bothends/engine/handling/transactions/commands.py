@@ -39,7 +39,7 @@ class ControlCommand(enum.Enum):
 
 
 class ExtraConnectionFailed(StoreUnavailable):
-    """The consumer's database has refused or lost a connection that a run uses beside the worker's: Django's own, or that of
+    """The consumer's database has refused or lost a connection that a run uses beside the worker's: the ORM's own, or that of
     ``ask``. The worker's connection may still work, so it stays open."""
 
 

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspects
+from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
+from bothends.engine.handling.transactions.hooks import ConsumerPolicy, TransactionHook
 from bothends.engine.handling.transactions.uncharged_failures import UnchargedFailures
 from bothends.engine.handling.transactions.verdict import UnresponsiveSide
-from bothends.features.outages.gate import OutageGate
 from bothends.stores import Store
 from bothends.stores.coverage import LostPositionRecovery
 
 if TYPE_CHECKING:
-    from bothends.engine.handling.transactions.gates import AdmissionGate
     from bothends.service import Consumer, Handler
     from bothends.stores.contract import OutboxSteps
     from bothends.stores.inbox_types import UnfinishedHandlerRun
@@ -29,7 +29,7 @@ _NO_RETRY = Retry(attempts=1)
 
 @dataclass(frozen=True, slots=True)
 class ConsumerConfig:
-    """Configures the handler transactions of one consumer on one store."""
+    """Configures the handler transactions of one consumer on one store. ``wiring.configure_consumer`` creates it."""
 
     consumer: Consumer
     number: int
@@ -71,11 +71,19 @@ class ConsumerConfig:
     handler was removed."""
     gates: Sequence[AdmissionGate] = ()
     """The gates that may make the consumer's messages wait without using a retry, in the order in which they are asked."""
-    outages: OutageGate = field(default_factory=OutageGate)
-    """The gate for outages of other systems. It becomes the first gate, so that a message that it parks uses up no limit."""
+    failure_gate: FailureGate = field(default_factory=FailureGate)
+    """Becomes the first of the gates, so that a message that it parks uses up nothing at the others."""
+    policy: ConsumerPolicy = field(default_factory=ConsumerPolicy)
+    hooks: Sequence[TransactionHook] = ()
+    context_extensions: Mapping[str, Callable[[Any], object]] = field(default_factory=dict)
+    """The parts of a handler's ``ctx`` that features implement, by name. Each is called with the ``HandlerScope`` of the
+    run."""
+    prepare_thread: Callable[[], None] = lambda: None
+    """Called on the thread that creates a runner."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "gates", (self.outages, *(gate for gate in self.gates if not isinstance(gate, OutageGate))))
+        others = (gate for gate in self.gates if not isinstance(gate, FailureGate))
+        object.__setattr__(self, "gates", (self.failure_gate, *others))
 
     @property
     def id_name(self) -> str:
@@ -101,8 +109,8 @@ class ConsumerConfig:
 
     @property
     def retry(self) -> Retry:
-        """The consumer's retry policy. With ``at_most_once`` no message runs a second time."""
-        return _NO_RETRY if self.consumer.at_most_once else self.consumer.retry
+        """The consumer's retry policy, or a single attempt if runs must not repeat."""
+        return self.consumer.retry if self.policy.may_repeat_runs else _NO_RETRY
 
     def retry_of(self, handler: Handler | None) -> Retry:
         return self.retry if handler is None or handler.retry is None else handler.retry

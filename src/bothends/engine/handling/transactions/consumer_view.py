@@ -1,5 +1,5 @@
-"""Declares the part of ``ConsumerConfig`` that gates and replies read. They cannot import that class, because it refers to the
-gates."""
+"""Declares the part of ``ConsumerConfig`` that gates and hooks read. They cannot import that class, because it refers to
+them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from bothends.stores.contract import OutboxSteps
 
 
 class ConsumerConfigView(Protocol):
-    """The read-only part of ``ConsumerConfig`` that gates and replies use."""
+    """The read-only part of ``ConsumerConfig`` that gates and hooks use."""
 
     @property
     def consumer(self) -> Consumer: ...

@@ -20,7 +20,7 @@ from bothends.core.consuming import FailureDecision, OutcomeUnknown, fingerprint
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import describe_error, quote_error, text_of
 from bothends.core.limits import AppliedLimit
-from bothends.core.message_names import cause_of_task, task_of
+from bothends.core.message_names import SUBTYPE_LABEL, cause_of_subtype, subtype_of
 from bothends.core.on_dead import OnDeadReport
 from bothends.core.redaction import NO_RULES, Redactor
 from bothends.core.states import DeliveryOutcome
@@ -228,7 +228,7 @@ class Delivery(msgspec.Struct, eq=False):
 
     def to_stored(self, *, reason: str, error: str, fingerprint: str) -> StoredMessage:
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
-        fingerprint = cause_of_task(fingerprint, task_of(self.message))
+        fingerprint = cause_of_subtype(fingerprint, subtype_of(self.message))
         self.why = reason, error, fingerprint
         if self.doubtful_runs:
             self.history = history_with_undone_run(self.history, attempt=self.attempts + 1)
@@ -280,7 +280,7 @@ class Delivery(msgspec.Struct, eq=False):
         self.preceding_runs = 0
         if self.begun and not (self.doubtful_runs or history_has_run(self.history)):
             failure = replace(failure, history=history_with_not_sent(failure.history))
-        self.failure = replace(failure, fingerprint=cause_of_task(failure.fingerprint, task_of(self.message)))
+        self.failure = replace(failure, fingerprint=cause_of_subtype(failure.fingerprint, subtype_of(self.message)))
         self.attempts = failure.attempts
         self.crashes = failure.crashes
         self.history = failure.history
@@ -425,8 +425,8 @@ def log_fields(consumer: str, deliveries: Sequence[Delivery], attempt: int | Non
     first = deliveries[0]
     message = deliveries[0].message
     shared = {"consumer": consumer, "type": message.type if message is not None else None}
-    if (task := task_of(message)) is not None:
-        shared["task"] = task
+    if (subtype := subtype_of(message)) is not None:
+        shared[SUBTYPE_LABEL] = subtype
     if len(deliveries) > 1:
         return shared | {"id": [delivery.name[1] for delivery in deliveries], "attempt": 1, **traces.log_fields(None)}
     return shared | {
@@ -448,7 +448,7 @@ def problem_failure(delivery: Delivery, *, hold: bool) -> FailureDecision:
         fate="dead",
         reason=problem.reason,
         error=describe_error(problem, delivery.hide),
-        fingerprint=cause_of_task(fingerprint_of_reason(problem.reason, detail), task_of(delivery.message)),
+        fingerprint=cause_of_subtype(fingerprint_of_reason(problem.reason, detail), subtype_of(delivery.message)),
         attempts=delivery.attempts,
         crashes=delivery.crashes,
         delay_s=0.0,
@@ -463,6 +463,9 @@ def needs_run(delivery: Delivery) -> bool:
 
 
 def skip_run(delivery: Delivery, substitute: Handler) -> None:
+    """Replaces the handler of a message that needs no run by one with ``skips_run=True``, which only settles it. The gates
+    never see such a message, so it uses no slot of a limit, waits for no outage, and does not affect a circuit. It still waits
+    behind earlier messages of its key."""
     delivery.handler = substitute
     delivery.event = None
     delivery.uses = ()

@@ -12,8 +12,10 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Sequence
 from itertools import takewhile
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
+from bothends.core.consuming import FailureDecision
+from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement, needs_run
@@ -88,6 +90,38 @@ class AdmissionGate:
     def pausing_lines(self) -> Collection[str]:
         """Returns the wait queues that every message would join. The consumer stops fetching while they are long."""
         return ()
+
+
+class GatedFailure(Protocol):
+    """A failed run for which a ``FailureGate`` replaces the ordinary decision about a retry."""
+
+    @property
+    def retry(self) -> Retry:
+        """The retry policy that applies to the failure."""
+
+    def applied_to(self, judged: FailureDecision, error: BaseException) -> FailureDecision:
+        """Returns the decision that replaces the one which ``retry`` has made."""
+
+
+class FailureGate(AdmissionGate):
+    """The base class of a gate that opens and closes by how runs have ended, like a circuit breaker. This class is never
+    active. Its methods run outside a transaction."""
+
+    def is_active(self) -> bool:
+        return False
+
+    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[GatedFailure | None]:
+        """Is told of the failed run of a single message. Returns None if it is an ordinary failure."""
+        yield from ()
+        return None
+
+    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
+        """Is told of the messages of each transaction while the gate is active."""
+        yield from ()
+
+    def refresh(self, config: ConsumerConfigView) -> Steps[None]:
+        """Reads what other workers have stored. Called regularly while the gate is active, or the database has rows for it."""
+        yield from ()
 
 
 class _ClosedGate(AdmissionGate):

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 from bothends.core.batch_calls import grouped
 from bothends.core.consuming import is_not_sent
-from bothends.core.message_names import task_of
+from bothends.core.message_names import subtype_of
 from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
@@ -158,7 +158,7 @@ class HandlerCaller:
         seconds = batch_sizer.clock() - began_s - called.waited_s
         if not head.handler.skips_run:
             batch_sizer.record_call(
-                head.handler.event.type, seconds, len(deliveries), called.error is not None, task_of(head.message)
+                head.handler.event.type, seconds, len(deliveries), called.error is not None, subtype_of(head.message)
             )
         if enter is None and (self.slowest_run is None or seconds > self.slowest_run[0]):
             self.slowest_run = seconds, head
@@ -193,8 +193,7 @@ class HandlerCaller:
             return [(delivery,) for delivery in deliveries]
         if len(handlers := {delivery.batch for delivery in deliveries}) == 1 and None not in handlers:
             return [deliveries]
-        # Any two records of a saga may concern the same instance, so all of them must stay in order.
-        is_one_key = self._config.consumer.saga is not None
+        is_one_key = not self._config.policy.keys_are_independent
         return list(grouped((d, None if is_one_key else d.ordering_key, d.batch) for d in deliveries))
 
     def _call_on_dead(self, call: PendingOnDeadCall, writes: PendingWrites) -> Commands[None]:
@@ -204,9 +203,9 @@ class HandlerCaller:
         try:
             writes.rows_added = (yield from self.call([call.stand_in])).rows_added
         except Released as error:
-            if not self._config.consumer.at_most_once:
+            if self._config.policy.may_repeat_runs:
                 raise
-            # With ``at_most_once`` the message is never delivered again, so it cannot be given back.
+            # The message is never delivered again, so it cannot be given back.
             raise HandlerFailed(error, [call.stand_in]) from error
 
     def _send_pipeline(self) -> Commands[None]:

@@ -161,7 +161,7 @@ class ParkedKeyRetry(HandlerTransaction):
         # A message that must not run may block the key, so it is settled in a transaction of its own. A gate may have marked it
         # only after ``part`` was selected.
         part = list(takewhile(lambda delivery: delivery.is_runnable, part)) or part[:1]
-        if self.config.consumer.at_most_once and part[0].is_runnable:
+        if not self.config.policy.may_repeat_runs and part[0].is_runnable:
             yield from execute_bookkeeping(self._count_crash_in_advance(part[0]))
         writes = _KeyRetryWrites()
         transaction, taken = yield from execute_bookkeeping(self._begin_and_take_parked(part))
@@ -185,7 +185,7 @@ class ParkedKeyRetry(HandlerTransaction):
         yield from self._write_and_commit(part, writes, transaction)
 
     def _count_crash_in_advance(self, delivery: Delivery) -> Commands[None]:
-        """Commits a crash count for a parked message before it runs with ``at_most_once``. If this run is interrupted, the next
+        """Commits a crash count for a parked message before a run that must not repeat. If this run is interrupted, the next
         worker sees that count and does not run the message again. It is the counterpart of acknowledging a record before it
         runs."""
         assert delivery.stored is not None

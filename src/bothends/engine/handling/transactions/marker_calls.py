@@ -1,8 +1,8 @@
 """Describes which handler call is running under a start marker, for ``bothends running``.
 
 The marker of a single message names the call from the start, in the statement that is sent anyway. Handlers with effects,
-Django tasks and all handlers that are known to be slow have such markers. For a marker with several messages, the heartbeat
-thread stores the call once it has been running for a long time.
+handlers with ``batch_max=1`` and all handlers that are known to be slow have such markers. For a marker with several messages,
+the heartbeat thread stores the call once it has been running for a long time.
 """
 
 from __future__ import annotations

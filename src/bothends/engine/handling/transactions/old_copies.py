@@ -11,11 +11,9 @@ from collections.abc import Collection, Sequence
 from bothends.base.codecs.resent import RECOVERY, RESTORE, ResentEventHeader
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import coverage
 from bothends.stores.coverage import ConsumerEventCoverage
-from bothends.stores.lost_events import received_manifests
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -80,7 +78,7 @@ def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Colle
         if resent is not None and resent.probe and key is not None and _is_for_this_consumer(config, resent):
             received = yield from _find_later_events_received(config, delivery, part, fresh)
             newest = max((place for id, place in zip(resent.later, resent.places, strict=False) if id in received), default=0)
-            yield from received_manifests.record_probe(
+            yield from coverage.record_probe(
                 config.store.admin,
                 config.number,
                 resent.resend,
@@ -116,7 +114,7 @@ def find_reason_to_refuse(
         return LATE, f"it was resent, and later events of its key came before it; {_LATE_FIX}"
     probes = newest = 0
     if resent.probes:
-        probes, newest = yield from received_manifests.probed(
+        probes, newest = yield from coverage.probed(
             config.store.admin, config.number, resent.resend, delivery.record.origin.topic, queue_key(key)
         )
     if newest > resent.place:
@@ -134,7 +132,7 @@ def _explain_why_maybe_handled(
     type_ = "" if delivery.message is None else delivery.message.type
     if type_ in config.former_types:
         return "this consumer has no handler for it any more, and another may have"
-    if (why := _explain_why_inbox_cannot_tell(config.consumer, delivery, resent)) is not None:
+    if (why := _explain_why_inbox_cannot_tell(config, delivery, resent)) is not None:
         return why
     ahead_s = max(0.0, resent.sent - record.now_s)
     first = resent.first - ahead_s
@@ -155,8 +153,9 @@ def _explain_why_maybe_handled(
     return None
 
 
-def _explain_why_inbox_cannot_tell(consumer: Consumer, delivery: Delivery, resent: ResentEventHeader) -> str | None:
+def _explain_why_inbox_cannot_tell(config: ConsumerConfig, delivery: Delivery, resent: ResentEventHeader) -> str | None:
     """Returns why the inbox would not recognise this copy even if the event had been handled, or None."""
+    consumer = config.consumer
     if not resent.resend:
         return "its header cannot be read"
     # A consumer without an inbox has chosen to accept repeats, and an event that waited through an upgrade can be no worse than
@@ -165,7 +164,7 @@ def _explain_why_inbox_cannot_tell(consumer: Consumer, delivery: Delivery, resen
         return None if resent.resend == RESTORE else "this consumer has inbox=False"
     if resent.resend in _CAUSES:  # the record is unchanged, so it gets the same id
         return None
-    if consumer.at_most_once:
+    if not config.policy.may_repeat_runs:
         return "this consumer has at_most_once=True"
     headers = dict(delivery.record.headers)
     own_name = tuple(part.encode(errors="replace") for part in delivery.name)

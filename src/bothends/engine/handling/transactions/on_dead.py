@@ -195,7 +195,7 @@ def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Deliv
     was_given_up = isinstance(verdict, UnattributedFailure) and isinstance(verdict.error, HandlerTimeout)
     if was_given_up or isinstance(verdict, StoreUnavailable):
         for delivery in (delivery for run in runs for delivery in run):
-            if was_given_up or consumer.at_most_once or not consumer.inbox or delivery.on_dead is not None:
+            if was_given_up or not config.policy.may_repeat_runs or not consumer.inbox or delivery.on_dead is not None:
                 delivery.may_be_committed = True
 
 

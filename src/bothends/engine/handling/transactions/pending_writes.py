@@ -17,7 +17,6 @@ from bothends.engine.handling.transactions.dead_letter_topic import build_dead_l
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.sequences import OutOfSequenceDecision, record_versions
 from bothends.errors import DuplicateEventId
-from bothends.features.requests.replies import send_replies, store_replies
 from bothends.stores.coverage import note_dropped
 from bothends.stores.rows import BlockedKey, StoredMessage
 from bothends.stores.steps import Steps
@@ -79,9 +78,9 @@ class PendingWrites:
             yield from record_versions(config, self.outcomes)
         if self.rows_added:
             yield from add_emitted(config, self.rows_added)
-        if consumer.commands:
+        for hook in config.hooks:
             letters = {delivery: stored for delivery, dead, stored in self.stored if dead}
-            yield from send_replies(config, self.outcomes, letters, self.rows_added)
+            yield from hook.after_writes(config, self.outcomes, letters, self.rows_added)
 
 
 def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
@@ -90,8 +89,9 @@ def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Step
     remembered for longer than the rows."""
     consumer = config.consumer
     outbox = config.outbox
-    if consumer.commands and not (rows_added := (yield from store_replies(config, rows_added))):
-        return
+    for hook in config.hooks:
+        if not (rows_added := (yield from hook.filter_emitted(config, rows_added))):
+            return
     if config.by_message:
         yield from outbox.add(rows_added)
         return

@@ -1,5 +1,5 @@
 """Writes and deletes the start marker, the row that shows after a crash which messages were running. Also delays the runs that
-must not overlap with others: those of crash suspects, and copies of a Django task."""
+must not overlap with others: those of crash suspects, and copies of a message whose handler forbids that."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ class StartMarker:
             yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))
 
     def wait_for_running_copies(self, delivery: Delivery) -> Commands[None]:
-        """Waits while another run is executing a copy of the same Django task call. Nothing else keeps such copies apart,
+        """Waits while another run is executing a copy of the same message. Nothing else keeps such copies apart,
         because the call has no key, no inbox row yet and no ``ctx.once``.
 
         Each run checks after committing its own start marker, so at least one of two runs sees the other. A run deletes its

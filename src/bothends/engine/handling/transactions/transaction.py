@@ -12,21 +12,20 @@ from itertools import repeat
 from typing import Any, ClassVar
 
 from bothends.core.consuming import SwallowedError
-from bothends.core.message_names import task_of
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.blame import FailureAttribution
 from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
-from bothends.engine.handling.transactions.crash_suspects import CrashSuspect, Name
-from bothends.engine.handling.transactions.delivery import Delivery, skip_run
+from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
+from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.discarded_runs import DEADLOCK, DiscardedRunCollector
 from bothends.engine.handling.transactions.gates import GateCheck, GatePermissionExpired
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
+from bothends.engine.handling.transactions.hooks import AfterTransaction
 from bothends.engine.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
-from bothends.engine.handling.transactions.skipped_runs import count_step_runs, skip_needless_runs
 from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.verdict import (
     Contended,
@@ -37,8 +36,6 @@ from bothends.engine.handling.transactions.verdict import (
     verdict_at_commit,
 )
 from bothends.errors import StoreUnavailable
-from bothends.features.requests.replies import EXPIRED, has_missed_deadline
-from bothends.stores.common.begun import uncount_runs
 from bothends.stores.connection import CommitRefused
 from bothends.stores.faults import sqlstate_of, within
 from bothends.stores.inbox_types import StartMarkerGone
@@ -69,9 +66,8 @@ class HandlerTransaction(ABC):
         """Set if the messages of the current transaction have to pass gates."""
         self._judged_suspects: set[Delivery] = set()
         """The crash suspects whose crashes were already counted before they reached the gates."""
-        self._counted_steps: set[Name] = set()
-        """The saga steps for which the current transaction has recorded a run. The record is removed again for those whose run
-        had no effect."""
+        self._after_transaction: list[AfterTransaction] = []
+        """What the hooks want done when the current transaction has ended."""
 
     def time_out(self, culprits: Sequence[Delivery], error: BaseException) -> None:
         """Records that the run of ``culprits`` has timed out and its thread was abandoned. The thread that takes over calls
@@ -103,8 +99,8 @@ class HandlerTransaction(ABC):
         """Returns the messages of the next transaction, some of which the gates may have marked as waiting. Returns no messages
         after a lock conflict."""
         gates = [gate for gate in self.config.gates if gate.is_active()]
-        # With ``at_most_once`` the gates are skipped, because a message that is parked or given back might run again.
-        may_wait = gates and not self.config.consumer.at_most_once
+        # If runs must not repeat, the gates are skipped, because a message that is parked or given back might run again.
+        may_wait = gates and self.config.policy.may_repeat_runs
         self._passage = GateCheck(self.config, gates) if may_wait else None
         if self._passage is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
@@ -118,7 +114,8 @@ class HandlerTransaction(ABC):
             # limits that are tied to it.
             yield from execute_bookkeeping(self.marker.delete())
             yield from self._judge_suspects_ahead(pending)
-            yield from execute_bookkeeping(skip_needless_runs(self.config, pending))
+            for hook in self.config.hooks:
+                yield from execute_bookkeeping(hook.skip_needless_runs(self.config, pending))
             part: Sequence[Delivery] = yield from execute_bookkeeping(self._passage.select(pending, first_part))
         except NotBegun:
             if head.is_runnable:
@@ -155,7 +152,7 @@ class HandlerTransaction(ABC):
         without a commit, decides what that means for its messages."""
         head = part[0]
         self.calls.open_call = None
-        # With ``at_most_once``, count an interrupted run as failed before the fence. The fence may give the message back, and
+        # If runs must not repeat, count an interrupted run as failed before the fence. The fence may give the message back, and
         # it would then start afresh and run a second time.
         self.blame.fail_if_run_must_not_repeat(head)
         if not (yield ControlCommand.FENCE):
@@ -166,7 +163,7 @@ class HandlerTransaction(ABC):
             part = part[:1]
         suspect = self._suspect = self.config.suspects.get(head.name) if head.waiting is None else None
         self.calls.reset(part)
-        self._counted_steps = set()
+        self._after_transaction = []
         late_failure = None
         try:
             is_checked = yield from self._prepare_runs(part, suspect)
@@ -197,8 +194,8 @@ class HandlerTransaction(ABC):
             self.discarded_runs.rolled_back("its transaction has failed at its end")
         except Released as released:
             # Another process has taken this worker for dead and removed its start marker. Normally the messages are given back,
-            # but with ``at_most_once`` their run must be stored as failed instead.
-            if not (self.config.consumer.at_most_once and isinstance(released.__cause__, StartMarkerGone)):
+            # but a run that must not repeat must be stored as failed instead.
+            if self.config.policy.may_repeat_runs or not isinstance(released.__cause__, StartMarkerGone):
                 raise
             if head.stored is not None and head.failure is not None:
                 # An earlier COMMIT that got no answer may have succeeded, so the key's messages must be read again.
@@ -217,8 +214,8 @@ class HandlerTransaction(ABC):
             self.discarded_runs.rolled_back("a handler of its transaction has failed")
 
     def _finish_transaction(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[None]:
-        """Cleans up after a transaction: ends a crash suspect's isolation, removes the run records of saga steps that had no
-        effect, and reports successes to circuits."""
+        """Cleans up after a transaction: ends a crash suspect's isolation, finishes the work of the hooks, and reports
+        successes to the failure gate."""
         head = part[0]
         if suspect is not None:
             yield ControlCommand.SHARED
@@ -226,13 +223,11 @@ class HandlerTransaction(ABC):
                 # A transaction with only duplicates has not deleted the marker.
                 yield from execute_bookkeeping(self.marker.delete())
                 yield from execute_bookkeeping(self.inbox.unmark_start(self.config.suspects.settled(head.name)))
-        if unused := self._counted_steps and self._counted_steps - {
-            delivery.name for delivery in part if delivery.doubtful_runs
-        }:
-            yield from execute_bookkeeping(uncount_runs(self.config.store, self.config.number, unused))
-        if self.config.outages.is_active():
+        for finish in self._after_transaction:
+            yield from execute_bookkeeping(finish(part))
+        if self.config.failure_gate.is_active():
             runs = [delivery for delivery in part if delivery.handler is None or not delivery.handler.skips_run]
-            yield from self.config.outages.note_successes(self.config, runs)
+            yield from self.config.failure_gate.note_successes(self.config, runs)
 
     def _prepare_runs(self, part: Sequence[Delivery], suspect: CrashSuspect | None) -> Commands[bool]:
         """Decides which handlers the transaction will call, and commits what must be known if they kill the process: the start
@@ -246,7 +241,8 @@ class HandlerTransaction(ABC):
             # together with this run's outcome.
             head.doubtful_runs += 1
         self.blame.fail_if_begun_elsewhere(head, is_suspect=suspect is not None)
-        yield from execute_bookkeeping(skip_needless_runs(self.config, part))
+        for hook in self.config.hooks:
+            yield from execute_bookkeeping(hook.skip_needless_runs(self.config, part))
         on_dead = self.calls.on_dead = head.on_dead
         # The start marker is needed only if user code will run. With gates it covers only this transaction, because it is
         # deleted before the next wait. Without gates one marker may serve the rest of the batch.
@@ -265,8 +261,9 @@ class HandlerTransaction(ABC):
         """Executes the transaction with those messages that the gates still let pass, now that the start marker is written."""
         if self._passage is not None and self.marker.id is not None:
             part = yield from execute_bookkeeping(self._passage.confirm(part, self.marker.id))
-        if self.config.consumer.commands:
-            self._counted_steps = yield from execute_bookkeeping(count_step_runs(self.config, part))
+        for hook in self.config.hooks:
+            if (finish := (yield from execute_bookkeeping(hook.before_runs(self.config, part)))) is not None:
+                self._after_transaction.append(finish)
         if part and part[0].effects and part[0].is_runnable:
             yield from self._call_effects_handler(part[0], is_checked=is_checked)
         elif part:
@@ -276,9 +273,8 @@ class HandlerTransaction(ABC):
         """Runs a handler with ``effects=True``, which has no transaction until ``ctx.begin()``, and commits its message. With
         ``is_checked`` the message is already known to be runnable, and ``_must_not_run`` is skipped."""
         yield ControlCommand.FENCE
-        # Copies of a Django task must not overlap. A crash suspect is exempt, because waiting would delete its start marker,
-        # which holds its crash count.
-        if self._suspect is None and task_of(delivery.message) is not None:
+        # A crash suspect does not wait for other copies, because waiting would delete the start marker with its crash count.
+        if self._suspect is None and delivery.handler is not None and not delivery.handler.copies_may_overlap:
             marker_id = self.marker.id
             yield from self.marker.wait_for_running_copies(delivery)
             if self._passage is not None and self.marker.id != marker_id:
@@ -291,9 +287,9 @@ class HandlerTransaction(ABC):
         if must_not_run or (yield from self._is_out_of_sequence(delivery)):
             yield from self._settle_without_handler(delivery)
             return
-        if (yield from execute_bookkeeping(has_missed_deadline(self.config, delivery))):
-            skip_run(delivery, EXPIRED)
-            return  # the caller's loop runs the substitute handler next
+        for hook in self.config.hooks:
+            if (yield from execute_bookkeeping(hook.skips_effects(self.config, delivery))):
+                return  # the caller's loop runs the substitute handler next
         if self._passage is not None:
             self._passage.admit([delivery])
         entered: list[str | None] = []
