@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import causes, consumers, dead_letters, health
+from bothends.admin import causes, consumers, dead_letters, health, purge
 from bothends.admin.console import AdminDatabase
 from bothends.admin.status import consumer_status
-from bothends.engine.repairs import purge, redrive_jobs
+from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard
 from bothends.engine.repairs.errors import OperatorTargetNotFound, TooSlow

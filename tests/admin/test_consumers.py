@@ -3,9 +3,9 @@
 import pytest
 
 from bothends.admin import consumers
+from bothends.admin.purge import PurgeStatistics, purge_history
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound
-from bothends.engine.repairs.purge import PurgeStatistics, purge_history
 from tests.admin.shelf import Shelf
 
 ANNA = AuditActor("anna", "the gateway is being moved")

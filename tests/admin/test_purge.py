@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.engine.repairs import purge as module
+from bothends.admin import purge as module
+from bothends.admin.purge import PurgeStatistics, purge_history, purge_inbox
 from bothends.engine.repairs.inbox_retention import inbox_cutoff_s
-from bothends.engine.repairs.purge import PurgeStatistics, purge_history, purge_inbox
 from bothends.stores import Store
 from tests.admin.shelf import Shelf
 from tests.waiting import HANG_S

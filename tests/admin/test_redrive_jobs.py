@@ -12,10 +12,11 @@ from typing import Any
 
 import pytest
 
+from bothends.admin import purge
 from bothends.admin.causes import causes
 from bothends.admin.dead_letters import letters, seen_now
 from bothends.brokers import open_broker
-from bothends.engine.repairs import purge, redrive_jobs
+from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard
 from bothends.engine.repairs.errors import OperatorTargetNotFound

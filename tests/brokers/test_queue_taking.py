@@ -14,8 +14,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.engine.worker import Worker
+from bothends.engine.worker.fetch_limits import SOON_S, QueuePrefetch
 from bothends.engine.worker.in_flight import InFlightTracker
-from bothends.engine.worker.queue_prefetch import SOON_S, QueuePrefetch
 from bothends.features import wiring
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.core.batch_calls import grouped
+from bothends.engine.handling.transactions.handler_calls import grouped
 
 
 def groups(text: str) -> list[list[str]]:

@@ -21,9 +21,9 @@ import msgspec
 import pytest
 
 from bothends import Service
+from bothends.admin.retentions import retentions_sharing_tables
 from bothends.base.codecs import manifests
 from bothends.brokers.contract import Broker, Outgoing
-from bothends.engine.repairs.retentions import retentions_sharing_tables
 from bothends.engine.worker import Worker, host_connections
 from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.maintenance import ConsumerMaintenance
@@ -157,9 +157,7 @@ def test_ordinary_messages_give_a_consumer_no_bookkeeping_of_its_own(
             sys.setprofile(None)
         calls.append(events["call", "bothends"])
 
-    monkeypatch.setattr(
-        "bothends.engine.worker.database_clock.DatabaseClock.now_s", lambda _: 1e9
-    )  # so that no new hour begins
+    monkeypatch.setattr("bothends.engine.worker.clock_thread.DatabaseClock.now_s", lambda _: 1e9)  # so that no new hour begins
     monkeypatch.setattr("bothends.engine.worker.maintenance._HOURLY_COUNTS_S", 2.0)
     with simulated_process(desk, broker, 2) as store:
         for number in range(4):

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from bothends.engine.repairs.purge import with_old_rows
+from bothends.admin.purge import with_old_rows
 from bothends.stores import Store
 from bothends.stores.common.hosts import HostSteps
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry

@@ -26,8 +26,8 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import Session, sessionmaker
 
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
+from bothends.admin.purge import PurgeStatistics, purge
 from bothends.base.config.resolving import resolve
-from bothends.engine.repairs.purge import PurgeStatistics, purge
 from bothends.engine.worker.renamed_consumers import find_consumer_row
 from bothends.stores import open_store
 from bothends.stores.operations.retention_rows import ServiceRetentionPeriods

@@ -15,7 +15,7 @@ import pytest
 from psycopg import IsolationLevel
 
 from bothends import DuplicateEventId, Service
-from bothends.engine.repairs.purge import PurgeStatistics, purge_given_ids
+from bothends.admin.purge import PurgeStatistics, purge_given_ids
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.conftest import fresh_database

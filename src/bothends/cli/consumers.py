@@ -11,6 +11,7 @@ from bothends.admin import consumers as operations
 from bothends.admin import resets
 from bothends.admin.console import actor, console
 from bothends.admin.owed import left_by, read_all
+from bothends.admin.purge import PurgeStatistics, purge_forgotten
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.base.config.urls import mask
@@ -21,7 +22,6 @@ from bothends.core.capped_counts import with_capped
 from bothends.core.display import amount
 from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.engine.repairs.purge import PurgeStatistics, purge_forgotten
 from bothends.errors import hint
 from bothends.stores.operations.dropped_rows import extent
 

@@ -7,15 +7,15 @@ from typing import Annotated
 
 import typer
 
+from bothends.admin import purge as operations
 from bothends.admin.console import actor, console
+from bothends.admin.retentions import retentions_sharing_tables
 from bothends.admin.topics import needs_broker
 from bothends.brokers.contract import expire
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, say
-from bothends.engine.repairs import purge as operations
 from bothends.engine.repairs.audit import audit
 from bothends.engine.repairs.inbox_retention import keep_of
-from bothends.engine.repairs.retentions import retentions_sharing_tables
 
 
 def purge(

@@ -11,6 +11,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from bothends.admin.retentions import retentions_sharing_tables
 from bothends.admin.topics import declared, needs_broker, partitions_of
 from bothends.base.codecs.manifests import group_for
 from bothends.base.config.resolving import need_broker, need_database, need_source
@@ -26,7 +27,6 @@ from bothends.core.thread_context import empty_context
 from bothends.engine.relay import Relay
 from bothends.engine.relay.events import TopicBecameUnavailable
 from bothends.engine.relay.settings import RelaySettings
-from bothends.engine.repairs.retentions import retentions_sharing_tables
 from bothends.errors import ConfigError
 from bothends.features import wiring
 from bothends.features.timers.debezium import DebeziumTimers

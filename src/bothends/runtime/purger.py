@@ -7,10 +7,10 @@ import time
 from collections.abc import Sequence
 from contextlib import closing
 
+from bothends.admin.purge import PurgeStatistics, purge, with_old_rows
 from bothends.base.config.settings import Settings
 from bothends.brokers.contract import Broker, expire
 from bothends.engine.repairs.inbox_retention import keep_of, keeps_of
-from bothends.engine.repairs.purge import PurgeStatistics, purge, with_old_rows
 from bothends.errors import Blame, ConfigError, PublishError, StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores import Store, warnings

@@ -26,7 +26,6 @@ from bothends.engine import relay
 from bothends.engine.relay import lease
 from bothends.engine.worker import (
     clock_thread,
-    database_clock,
     heartbeat,
     host_connections,
     maintenance_thread,
@@ -34,6 +33,7 @@ from bothends.engine.worker import (
     suspect_isolation,
     thread_pool,
 )
+from bothends.engine.worker import clock_thread as database_clock
 from bothends.engine.worker import worker as member
 from bothends.explorer.world.clock import EPOCH_S, SimulatedClock, install_sqlite_clock, installed
 from bothends.stores import Store

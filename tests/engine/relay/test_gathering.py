@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.linger import LINGER_S, RelayLingerPolicy
+from bothends.core.relay_rules import LINGER_S, RelayLingerPolicy
 from tests.engine.relay.conftest import Rig
 
 PAGE_S = 0.001

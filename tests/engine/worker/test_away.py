@@ -49,7 +49,7 @@ def _no_lines_for_slowness(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(outages, "_outages", {})
     monkeypatch.setattr(outages, "AGAIN_S", math.inf)
     monkeypatch.setattr(outages, "APART_S", math.inf)
-    monkeypatch.setattr("bothends.engine.worker.outcome_reports._HOLDS_S", math.inf)
+    monkeypatch.setattr("bothends.engine.worker.slot._HOLDS_S", math.inf)
 
 
 def told(caplog: pytest.LogCaptureFixture) -> list[str]:

@@ -3,7 +3,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.engine.handling.transactions.verdict import UnresponsiveSide
-from bothends.engine.worker.database_clock import DatabaseClock, PauseDetector
+from bothends.engine.worker.clock_thread import DatabaseClock, PauseDetector
 
 
 def test_what_goes_on_is_not_broken_and_a_pause_is_remembered() -> None:
@@ -20,7 +20,7 @@ def test_what_goes_on_is_not_broken_and_a_pause_is_remembered() -> None:
 @pytest.fixture
 def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     fake = SimpleNamespace(now_s=100.0, monotonic=lambda: fake.now_s)
-    monkeypatch.setattr("bothends.engine.worker.database_clock.time", fake)
+    monkeypatch.setattr("bothends.engine.worker.clock_thread.time", fake)
     return fake
 
 

@@ -15,7 +15,7 @@ from bothends.brokers.contract import Partition
 from bothends.engine.handling.running import async_runner
 from bothends.engine.handling.running.permit import HandlerRunPermit
 from bothends.engine.handling.transactions.batch import NewMessageBatch
-from bothends.engine.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
+from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.work import WorkStall
 from bothends.message import Record, RecordPosition

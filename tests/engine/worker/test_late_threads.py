@@ -240,7 +240,7 @@ def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
         found = UnresponsiveSide.DATABASE if is_silent else UnresponsiveSide.NONE
         return lambda: found
 
-    monkeypatch.setattr("bothends.engine.worker.database_clock.DatabaseClock.watch_for_silence", watch)
+    monkeypatch.setattr("bothends.engine.worker.clock_thread.DatabaseClock.watch_for_silence", watch)
     with working(desk, broker) as worker:
         wait_for_checks(worker, 50)
         assert desk.rows("id", "dead_letters") == []

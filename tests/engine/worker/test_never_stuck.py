@@ -39,7 +39,7 @@ def broker() -> Iterator[Broker]:
 @SQLITE
 @fast_time
 def test_a_slow_handler_may_be_a_partial(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.engine.worker.outcome_reports._HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.slot._HOLDS_S", 0.0)
     desk.declare(functools.partial(lambda at, placed, ctx: at.note(ctx), desk), batch_max=1)
     publish(broker, desk, [("1", "a"), ("2", "b")])
     with working(desk, broker):

@@ -24,7 +24,7 @@ from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.engine.handling.transactions.commands import CommitCommand
 from bothends.engine.handling.transactions.verdict import UnresponsiveSide
-from bothends.engine.worker.database_clock import DatabaseClock
+from bothends.engine.worker.clock_thread import DatabaseClock
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.stores import open_store

@@ -38,7 +38,7 @@ WORKER = """
     from bothends.service import Service
     from bothends.stores import open_store
     from bothends.engine.worker import Worker
-from bothends.features import wiring
+    from bothends.features import wiring
     from tests.engine.worker.conftest import Placed
 
     broker_url, store_url, name, topic, last = sys.argv[1:]

@@ -9,10 +9,10 @@ import pytest
 
 from bothends import ForeignJson, Permanent, Retry
 from bothends.admin import keys
+from bothends.admin.purge import PurgeStatistics, purge_history
 from bothends.engine.handling.transactions.commands import Released
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import discard, edit
-from bothends.engine.repairs.purge import PurgeStatistics, purge_history
 from bothends.engine.repairs.redrive import decision, redrive
 from bothends.stores.transactions import in_transaction
 from tests.engine.worker.conftest import Desk, Placed

@@ -24,8 +24,8 @@ from bothends.base.system.processes import this_process
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.start_markers import StartMarkerCallInfo
-from bothends.engine.worker import long_calls
-from bothends.engine.worker.long_calls import LongCallRecorder
+from bothends.engine.worker import heartbeat
+from bothends.engine.worker.heartbeat import LongCallRecorder
 from bothends.service.application import observed
 from bothends.stores.common.running import RunningCallNote
 from tests.engine.worker.conftest import TOPIC, Desk
@@ -46,7 +46,7 @@ def _at_once(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("BOTHENDS_DATABASE_URL", desk.store.url)
     monkeypatch.setattr("bothends.engine.worker.heartbeat._TICK_S", 0.02)
     monkeypatch.setattr("bothends.engine.worker.worker._IDLE_POLL_S", 0.03)
-    monkeypatch.setattr(long_calls, "LONG_S", 0.0)
+    monkeypatch.setattr(heartbeat, "LONG_S", 0.0)
 
 
 @pytest.fixture
@@ -179,7 +179,7 @@ def test_quick_handlers_cost_no_statement(
     desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Until a call is long, its batch says that it is not known which message runs."""
-    monkeypatch.setattr(long_calls, "LONG_S", HANG_S)
+    monkeypatch.setattr(heartbeat, "LONG_S", HANG_S)
     gate = Gate()
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
@@ -251,13 +251,13 @@ def test_a_thousand_calls_in_flight(desk: Desk, broker: Broker, notes: list[Any]
 @on_postgresql
 def test_the_pulse_leaves_the_start_marker_alone(desk: Desk, broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
     """If it locked that row even for a moment, the batch's COMMIT could give way, and its handlers would run again."""
-    monkeypatch.setattr(long_calls, "LONG_S", HANG_S)
+    monkeypatch.setattr(heartbeat, "LONG_S", HANG_S)
     gate = Gate()
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):
         before = desk.rows("id, xmin::text, xmax::text", "runs")
-        monkeypatch.setattr(long_calls, "LONG_S", 0.0)
+        monkeypatch.setattr(heartbeat, "LONG_S", 0.0)
         until(lambda: brief(desk)[0][0] == "slow")
         assert desk.rows("id, xmin::text, xmax::text", "runs") == before
     until(lambda: not desk.sql("select from bothends.sessions where call like '%slow%'"))

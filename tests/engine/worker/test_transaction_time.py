@@ -237,7 +237,7 @@ def test_a_worker_commits_what_a_slow_handler_has_done_before_the_next_one(desk:
 def test_a_handler_that_holds_the_sqlite_file_for_long_is_named(
     desk: Desk, broker: MemoryBroker, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("bothends.engine.worker.outcome_reports._HOLDS_S", 0.0)
+    monkeypatch.setattr("bothends.engine.worker.slot._HOLDS_S", 0.0)
 
     def reserve(event: Placed, ctx: Any) -> None:
         desk.note(ctx)

@@ -9,8 +9,7 @@ import pytest
 
 from bothends.core.limits import AppliedLimit, Limit, RateLimit, text_of_value
 from bothends.errors import ConfigError
-from bothends.features.limits.lateness import RateSlotLatenessTracker
-from bothends.features.limits.slots import LimitCounterState, LimitSlotRequest, allot
+from bothends.features.limits.slots import LimitCounterState, LimitSlotRequest, RateSlotLatenessTracker, allot
 from bothends.stores.limits.turns import SharedLimitTurns
 
 NOW = 1_800_000_000.0

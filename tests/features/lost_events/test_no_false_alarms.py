@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from bothends import Permanent, Retry, RetryAfter, event, upcast
 from bothends.brokers.queue.memory import MemoryQueue, MemoryQueueServer
-from bothends.engine.worker.queue_prefetch import QueuePrefetch
+from bothends.engine.worker.fetch_limits import QueuePrefetch
 from bothends.features.lost_events import missing_events
 from tests.features.lost_events.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
@@ -58,7 +58,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
 
     monkeypatch.setattr(MemoryQueue, "take", take_slowly)
     monkeypatch.setattr(MemoryQueueServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
-    monkeypatch.setattr("bothends.engine.worker.queue_prefetch.ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.engine.worker.fetch_limits.ANSWER_S", HANG_S)
     monkeypatch.setattr(
         QueuePrefetch, "note_batch", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s)
     )  # slowly
@@ -69,7 +69,7 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     assert ends.missing() == []
     answers.set()
     until(lambda: len(ends.effects()) == 2)
-    monkeypatch.setattr("bothends.engine.worker.queue_prefetch.ANSWER_S", 0.1)
+    monkeypatch.setattr("bothends.engine.worker.fetch_limits.ANSWER_S", 0.1)
     only_the_lost_one_is_named(ends)
 
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.engine.repairs.purge import PurgeStatistics, purge_inbox
+from bothends.admin.purge import PurgeStatistics, purge_inbox
 from bothends.features.lost_events import resend_rows
 from tests.features.lost_events.conftest import on_both_stores
 from tests.waiting import until

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry, Service, event
+from bothends.admin.purge import PurgeStatistics, purge_inbox, purge_kept
 from bothends.base.codecs import resent
-from bothends.engine.repairs.purge import PurgeStatistics, purge_inbox, purge_kept
 from bothends.features.lost_events import later_events
 from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import run

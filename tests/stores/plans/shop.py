@@ -50,7 +50,7 @@ _SHORT = QUICK | {
     "features.lost_events.verifier._CHECKED_S": 0.2,
     "features.lost_events.inbox_comparison._MANIFESTS_MAX": 5,
     "stores.lost_events.received_manifests._ROWS_MAX": COUNTED,
-    "engine.repairs.purge._BATCH_FIRST": 5,
+    "admin.purge._BATCH_FIRST": 5,
     "admin.metrics._JOBS_MAX": 5,
     "engine.worker.in_flight._LEASES_MAX": 4,
     "features.sagas.deadline_thread.ROUND_S": 0.1,

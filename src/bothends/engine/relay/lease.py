@@ -15,9 +15,7 @@ from bothends.base.system.processes import lives
 from bothends.base.system.wakeup import RelayWakeUpListener
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import BrokerCircuitBreaker
-from bothends.core.linger import RelayLingerPolicy
-from bothends.core.relay_rules import fair_share, lanes_of, mask_of, surplus
-from bothends.engine.relay.batches import NOT_SENT, OutboxRowBatch
+from bothends.core.relay_rules import RelayLingerPolicy, fair_share, lanes_of, mask_of, surplus
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.events import (
     Observe,
@@ -31,7 +29,7 @@ from bothends.engine.relay.events import (
 from bothends.engine.relay.frozen_workers import FrozenWorkerWatch
 from bothends.engine.relay.hooks import RelayHooks
 from bothends.engine.relay.pipeline import PublishPipeline, RelayFencedOff
-from bothends.engine.relay.records import LANE, TOPIC
+from bothends.engine.relay.records import LANE, NOT_SENT, TOPIC, OutboxRowBatch
 from bothends.engine.relay.retries import BROKER_TIMEOUT_S, HeldEventPublisher
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.relay.table_source import OutboxTableSource

@@ -16,11 +16,23 @@ from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
 from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, LaneProgress, OutboxCursor, newest
-from bothends.engine.relay.batches import NOT_SENT, OutboxRowBatch, rejected_rows, too_large_error, triage_failed_batches
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.hooks import RelayHooks
 from bothends.engine.relay.page_fetcher import BlockedKeyFinder, OutboxPageFetcher
-from bothends.engine.relay.records import FLAG, KEY, SEQ, TOPIC, Row, rows_to_records, with_read_errors
+from bothends.engine.relay.records import (
+    FLAG,
+    KEY,
+    NOT_SENT,
+    SEQ,
+    TOPIC,
+    OutboxRowBatch,
+    Row,
+    rejected_rows,
+    rows_to_records,
+    too_large_error,
+    triage_failed_batches,
+    with_read_errors,
+)
 from bothends.engine.relay.restored_events import mark_restored
 from bothends.engine.relay.schema_ids import SchemaIdPublisher
 from bothends.engine.relay.settings import PublishRetryPolicies, RelaySettings

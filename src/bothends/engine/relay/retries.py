@@ -12,7 +12,6 @@ from bothends.brokers.contract import BatchReport, Publisher
 from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import TOO_LARGE
-from bothends.engine.relay.batches import NOT_SENT, OutboxRowBatch, too_large_error
 from bothends.engine.relay.events import (
     EventRejectedByBroker,
     Observe,
@@ -21,7 +20,19 @@ from bothends.engine.relay.events import (
     TopicBecameUnavailable,
 )
 from bothends.engine.relay.pipeline import PublishPipeline
-from bothends.engine.relay.records import ATTEMPTS, FLAG, KEY, LANE, SEQ, STATE, TOPIC, Row
+from bothends.engine.relay.records import (
+    ATTEMPTS,
+    FLAG,
+    KEY,
+    LANE,
+    NOT_SENT,
+    SEQ,
+    STATE,
+    TOPIC,
+    OutboxRowBatch,
+    Row,
+    too_large_error,
+)
 from bothends.errors import Blame, PublishError
 
 PERMANENT_REASONS = frozenset({"too_large", "invalid", "unreadable"})

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from bothends.base.codecs.confluent import NO_ID, SCHEMA, SUBJECT
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers.contract import BatchReport, Checked, Outgoing, Publisher
-from bothends.engine.relay.batches import NOT_SENT
+from bothends.engine.relay.records import NOT_SENT
 from bothends.errors import Blame, PublishError, RegistryError
 
 _REGISTRY_WAIT_S = 0.5

@@ -6,9 +6,8 @@ from __future__ import annotations
 import threading
 from typing import NamedTuple
 
-from bothends.engine.worker.clock_thread import TimeoutClockThread
+from bothends.engine.worker.clock_thread import DatabaseClock, TimeoutClockThread
 from bothends.engine.worker.connection_lender import ConnectionLender
-from bothends.engine.worker.database_clock import DatabaseClock
 from bothends.engine.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
 from bothends.engine.worker.in_flight_lock import WorkerHostLock
 from bothends.engine.worker.thread_pool import HandlerThreadPool

@@ -28,12 +28,10 @@ from typing import Literal
 from bothends.brokers.contract import Partition
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.worker.adaptive_concurrency import SOON_S, AdaptiveConcurrency
-from bothends.engine.worker.dispatcher import KeyOrderDispatcher
-from bothends.engine.worker.fetch_limits import FetchBufferLimits, size_of
+from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency, KeyOrderDispatcher
+from bothends.engine.worker.fetch_limits import FetchBufferLimits, QueuePrefetch, size_of
 from bothends.engine.worker.outcome_counts import OutcomeCounts
 from bothends.engine.worker.priority_bands import PriorityDispatcher
-from bothends.engine.worker.queue_prefetch import QueuePrefetch
 from bothends.engine.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session

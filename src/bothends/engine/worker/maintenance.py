@@ -19,11 +19,10 @@ from bothends.core.capacity import ParkingCapacity
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
-from bothends.engine.worker.connection_waits import ConnectionWaitMonitor
 from bothends.engine.worker.gap_patience import SequenceGapWaitExtender
 from bothends.engine.worker.hooks import RunPlanner
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.stall_detector import StallDetector
+from bothends.engine.worker.stall_detector import ConnectionWaitMonitor, StallDetector
 from bothends.engine.worker.wait_queue_maintenance import WaitQueueMaintenance
 from bothends.errors import ConfigError
 from bothends.service.verifiable import cannot_verify

@@ -12,31 +12,38 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Generator, Iterable, Sequence
+from functools import partial
 from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.core.backoff import Backoff
 from bothends.core.error_texts import describe_error
+from bothends.core.message_names import subtype_of
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
+from bothends.engine.handling.running.context_variables import report_dead
 from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.running.spans import trace_outcomes
 from bothends.engine.handling.transactions.batch import NewMessageBatch
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, ExtraConnectionFailed, Released
 from bothends.engine.handling.transactions.crash_suspects import Name
-from bothends.engine.handling.transactions.delivery import Delivery, read_envelope, with_body
+from bothends.engine.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
+from bothends.engine.handling.transactions.handler_calls import DEADLOCK
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.transaction import HandlerTransaction
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.abandoned_threads import AbandonedThread
 from bothends.engine.worker.connection_borrower import ConnectionBorrower, call_on_loop
+from bothends.engine.worker.events import BatchHandled, failed_of, failed_together, failure_of
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
-from bothends.engine.worker.outcome_reports import log_discarded_runs, report_outcomes
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot_permit import SlotRunPermit
 from bothends.engine.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.errors import RegistryError, StoreUnavailable
+from bothends.service import name_of
 from bothends.stores import schema
 from bothends.stores.common.sessions import Session
 from bothends.stores.faults import StoreFault, fault_within
-from bothends.telemetry import logs, outages
+from bothends.telemetry import logs, outages, sentry, traces
 
 T = TypeVar("T")
 
@@ -56,6 +63,11 @@ _OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
 _SUCCESSES = frozenset({DeliveryOutcome.PROCESSED, DeliveryOutcome.DUPLICATE, DeliveryOutcome.IGNORED})
 """Outcomes whose report runs no user code."""
 _log = logs.get("worker")
+_FAILED = DeliveryOutcome.PARKED, DeliveryOutcome.DEAD
+_HOLDS_S = 0.5
+"""Seconds for which a handler may lock a SQLite file before a warning is logged: a tenth of the time that other writers
+wait by default."""
+_DISCARDED = "no attempt is counted; unless the message is settled by then, its handler runs again"
 
 
 class SlotSleepRequest(NamedTuple):
@@ -374,3 +386,80 @@ def _describe_without_message_data(error: Exception) -> str:
     """Describes an error for ``health``. Only a registry error is given with its text, because any other text may quote a
     message."""
     return describe_error(error) if isinstance(error, RegistryError) else type(error).__name__
+
+
+def report_outcomes(
+    shared: WorkerSharedState,
+    transaction: HandlerTransaction,
+    deliveries: Sequence[Delivery],
+    counts: Counter[str],
+    seconds: float,
+) -> None:
+    """Reports the outcomes of a work item's messages to the observer, the traces, Sentry and the log. ``counts`` has the number
+    of ``deliveries`` by outcome."""
+    group = shared.group
+    if counts:
+        shared.observe(BatchHandled(group, dict(counts), seconds, deliveries))
+    if (spans := traces.active()) is not None:
+        trace_outcomes(spans, group, deliveries)
+    if (reporting := sentry.active()) is not None:
+        report_dead(reporting, group, deliveries)
+    for call_deliveries, error in transaction.blame.failed_batch_calls:
+        shared.observe(failed_together(group, call_deliveries, error))
+    for delivery in deliveries:
+        if delivery.outcome in _FAILED and (failed := failed_of(group, delivery)) is not None:
+            with logs.LogFieldsContext(partial(log_fields, group, [delivery], failed.attempts)):
+                shared.observe(failed)
+            if delivery.outcome is DeliveryOutcome.DEAD:
+                _call_after_dead(shared, delivery)
+                _log_missed_on_dead(group, delivery)
+    log_discarded_runs(shared, transaction)
+    slowest = transaction.calls.slowest_run
+    if slowest is not None and slowest[0] > _HOLDS_S and not shared.config.store.dialect.many_writers:
+        _warn_of_slow_sqlite_handler(shared, *slowest)
+
+
+def log_discarded_runs(shared: WorkerSharedState, transaction: HandlerTransaction) -> None:
+    """Logs the runs that were thrown away since the last call, in one line for each transaction."""
+    for deliveries, reason, is_routine in transaction.discarded_runs.take():
+        fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}
+        if reason == DEADLOCK:
+            shared.deadlocks.note_deadlock(subtype_of(deliveries[0].message))
+        if is_routine:
+            _log.info("run_discarded", **fields)
+        else:
+            _log.warning("run_discarded", **fields)
+
+
+def _log_missed_on_dead(group: str, delivery: Delivery) -> None:
+    """Logs a dead letter whose ``on_dead`` function has failed or was skipped."""
+    report = None if delivery.on_dead is None else delivery.on_dead.report
+    if report is None or report["state"] not in ("failed", "skipped"):
+        return
+    fields = log_fields(group, [delivery], delivery.attempts) | {"effect": "the dead letter is stored without its work"}
+    if report["state"] == "failed":
+        _log.error("on_dead_failed", **fields, error=report["error"], do="correct the function, then redrive the dead letter")
+    else:
+        _log.warning("on_dead_skipped", **fields, reason=report["error"], do="bothends dead list")
+
+
+def _call_after_dead(shared: WorkerSharedState, delivery: Delivery) -> None:
+    handler = delivery.handler
+    message = delivery.message
+    failure = failure_of(delivery)
+    if handler is not None and handler.after_dead is not None and message is not None and failure is not None:
+        handler.after_dead(shared.config.store, message, failure)
+
+
+def _warn_of_slow_sqlite_handler(shared: WorkerSharedState, seconds: float, delivery: Delivery) -> None:
+    assert delivery.handler is not None
+    name = name_of(delivery.handler.function)
+    if shared.config.batch_sizer.should_warn(name):
+        _log.warning(
+            "handler_holds_sqlite",
+            **log_fields(shared.group, [delivery]),
+            handler=name,
+            seconds=round(seconds, 3),
+            effect="meanwhile nothing else can write to the file",
+            do="use effects=True and do what is slow before ctx.begin(), or use PostgreSQL",
+        )

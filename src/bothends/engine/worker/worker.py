@@ -37,13 +37,13 @@ from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.delivery import read_envelope
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy
 from bothends.engine.handling.transactions.writer_schemas import without_schema
+from bothends.engine.worker.fetch_limits import SOON_S
 from bothends.engine.worker.hooks import WorkerFeatures
 from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.in_flight_lock import InFlightLock
 from bothends.engine.worker.load_reporter import WorkerLoadReporter
 from bothends.engine.worker.maintenance import ConsumerMaintenance
-from bothends.engine.worker.queue_prefetch import SOON_S
 from bothends.engine.worker.registration import ConsumerRegistration, check_configuration, claim_group, register
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slots import HandlerSlotScheduler

@@ -16,8 +16,7 @@ from bothends.engine.handling.transactions.consumer_view import ConsumerConfigVi
 from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement
 from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity, cut_before
 from bothends.features.limits.counters import POLL_S, LimitCounters, LimitSlotGrant
-from bothends.features.limits.lateness import RateSlotLatenessTracker
-from bothends.features.limits.slots import AHEAD_MAX_S
+from bothends.features.limits.slots import AHEAD_MAX_S, RateSlotLatenessTracker
 from bothends.features.limits.uses import find_applicable_limits, separate_known_outcomes
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits

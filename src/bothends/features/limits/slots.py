@@ -17,6 +17,10 @@ from bothends.core.limits import AppliedLimit, RateLimit
 AHEAD_MAX_S = 2.0
 """A slot is handed out at most this many seconds before its run."""
 _JUMP_S = AHEAD_MAX_S + 1.0
+FORFEITS_MAX = 2
+"""How many slots one message may lose in a row. It then runs however late it is, so that slowness cannot block it for ever."""
+_WEIGHT = 0.2
+_REMEMBERED_MAX = 10_000
 
 
 class LimitCounterState(NamedTuple):
@@ -170,3 +174,27 @@ def _find_batching_time(counters: Sequence[LimitCounterState], now_s: float, wan
             # A hundredth of a slot makes up for rounding.
             times_s.append(min(next_s, next_s - rate.burst_s + (more + 0.01) * rate.spacing_s) if more else now_s)
     return min(times_s, default=now_s)
+
+
+class RateSlotLatenessTracker:
+    """Tracks how late rate-limited runs begin after their time slots, and decides when a run must give up its slot. Threads may
+    share it without a lock, since a lost update only costs time."""
+
+    def __init__(self) -> None:
+        self.usual_delay_s = 0.0
+        """The usual seconds from a slot until its handler is called. A delay that all runs share does not bring them closer
+        together."""
+        self._forfeits: dict[Hashable, int] = {}
+
+    def forfeits_slot(self, message: Hashable, delay_s: float, late_s: float) -> bool:
+        """Records how long after its time slot a run begins, and returns whether it is so late that it needs a new slot.
+        ``late_s`` is the lateness that its rate limits allow beyond the usual delay."""
+        allowed_s = self.usual_delay_s + late_s
+        self.usual_delay_s += _WEIGHT * (min(delay_s, allowed_s) - self.usual_delay_s)
+        forfeits = self._forfeits.pop(message, 0)
+        if delay_s <= allowed_s or forfeits >= FORFEITS_MAX:
+            return False
+        if len(self._forfeits) >= _REMEMBERED_MAX:
+            self._forfeits.clear()
+        self._forfeits[message] = forfeits + 1
+        return True

@@ -1,4 +1,4 @@
-"""The SQL of the purge. Which rows have outlived their retention is decided in ``engine/repairs/purge.py``.
+"""The SQL of the purge. Which rows have outlived their retention is decided in ``admin/purge.py``.
 
 Each ``delete_`` function deletes up to ``limit`` rows in one statement, and returns their number. ``keep_s`` is the age in
 seconds from which rows are deleted. A ``service`` or ``source`` of None means any.

@@ -8,11 +8,11 @@ from datetime import timedelta
 
 import pytest
 
-from bothends.admin import causes, consumers, dead_letters, keys, status, trace
+from bothends.admin import causes, consumers, dead_letters, keys, purge, status, trace
 from bothends.base.codecs.requests import EncodedReply
 from bothends.core.relay_rules import OutboxRowToHold
 from bothends.engine.relay.records import SEQ
-from bothends.engine.repairs import purge, redrive
+from bothends.engine.repairs import redrive
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound

@@ -9,9 +9,8 @@ from typing import Any
 
 from bothends.base.contexts import BatchContext, Context
 from bothends.engine.handling.running.context_variables import create_run_context
-from bothends.engine.handling.running.forked_children import end_if_forked
 from bothends.engine.handling.running.orm import OrmAdapter
-from bothends.engine.handling.running.runner_core import HandlerRunnerBase
+from bothends.engine.handling.running.runner_core import HandlerRunnerBase, end_if_forked
 from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
     Command,

@@ -7,6 +7,8 @@ event loop. Only that thread or loop uses the connection, for as long as the run
 from __future__ import annotations
 
 import os
+import sys
+import traceback
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -14,10 +16,9 @@ from typing import Any, ClassVar, TypeVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
-from bothends.engine.handling.running.handler_scope import BatchHandlerScope, EffectsHandlerScope, HandlerScope
+from bothends.engine.handling.running.handler_scope import BatchHandlerScope, EffectsHandlerScope, HandlerScope, OnDeadScope
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.running.missing_awaits import close_unawaited, watch_dropped
-from bothends.engine.handling.running.on_dead_scope import OnDeadScope
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.permit import HandlerRunPermit
 from bothends.engine.handling.running.runner_connections import (
@@ -385,3 +386,22 @@ def _build_handler_result(
         guard.contended,
         guard.raised,
     )
+
+
+def end_if_forked(process: int) -> None:
+    """Exits the current process if it is a child that a handler has forked and not ended. ``process`` is the worker's process
+    id. If the handler raised, this must be called while that error is propagating. The child must neither continue as a worker
+    nor close the connections, which belong to the parent."""
+    if os.getpid() == process:
+        return
+    error = sys.exception()
+    code = 0 if error is None else 1
+    if isinstance(error, SystemExit):
+        code = error.code if isinstance(error.code, int) else int(error.code is not None)
+    try:
+        if error is not None and not isinstance(error, SystemExit):
+            traceback.print_exception(error)
+        sys.stdout.flush()
+        sys.stderr.flush()
+    finally:  # a closed stream must not stop the child from ending
+        os._exit(code & 0xFF)

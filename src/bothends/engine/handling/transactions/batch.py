@@ -20,7 +20,6 @@ from bothends.base.events import queue_of
 from bothends.core.consuming import FailureDecision, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
 from bothends.core.states import BlockedKeyState, DeliveryOutcome
-from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import Name
@@ -38,7 +37,7 @@ from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import BatchStartMarker
 from bothends.engine.handling.transactions.transaction import HandlerTransaction
-from bothends.engine.handling.transactions.verdict import Contended
+from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.errors import Undecodable
 from bothends.stores.coverage import answered

@@ -1,15 +1,14 @@
-"""Calls the handlers of a transaction, and turns a run that went wrong into the exception that ends the transaction."""
+"""Calls the handlers of a transaction, and turns a run that went wrong into the exception that ends the transaction.
+Remembers the runs that a rollback has thrown away."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import chain
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
-from bothends.core.batch_calls import grouped
 from bothends.core.consuming import is_not_sent
 from bothends.core.message_names import subtype_of
-from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
     Commands,
@@ -21,20 +20,84 @@ from bothends.engine.handling.transactions.commands import (
 )
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, PendingOnDeadCall
-from bothends.engine.handling.transactions.discarded_runs import DiscardedRunCollector
 from bothends.engine.handling.transactions.gates import GateCheck
-from bothends.engine.handling.transactions.marker_calls import RunningHandlerCall
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
-from bothends.engine.handling.transactions.start_marker import StartMarker
-from bothends.engine.handling.transactions.verdict import HandlerFailed, UnresponsiveSide, is_cut_off, verdict, verdict_at_end
-from bothends.errors import Undecodable
+from bothends.engine.handling.transactions.start_marker import RunningHandlerCall, StartMarker
+from bothends.engine.handling.transactions.verdict import (
+    HandlerFailed,
+    UnresponsiveSide,
+    execute_bookkeeping,
+    is_cut_off,
+    verdict,
+    verdict_at_end,
+)
+from bothends.errors import StoreUnavailable, Undecodable
 
+DEADLOCK = "its transaction has lost a deadlock"
 T = TypeVar("T")
 W = TypeVar("W", bound=PendingWrites)
 
 _OVERTIME_FACTOR = 2
 """A transaction ends early if it takes this many times as long as it should. Smaller delays are accepted, since one more
 COMMIT would cost more."""
+
+
+class DiscardedRunGroup(NamedTuple):
+    """The runs of one transaction that were thrown away. ``reason`` never quotes a message."""
+
+    deliveries: Sequence[Delivery]
+    reason: str
+    is_routine: bool
+    """Whether this is a normal cost of sharing a transaction or a row, and does not indicate a problem."""
+
+
+class DiscardedRunCollector:
+    """Collects the runs of one work item that were rolled back without using a retry, so that they can be logged. Only the
+    thread that owns the work item uses it."""
+
+    def __init__(self) -> None:
+        self.runs: list[Sequence[Delivery]] = []
+        """The handler calls of the open transaction."""
+        self._failed: list[Delivery] = []
+        """The messages whose run counts as a failed attempt. That takes effect only once the failure is stored."""
+        self._unreported: list[DiscardedRunGroup] = []
+
+    def committed(self) -> None:
+        self.runs.clear()
+
+    def rolled_back(self, reason: str, *, is_routine: bool = True) -> None:
+        """Notes that the open transaction has ended without a commit, and the work goes on."""
+        ran = [delivery for call in self.runs for delivery in call if delivery.outcome is None]
+        self.runs.clear()
+        self._failed += [delivery for delivery in ran if delivery.failure is not None]
+        if unspent := [delivery for delivery in ran if delivery.failure is None]:
+            self._unreported.append(DiscardedRunGroup(unspent, reason, is_routine))
+
+    def lost(self, error: Exception) -> bool:
+        """Records that an error that uses no retry has ended the open transaction, whose COMMIT may have succeeded all the
+        same. Returns whether any run was discarded."""
+        is_outage = isinstance(error, StoreUnavailable)
+        reason = "its connection was lost, or the database cannot work" if is_outage else type(error).__name__
+        before = len(self._unreported)
+        self.rolled_back(reason, is_routine=False)
+        return len(self._unreported) > before
+
+    def given_back(self, reason: Callable[[], str]) -> None:
+        """Records that the work item has ended, and discards the runs whose outcome was not stored. ``reason`` is called only
+        if there are any."""
+        ran = [*self._failed, *(delivery for call in self.runs for delivery in call)]
+        self.runs = []
+        self._failed = []
+        if unstored := [delivery for delivery in ran if delivery.outcome is None]:
+            self._unreported.append(DiscardedRunGroup(unstored, reason(), False))
+
+    def has_any(self) -> bool:
+        return bool(self._unreported)
+
+    def take(self) -> list[DiscardedRunGroup]:
+        """Returns what was discarded since the last call."""
+        discarded, self._unreported = self._unreported, []
+        return discarded
 
 
 class HandlerCaller:
@@ -255,3 +318,25 @@ def may_call_user_code(delivery: Delivery) -> bool:
     if delivery.failure is None:
         return delivery.is_runnable
     return delivery.on_dead is not None and delivery.on_dead.is_due
+
+
+def grouped(items: Iterable[tuple[T, Hashable, Hashable | None]]) -> list[list[T]]:
+    """Groups items into handler calls, and returns the groups in the order in which they must be handled.
+
+    Each item is given as (item, key, handler). Items of the same handler share a group, and an item whose handler is None gets
+    its own group. Items with the same key keep their order, even across handlers: an item starts a new group if its handler's
+    current group would run before an older item with that key.
+    """
+    groups: list[list[T]] = []
+    joinable: dict[Hashable, int] = {}
+    latest: dict[Hashable, int] = {}
+    for item, key, handler in items:
+        group = joinable.get(handler, -1) if handler is not None else -1
+        if group < 0 or group < latest.get(key, -1):
+            group = len(groups)
+            groups.append([])
+            if handler is not None:
+                joinable[handler] = group
+        groups[group].append(item)
+        latest[key] = group
+    return groups

@@ -15,7 +15,6 @@ from itertools import takewhile
 from bothends.core.consuming import FailureDecision, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
 from bothends.core.states import BlockedKeyState, DeliveryOutcome, InboxState
-from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import (
@@ -26,14 +25,15 @@ from bothends.engine.handling.transactions.delivery import (
     read_stored,
 )
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
-from bothends.engine.handling.transactions.reused_ids import find_reused_ids
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.transaction import HandlerTransaction
-from bothends.engine.handling.transactions.verdict import Contended
+from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
+from bothends.stores.reused_ids import is_parked, reopen_inbox_row
 from bothends.stores.rows import StoredMessage
+from bothends.stores.steps import Steps
 
 RETRIED_MAX = 1_000
 """The maximum number of messages of one key that run before other keys get their turn."""
@@ -424,3 +424,27 @@ def _was_stored_with_id(delivery: Delivery) -> bool:
     """Returns whether the message had an id when it was stored, and so has an inbox row if its consumer had an inbox."""
     assert delivery.stored is not None
     return bool(delivery.stored.id)
+
+
+def find_reused_ids(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps[set[Delivery]]:
+    """Returns the messages whose inbox row belongs to a different message with the same id that is still parked. For the other
+    messages, sets the row back to parked if a different message with their id has marked it as dead.
+
+    Protects a parked message's inbox row when its id is reused, which means that a message with other content arrived under the
+    same id while the inbox was turned off.
+
+    Inbox rows are found by id alone. If the other message settled the row, the parked one would be dropped as a duplicate.
+    """
+    reused: set[Delivery] = set()
+    admin = config.store.admin
+    rows = (yield from config.store.inbox.known(config.number, [delivery.name for delivery in parked])) if parked else {}
+    for delivery in parked:
+        row = rows.get(delivery.name)
+        if row is None or row.state == InboxState.PROCESSED.value or not (row.hash and delivery.hash):
+            continue
+        if row.hash != delivery.hash:
+            if (yield from is_parked(admin, config.number, delivery.name, row.hash)):
+                reused.add(delivery)
+        elif row.state != InboxState.PARKED.value:
+            yield from reopen_inbox_row(admin, config.number, delivery.name, row.hash)
+    return reused

@@ -6,11 +6,13 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from dataclasses import replace
 from itertools import takewhile
+from typing import NamedTuple
 
 import msgspec
 
 from bothends.core.backoff import Backoff
-from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
+from bothends.core.message_names import message_name
+from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.engine.handling.transactions.commands import (
     Commands,
     ControlCommand,
@@ -23,8 +25,9 @@ from bothends.engine.handling.transactions.commands import (
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect, Name, names_of
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.marker_calls import call_of
+from bothends.engine.handling.transactions.verdict import execute_bookkeeping
 from bothends.stores.inbox_types import LAPSES_MAX
+from bothends.stores.rows import queue_key
 
 _LAPSES_TRIES = 100
 """The number of tries to store a suspect's lapses while another writer has locked the SQLite file. If all fail, its next crash
@@ -32,6 +35,27 @@ is counted from zero."""
 _TURN_BACKOFF = Backoff(0.001, 0.02)
 _CROWD_BACKOFF = Backoff(0.02, 0.5)
 _COPY_BACKOFF = Backoff(0.05, 2.0)
+
+
+class RunningHandlerCall(NamedTuple):
+    """A handler call that is running under a start marker with several messages. ``run`` is the marker's id. The times are
+    those of ``BatchSizer.clock``.
+
+    The marker of a single message names the call from the start, in the statement that is sent anyway. Handlers with effects,
+    handlers with ``batch_max=1`` and all handlers that are known to be slow have such markers. For a marker with several
+    messages, the heartbeat thread stores the call once it has been running for a long time.
+    """
+
+    run: int
+    deliveries: Sequence[Delivery]
+    marked_s: float
+    began_s: float
+
+
+def call_of(deliveries: Sequence[Delivery], after_s: float = 0.0) -> StartMarkerCallInfo:
+    first = deliveries[0]
+    key = None if first.message is None or first.message.key is None else queue_key(first.message.key)
+    return StartMarkerCallInfo(*first.name, message_name(first.message), key, first.attempts + 1, len(deliveries), after_s)
 
 
 class StartMarker:

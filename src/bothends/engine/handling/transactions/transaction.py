@@ -14,14 +14,17 @@ from typing import Any, ClassVar
 from bothends.core.consuming import SwallowedError
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.blame import FailureAttribution
-from bothends.engine.handling.transactions.bookkeeping import execute_bookkeeping
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.discarded_runs import DEADLOCK, DiscardedRunCollector
 from bothends.engine.handling.transactions.gates import GateCheck, GatePermissionExpired
-from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
+from bothends.engine.handling.transactions.handler_calls import (
+    DEADLOCK,
+    DiscardedRunCollector,
+    HandlerCaller,
+    may_call_user_code,
+)
 from bothends.engine.handling.transactions.hooks import AfterTransaction
 from bothends.engine.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
@@ -32,6 +35,7 @@ from bothends.engine.handling.transactions.verdict import (
     HandlerFailed,
     PipelineFailed,
     UnattributedFailure,
+    execute_bookkeeping,
     verdict_after_effects,
     verdict_at_commit,
 )

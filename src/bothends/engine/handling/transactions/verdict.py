@@ -13,11 +13,11 @@ import enum
 from asyncio import CancelledError
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from bothends.core.consuming import HandlerStuck, HandlerTimeout, SwallowedError
 from bothends.core.error_texts import describe_error
-from bothends.engine.handling.transactions.commands import ExtraConnectionFailed, HandlerResult, Released, Superseded
+from bothends.engine.handling.transactions.commands import Commands, ExtraConnectionFailed, HandlerResult, Released, Superseded
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
 from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
@@ -346,3 +346,16 @@ def _build_ended_by_handler_error(error: BaseException | None) -> HandlerEndedTr
         ),
         error,
     )
+
+
+def execute_bookkeeping(steps: Commands[Any]) -> Commands[Any]:
+    """Executes the worker's own SQL while no handler has run in the transaction. An error then never counts as a failed run: a
+    lock conflict raises Contended, and any other error StoreUnavailable."""
+    try:
+        return (yield from steps)
+    except Released:
+        raise
+    except Exception as error:
+        if fault_of(error) is StoreFault.CONTENTION:
+            raise Contended(error, early=True) from error
+        raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error

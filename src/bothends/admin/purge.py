@@ -17,9 +17,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from bothends.admin.retentions import record
 from bothends.base.config.settings import Settings
 from bothends.engine.repairs.inbox_retention import inbox_cutoff_s, note_purge
-from bothends.engine.repairs.retentions import record
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
