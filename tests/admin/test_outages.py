@@ -11,7 +11,7 @@ from bothends.admin.health import findings
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.retention import TopicRetentionWindow
-from bothends.features.outages import outage_status
+from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.wiring import status_hooks
 from bothends.service.application import of
 from bothends.stores.outages import outage_rows
@@ -61,4 +61,4 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
 
 def test_a_try_that_no_worker_makes_is_not_promised():
     outage = {"name": "order.placed", "system": "stripe", "state": "probing", "age_s": 500.0, "next_try_s": 0.0, "values": []}
-    assert outage_status.sentence(outage).endswith("a try is running, or waits for a worker")
+    assert describe_outage(outage).endswith("a try is running, or waits for a worker")

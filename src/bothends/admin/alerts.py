@@ -114,7 +114,7 @@ class AlertMonitor:
         )
 
     def _current_alerts(self, numbers: AppStatus) -> Iterator[_Alert]:
-        for finding in findings(numbers, StatusHooks()):  # The features' problems are added below, each with its source.
+        for finding in findings(numbers, self._hooks, with_subjects=False):  # ``_source_alerts`` adds those with a subject.
             settings = self._settings(finding.where)
             if finding.kind != "dead_letters":
                 yield _Alert(finding, settings.alert_after_s)
@@ -185,10 +185,12 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
 
 
 def _source_alerts(consumer: ConsumerStatus, problems: list[ConsumerHealthProblem], settings: Settings) -> Iterator[_Alert]:
-    """Yields an alert for each problem that a feature has found at a consumer. Missing events fire at once, since the worker
+    """Yields an alert for each of a consumer's problems that has a subject. Missing events fire at once, since the worker
     has already waited for them. Other problems fire after a delay: a manifest that seems lost may only be out of order."""
     name = consumer["consumer"]
-    for what, fix, kind, since_s, subject in problems:
+    for what, fix, kind, since_s, subject, _ in problems:
+        if not subject:
+            continue
         # The fix contains ids. If escaping would change them, the command would no longer work, so a general one is shown
         # instead.
         plain = fix == escape_for_terminal(fix).translate(_PLAIN)

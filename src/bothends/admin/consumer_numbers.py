@@ -14,7 +14,6 @@ from bothends.admin.status_types import (
 )
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
-from bothends.features.outages import outage_status
 from bothends.service import Consumer
 from bothends.stores.consumers import (
     WORKER_GONE_S,
@@ -26,6 +25,7 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts, losses, start_markers, wait_queue_counts
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
+from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import StoredHealthProblem, noted
 
@@ -99,7 +99,7 @@ def _numbers_of(
         "stalled_by": next((error for error, age in stalls.items() if age <= WORKER_GONE_S), None),
         "stalled_starts": None,
         "exclusive": (yield from _exclusive(admin, row.id)),
-        "outages": (yield from outage_status.read(admin, row.id)),
+        "outages": (yield from outage_rows.read_status(admin, row.id)),
         "progress_age_s": None if progress_s == math.inf else rounded(progress_s),
         "start_ages_s": [rounded(age) for age in starts.values() if age < progress_s],
         "troubles": [

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
@@ -15,11 +16,8 @@ from bothends.admin.status_types import (
 )
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
-from bothends.core.schedule import LATE_S
 from bothends.core.sources import ON_THE_WAY
 from bothends.errors import hint
-from bothends.features.limits.findings import find_stuck_wait_queues
-from bothends.features.outages import outage_status
 from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 
@@ -106,14 +104,16 @@ class HealthFinding(_HealthFindingFields):
         }
 
 
-def findings(numbers: AppStatus, hooks: StatusHooks) -> list[HealthFinding]:
-    """Returns the findings about everything that ``status.read`` has read."""
+def findings(numbers: AppStatus, hooks: StatusHooks, *, with_subjects: bool = True) -> list[HealthFinding]:
+    """Returns the findings about everything that ``status.read`` has read. With ``with_subjects=False``, leaves out the
+    features' problems that have a ``subject``."""
     results = []
     for outbox in numbers["outboxes"]:
         if "error" not in outbox:
             results += of_outbox(f"outbox {outbox['name']}", outbox)
     for consumer in numbers["consumers"]:
-        results += of_consumer(consumer, hooks.problems(consumer))
+        problems = [problem for problem in hooks.problems(consumer) if with_subjects or not problem.subject]
+        results += of_consumer(consumer, problems)
     return results + [HealthFinding(**finding) for finding in (*numbers["left_behind"], *numbers["unknown"])]
 
 
@@ -294,20 +294,18 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[RelayStatus])
 def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerHealthProblem] = ()) -> list[HealthFinding]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
+    of_features = defaultdict[str, list[HealthFinding]](list)
+    for problem in problems:
+        of_features[problem.position].append(HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s))
     results = [
-        *(_of_job(name, status) if "job" in status else _no_worker(name, status)),
+        *of_features["first"],
+        *([] if "job" in status else _no_worker(name, status)),
         *_position_lost(name, status),
         *_shared(name, status),
         *_dead_and_blocked(name, status),
-        *(
-            HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s)
-            for problem in (*outage_status.problems(status), *problems)
-        ),
+        *of_features["before_stall"],
         *_stalled(name, status),
-        *(
-            HealthFinding(name, problem.what, problem.fix, problem.kind, problem.since_s)
-            for problem in find_stuck_wait_queues(status)
-        ),
+        *of_features["after_stall"],
         *_misspelt(name, status),
         *_duplicates(name, status["hours"]),
         *_not_consuming(name, status),
@@ -516,42 +514,6 @@ def _stalled(name: str, status: ConsumerStatus) -> list[HealthFinding]:
             what += f"; a handler has been running for {run['age_s']:.0f} s"
             fix = f"`bothends running --consumer {name}` shows its message; {fix}"
         return [HealthFinding(name, what, fix, "stalled", since_s)]
-    return []
-
-
-def _of_job(name: str, status: ConsumerStatus) -> list[HealthFinding]:
-    """Finds a job that does not run at its planned times."""
-    job = status["job"]
-    if not status["worker_alive"]:
-        return [
-            HealthFinding(
-                name,
-                f"no worker runs this job, which is due at {job['next']}",
-                "start `bothends work`",
-                "no_worker",
-                status["worker_seen_age_s"],
-            )
-        ]
-    if job["clock_back_s"] > LATE_S:
-        return [
-            HealthFinding(
-                name,
-                f"the database's clock went back, so the job waits until {job['next']}",
-                "correct the clock; if it is right now, wait, or give the job a new name",
-                "clock_back",
-            )
-        ]
-    if job["late_s"] > LATE_S and not status["paused"]:
-        why = f": the run of {job['open']} has not finished" if job["open"] else ""
-        return [
-            HealthFinding(
-                name,
-                f"the job is {job['late_s']} s late{why}",
-                "see `bothends status` and the worker's log",
-                "job_late",
-                job["late_s"],
-            )
-        ]
     return []
 
 

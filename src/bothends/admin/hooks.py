@@ -8,11 +8,12 @@ Every function that reads or evaluates a whole status requires these hooks as an
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.status_types import ConsumerStatus
+from bothends.admin.status_types import ConsumerStatus, OptionalFields
 from bothends.service import Consumer
+from bothends.telemetry.metrics import Series
 
 
 class ConsumerHealthProblem(NamedTuple):
@@ -22,19 +23,28 @@ class ConsumerHealthProblem(NamedTuple):
     fix: str
     kind: str
     since_s: float | None
-    subject: str
-    """Distinguishes the problem's alert from others of the same consumer and kind."""
+    subject: str = ""
+    """Gives the problem an alert of its own. Without a subject, a consumer's problems of one kind share an alert."""
+    position: Literal["first", "before_stall", "after_stall"] = "before_stall"
+    """Where the problem is listed among the consumer's findings: before all others, or beside that of a stalled worker."""
 
 
 class StatusHooks:
     """Base class through which a feature adds to the status, health findings and gauges. By default the hooks add nothing. They
     have no state, and any thread may call them."""
 
+    def declared_fields(self, name: str, database: AdminDatabase, declared: Consumer) -> OptionalFields:
+        """Returns the fields that follow ``declared`` in a consumer's status. Raises as ``AdminDatabase.ask`` does."""
+        return {}
+
     def add_numbers(
         self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         """Adds the feature's figures to a consumer's status: may fill in ``verified`` and ``not_verified``, and remove entries
         from ``topics_lost``. Raises as ``AdminDatabase.ask`` does."""
+
+    def add_service_numbers(self, console: AdminSession, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
+        """Like ``add_numbers``, for figures that are read once for all consumers of a service."""
 
     def add_troubles(
         self,
@@ -47,11 +57,12 @@ class StatusHooks:
         return {}
 
     def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
-        """Returns the problems that show in the figures which ``add_numbers`` has added to a consumer's status."""
+        """Returns the problems that show in the feature's figures in a consumer's status."""
         return []
 
-    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
-        """Returns gauge values, by metric name, for the figures which ``add_numbers`` has added to a consumer's status."""
+    def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:
+        """Returns the gauges for the feature's figures in a consumer's status. If ``admin/metrics.py`` has a value for the same
+        series, the two are added."""
         return {}
 
 
@@ -61,11 +72,21 @@ class CompositeStatusHooks(StatusHooks):
     def __init__(self, *features: StatusHooks) -> None:
         self._features = features
 
+    def declared_fields(self, name: str, database: AdminDatabase, declared: Consumer) -> OptionalFields:
+        fields: OptionalFields = {}
+        for feature in self._features:
+            fields |= feature.declared_fields(name, database, declared)
+        return fields
+
     def add_numbers(
         self, consumer: ConsumerStatus, database: AdminDatabase, declared: Consumer | None, *, has_positions: bool
     ) -> None:
         for feature in self._features:
             feature.add_numbers(consumer, database, declared, has_positions=has_positions)
+
+    def add_service_numbers(self, console: AdminSession, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
+        for feature in self._features:
+            feature.add_service_numbers(console, database, consumers)
 
     def add_troubles(
         self,
@@ -82,5 +103,5 @@ class CompositeStatusHooks(StatusHooks):
     def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         return [problem for feature in self._features for problem in feature.problems(consumer)]
 
-    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
-        return {name: value for feature in self._features for name, value in feature.gauges(consumer).items()}
+    def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:
+        return {series: value for feature in self._features for series, value in feature.gauges(consumer).items()}

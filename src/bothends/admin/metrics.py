@@ -17,7 +17,6 @@ from bothends.admin.health import unreachable
 from bothends.admin.hooks import StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.core.thread_context import empty_context
-from bothends.features.limits.findings import find_stuck_wait_queues
 from bothends.service.application import LoadedApplication
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
@@ -171,8 +170,6 @@ def _consumer_gauges(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, hoo
         "dead_letters_on_hold": consumer["dead_on_hold"],
         "dead_letter_oldest_age_seconds": consumer["oldest_dead_age_s"] or 0,
     }
-    plain["consumer_troubles"] += len(find_stuck_wait_queues(consumer))
-    plain |= hooks.gauges(consumer)
     if job is not None:
         plain["job_late_seconds"] = job["late_s"]
         # A job's schedule begins at its first start, so a job that has never been started needs a worker too.
@@ -185,12 +182,9 @@ def _consumer_gauges(consumer: ConsumerStatus, counts: _ConsumerGaugeCounts, hoo
             plain["consumer_lag"] = consumer["lag"]
             plain["consumer_drain_seconds"] = math.inf if consumer["drain_s"] is None else consumer["drain_s"]
     values: dict[Series, float] = {(metric, name): value for metric, value in plain.items()}
-    for outage in consumer["outages"]:
-        values["outage_age_seconds", name, outage["name"], outage["system"]] = outage["age_s"]
+    for series, value in hooks.gauges(consumer).items():
+        values[series] = values.get(series, 0) + value
     values["consumer_info", name, consumer["owner"], consumer["runbook"] or ""] = 1
-    for wait in consumer["limits"]:
-        values["limit_waiting_keys", name, wait["limit"]] = wait["keys"]
-        values["limit_oldest_age_seconds", name, wait["limit"]] = wait["oldest_age_s"]
     for reason, count in {"handler_error": 0, **counts.dead_by_reason}.items():
         values["dead_letters", name, reason] = count
     return values

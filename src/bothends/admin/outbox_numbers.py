@@ -15,13 +15,12 @@ from bothends.admin.status_types import (
 from bothends.core.capacity import drain_s, rate_per_s
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
-from bothends.features.timers.troubles import timer_troubles
 from bothends.stores.common.debezium import debezium_status
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import losses, outbox_counts
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.steps import Steps
-from bothends.stores.timers.timer_counts import TimerCounts, count_timers
+from bothends.stores.timers.timer_counts import TimerCounts, count_timers, timer_troubles
 from bothends.stores.troubles import OUTBOX, noted, unreadable
 
 _RECENT_MAX = 1_000

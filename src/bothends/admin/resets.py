@@ -19,9 +19,9 @@ from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, Undecodable
-from bothends.features.first_release.formats import as_carried
 from bothends.message import Message, Record, RecordPosition
 from bothends.service import Consumer
+from bothends.service.first_release import as_carried
 from bothends.stores import Store, coverage
 from bothends.stores.carried_over import carried
 from bothends.stores.consumers import StoredConsumer

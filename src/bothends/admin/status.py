@@ -29,8 +29,6 @@ from bothends.base.codecs.manifests import group_for
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker
 from bothends.errors import BothendsError
-from bothends.features.jobs.job_status import job_status
-from bothends.features.limits import operations
 from bothends.service import Consumer, Service
 from bothends.stores.consumers import (
     one_of_each_name,
@@ -204,30 +202,34 @@ def _consumers_of(console: AdminSession, service: Service, database: AdminDataba
     ]
     consumers = []
     for row, declared in entries:
-        consumers.append(consumer := _with_declaration(row, declared, database))
+        consumers.append(consumer := _with_declaration(row, declared, database, hooks))
         hooks.add_numbers(consumer, database, declared, has_positions=console.has_positions(service))
     running.add_to_status(console, database, dict(owned), consumers)
-    operations.add_to_status(console, database, consumers)
+    hooks.add_service_numbers(console, database, consumers)
     return consumers
 
 
-def _with_declaration(row: ConsumerNumbers, declared: Consumer | None, database: AdminDatabase) -> ConsumerStatus:
+def _with_declaration(
+    row: ConsumerNumbers, declared: Consumer | None, database: AdminDatabase, hooks: StatusHooks
+) -> ConsumerStatus:
     """Completes a consumer's stored figures with what its declaration shows. Fields that are filled in later get defaults here,
     which fixes their order in the JSON."""
     admin = database.store.admin
-    job: OptionalFields = {}
+    fields: OptionalFields = {} if declared is None else hooks.declared_fields(row["consumer"], database, declared)
     if declared is not None and declared.fed_by_service:
         row["applications"] = one_of_each_name(row["applications"])
-    if declared is not None and declared.schedule is not None:
-        job["job"] = database.ask(job_status(admin, row["consumer"], declared.schedule))
-    elif declared is not None and (others := [topic for topic in declared.topics if topic not in row["topics"]]):
+    if (
+        declared is not None
+        and declared.schedule is None
+        and (others := [topic for topic in declared.topics if topic not in row["topics"]])
+    ):
         # The row has the topics of the worker that started last, which may have been one of an earlier release.
         read = database.ask(consumer_counts.topics_ever_read(admin, row["group"])) if row["topics"] else others
         row["topics"] += [topic for topic in others if topic in read]
     return {
         **row,
         "declared": declared is not None,
-        **job,
+        **fields,
         "verified": [],
         "not_verified": [],
         "has_effects": declared is not None and any(handler.effects for handler in declared.handlers.values()),

@@ -2,7 +2,7 @@
 
 They are plain dicts, which commands and the API send as JSON, so a field that is declared here is a promise. The docstrings of
 the classes are part of that document. Fields that end in ``_s`` are seconds, and times are RFC 3339. A row that the status
-shows unchanged is declared beside its query, in ``stores/operations/``.
+shows unchanged is declared beside its query, in ``stores/``.
 """
 
 # Annotations are not postponed here: TypedDict would not see NotRequired in a string.
@@ -11,6 +11,7 @@ from typing import NotRequired, TypedDict, final
 from bothends.stores.operations.audit_log import ConsumerPauseRecord
 from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
+from bothends.stores.outages.outage_rows import OutageStatus
 
 
 class Finding(TypedDict):
@@ -137,19 +138,6 @@ class ExclusiveRun(TypedDict):
     id: str
     worker: str
     age_s: float
-
-
-class OutageStatus(TypedDict):
-    """The handler or task `name` waits for another `system`. Its `state` is `retrying`, `probing` or `resuming`.
-
-    If it has a circuit for each value of `by`, this describes the worst, and `values` names up to five that are affected."""
-
-    name: str
-    system: str
-    state: str
-    age_s: float
-    next_try_s: float
-    values: list[str]
 
 
 class ConsumerNumbers(DeadLetterCounts):

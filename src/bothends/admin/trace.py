@@ -18,13 +18,12 @@ from bothends.base.codecs.cloudevents import from_record
 from bothends.base.codecs.requests import is_reply_topic
 from bothends.base.ids import derived_id, instance_id, saga_event_id
 from bothends.core.display import as_text, shown
-from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.audit import TEXT_MAX, consumer_row
 from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
-from bothends.features.first_release.formats import as_carried
-from bothends.features.timers.scheduled_actions import fate
 from bothends.message import Message, Record
 from bothends.service import Consumer
+from bothends.service.first_release import as_carried
 from bothends.stores.carried_over import carried, id_name
 from bothends.stores.consumers import StoredConsumer, recorded
 from bothends.stores.contract import AdminSteps
@@ -33,6 +32,7 @@ from bothends.stores.operations.trace import ContentTable, EventFoundByKey, Outb
 from bothends.stores.rows import unpack_headers
 from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps
+from bothends.stores.timers import scheduled_changes
 
 CAUSED_MAX = 50
 """Largest number of caused events per handler run that are looked up."""
@@ -46,6 +46,8 @@ _IN_OUTBOX: dict[str, OutboxTable] = {
 }
 _WITH_CONTENT: dict[str, ContentTable] = {**_IN_OUTBOX, "parked": "parked", "dead letter": "dead_letters"}
 """The table that holds an event's content, by the ``where`` of its trace entry."""
+_SCHEDULED_STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
+"""The state that ``trace`` shows for each audit verb."""
 
 
 def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
@@ -53,7 +55,7 @@ def trace(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
     entries: list[dict[str, Any]] = []
     for place, table in _IN_OUTBOX.items():
         entries += yield from _find_added(admin, table, [event_id], {"where": place})
-    entries += yield from fate(admin, event_id)
+    entries += yield from _find_scheduled_actions(admin, event_id)
     consumers = sorted((yield from recorded(admin.table)), key=lambda record: record.name)[:_CONSUMERS_MAX]
     for consumer in consumers:
         entries += yield from _find_at_consumer(admin, consumer, event_id)
@@ -240,3 +242,17 @@ def _when(entry: dict[str, Any]) -> float:
         return datetime.fromisoformat(entry["at"]).timestamp()
     except (TypeError, ValueError, OverflowError, OSError):
         return math.inf
+
+
+def _find_scheduled_actions(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
+    """Returns what operators have done to this event while it was scheduled, as entries of ``trace``."""
+    return [
+        {"where": "scheduled", "state": _SCHEDULED_STATES[verb], "source": source, "by": by, "reason": reason, "at": at}
+        for verb, at, by, reason, source in (yield from scheduled_changes.acts_on(admin, event_audit_target(event_id)))
+        if verb in _SCHEDULED_STATES
+    ]
+
+
+def event_audit_target(event_id: str) -> str:
+    """Returns the target under which an operator's action on a scheduled event is audited."""
+    return f"event {event_id}"[:TEXT_MAX]

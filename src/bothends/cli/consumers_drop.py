@@ -9,11 +9,11 @@ import typer
 
 from bothends.admin.console import actor, console
 from bothends.admin.consumers import of_worker
-from bothends.admin.dropping import WHY_LEFT, ParkedMessageDropper
 from bothends.admin.keys import receiver_of
 from bothends.cli.options import AppOption, By, Json, Reason, Yes
 from bothends.cli.output import as_json, ask, progress, say, table
 from bothends.core.display import amount
+from bothends.features.limits.dropping import WHY_LEFT, ParkedMessageDropper
 
 
 def drop_(

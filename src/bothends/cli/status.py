@@ -18,7 +18,7 @@ from bothends.cli.output import app_options, as_json, copyable, duration, echo, 
 from bothends.cli.running import print_long_runs
 from bothends.compat import json_fields
 from bothends.core.display import amount, size
-from bothends.features.outages import outage_status
+from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.requests.operations import command_findings
 from bothends.features.wiring import status_hooks
 from bothends.service.application import load
@@ -129,7 +129,7 @@ def _print_details(consumer: ConsumerStatus, app: str | None) -> None:
     for wait in consumer["limits"]:
         say(describe_wait(wait))
     for outage in consumer["outages"]:
-        say(f"{consumer['consumer']}: {outage_status.sentence(outage)}")
+        say(f"{consumer['consumer']}: {describe_outage(outage)}")
     if consumer["parked_full"]:
         say(f"{consumer['consumer']} takes in nothing new: the limit of parked messages is reached")
     for run in consumer["exclusive"]:

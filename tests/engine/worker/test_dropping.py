@@ -9,12 +9,12 @@ import pytest
 
 from bothends import NotSent, Permanent, Retry, Unavailable
 from bothends.admin.console import AdminDatabase
-from bothends.admin.dropping import ParkedMessageDropper
 from bothends.admin.keys import ConsumerWithReplyOutbox
 from bothends.base.codecs.requests import FailureReply
 from bothends.engine.handling.transactions.commands import Released
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
 from bothends.engine.repairs.audit import AuditActor
+from bothends.features.limits.dropping import ParkedMessageDropper
 from bothends.service.sagas.machine import _status_after
 from bothends.stores.common import tasks
 from bothends.stores.lost_events import received_manifests

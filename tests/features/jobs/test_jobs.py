@@ -18,8 +18,8 @@ from bothends.admin.status import consumer_status
 from bothends.brokers import open_broker
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
-from bothends.features.jobs.job_status import job_status
 from bothends.features.jobs.planning import plan
+from bothends.features.jobs.status_hooks import JobStatusHooks, job_status
 from bothends.stores.common.sequences import JOB, EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
@@ -67,7 +67,8 @@ def findings(desk: Desk) -> str:
     admin, job = desk.store.admin, desk.consumer
     assert job.schedule is not None
     [row] = [row for row in desk.run(consumer_status(admin)) if row["consumer"] == job.name]
-    return str(of_consumer(row | {"worker_alive": True, "job": desk.run(job_status(admin, job.name, job.schedule))}))
+    status = row | {"worker_alive": True, "job": desk.run(job_status(admin, job.name, job.schedule))}
+    return str(of_consumer(status, JobStatusHooks().problems(status)))
 
 
 def test_two_workers_take_over_from_a_killed_one(desk: Desk) -> None:

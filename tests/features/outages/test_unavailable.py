@@ -16,6 +16,7 @@ from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWake
 from bothends.engine.repairs.audit import AuditActor
 from bothends.features.limits.gate import limit_gates
 from bothends.features.outages.gate import OutageGate
+from bothends.features.outages.status_hooks import OutageStatusHooks
 from bothends.stores.outages.circuit import HOLD_S, TRIP_KEYS
 from tests.engine.worker.conftest import LEASE_S, Booked, Desk, go_on
 from tests.features.requests.test_expired_requests import Cancel
@@ -79,6 +80,10 @@ class Shop:
         [row] = self.desk.run(status.consumer_status(self.desk.store.admin, [self.config.number]))
         return row
 
+    def findings(self):
+        row = self.status()
+        return health.of_consumer(row, OutageStatusHooks().problems(row))
+
     def operate(self, steps):
         self.desk.connection.begin()
         answer = self.desk.run(steps)
@@ -95,7 +100,7 @@ def test_an_outage_costs_no_attempt_and_few_calls_and_then_all_run_in_order(desk
     shop.restart()
     shop.wait(30, times=8)
     assert shop.calls[TRIP_KEYS:] == ["j1", "f1", "i1", "g1", "h1", "a1", "b1", "c1"], "untried keys first, from both ends"
-    [finding] = [one for one in health.of_consumer(shop.status()) if one.kind == "system_unavailable"]
+    [finding] = [one for one in shop.findings() if one.kind == "system_unavailable"]
     assert "order.placed has waited" in finding.what
     assert finding.since_s >= 240
     shop.is_down = False
@@ -121,7 +126,7 @@ def test_a_message_that_always_fails_waits_beside_successes_and_health_says_so(d
         assert shop.deliver(f"b{number}") == ["processed"]
     assert (shop.dead(), desk.rows("attempts", "parked")) == ([], [(0,)])
     assert shop.calls.count("a1") < 30, "its delay has grown to minutes"
-    [finding] = [one for one in health.of_consumer(shop.status()) if one.kind == "system_unavailable"]
+    [finding] = [one for one in shop.findings() if one.kind == "system_unavailable"]
     assert finding.since_s > 5_000
 
 

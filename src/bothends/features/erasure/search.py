@@ -38,8 +38,8 @@ from bothends.features.erasure.survey import (
     name_of,
 )
 from bothends.features.erasure.topic_search import ErasureTopicSearch
-from bothends.features.first_release.formats import as_carried
 from bothends.message import Record, RecordPosition
+from bothends.service.first_release import as_carried
 from bothends.stores.carried_over import carried
 from bothends.stores.common import tasks
 from bothends.stores.common.parked_messages import Name

@@ -26,9 +26,9 @@ from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.topic_records import pages
 from bothends.engine.worker.hooks import InheritedConsumerSettings
 from bothends.errors import PositionLost
-from bothends.features.first_release.formats import as_carried
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
+from bothends.service.first_release import as_carried
 from bothends.stores import Store
 from bothends.stores.carried_over import (
     RETRY,

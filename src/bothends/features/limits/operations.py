@@ -7,14 +7,13 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.status_types import ConsumerStatus, LimitStatus, LimitWait, WaitingValue
+from bothends.admin.status_types import LimitStatus, LimitWait, WaitingValue
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
 from bothends.core.limits import STUCK_S, WAIT_QUEUE_PREFIX, AppliedLimit, Limit, RateAndConcurrencyBounds, RateLimit
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError
-from bothends.features.outages import outage_status
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits
 from bothends.stores.consumers import is_paused
@@ -22,20 +21,14 @@ from bothends.stores.contract import AdminSteps
 from bothends.stores.limits.counter_rows import read_overrides, read_slots, remove_override, store_override
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.operations.wait_queue_counts import LISTED_MAX, WaitQueueSummary, list_lines
+from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 
 _LONGEST_MAX = 5
 
 
-def add_to_status(console: AdminSession, database: AdminDatabase, consumers: Sequence[ConsumerStatus]) -> None:
-    """Fills in ``limits`` in the status of each consumer that has messages in wait queues."""
-    if waiting := {consumer["consumer"]: consumer for consumer in consumers if consumer["waiting"]}:
-        for row, _, declared in console.owned(database):
-            if (status := waiting.get(database.renamed.get(row.name, row.name))) is not None:
-                status["limits"] = database.ask(_read_waits(database.store.admin, row.id, status["consumer"], declared))
-
-
-def _read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | None) -> Steps[list[LimitWait]]:
+def read_waits(admin: AdminSteps, number: int, name: str, declared: Consumer | None) -> Steps[list[LimitWait]]:
+    """Returns the keys of one consumer that wait, for each limit."""
     lines = yield from list_lines(admin, number)
     by_limit: dict[str, dict[AppliedLimit, WaitQueueSummary]] = defaultdict(dict)
     for line in lines:
@@ -77,7 +70,7 @@ def _measure_standstill(
     old = {use.counter: line.age_s for use, line in lines.items() if line.age_s > patience_s}
     if not old or (limit := declared_limits(declared).get(name)) is None:
         return None
-    circuits = yield from outage_status.read(admin, number)
+    circuits = yield from outage_rows.read_status(admin, number)
     if (yield from is_paused(admin, number)) or any(circuit["state"] != "retrying" for circuit in circuits):
         return None
     rate = RateAndConcurrencyBounds(limit.rate, limit.running).replaced_by((yield from read_overrides(admin)).get(name)).rate
@@ -115,7 +108,7 @@ def list_limits(console: AdminSession, database: AdminDatabase) -> list[LimitSta
         wait
         for row, owner, declared in console.owned(database)
         if owner is not None
-        for wait in database.ask(_read_waits(admin, row.id, row.name, declared))
+        for wait in database.ask(read_waits(admin, row.id, row.name, declared))
     ]
     statuses: list[LimitStatus] = []
     for name in sorted(declarations.keys() | overrides.keys()):

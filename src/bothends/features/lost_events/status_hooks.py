@@ -13,6 +13,7 @@ from bothends.features.lost_events import missing_events
 from bothends.service import Consumer
 from bothends.service.verifiable import cannot_verify
 from bothends.stores.lost_events import kept_events
+from bothends.telemetry.metrics import Series
 
 
 class VerificationStatusHooks(StatusHooks):
@@ -56,12 +57,12 @@ class VerificationStatusHooks(StatusHooks):
     def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
         return missing_events.problems(consumer)
 
-    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
+    def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:
         """Returns a consumer's verification gauges. Without manifests, the counts are left out, since it is unknown whether
         events are missing. A source that has ended with nothing missing does not count towards ``verified_age_seconds``."""
         sources = consumer["verified"]
         if not sources:
-            return {"consumer_verified": 0} if consumer["topics"] else {}
+            return {("consumer_verified", consumer["consumer"]): 0} if consumer["topics"] else {}
         values: dict[str, float] = {
             "consumer_verified": not consumer["not_verified"] and not all(source["ended"] for source in sources),
             "events_missing": sum(source["missing"] for source in sources),
@@ -72,7 +73,7 @@ class VerificationStatusHooks(StatusHooks):
             source["age_s"] for source in sources if not source["ended"] or source["missing"] or source["manifests_missing"]
         ]:
             values["verified_age_seconds"] = max(ages_s)
-        return values
+        return {(metric, consumer["consumer"]): value for metric, value in values.items()}
 
 
 def _is_repaired(consumer: ConsumerStatus, lost: LostTopic) -> bool:

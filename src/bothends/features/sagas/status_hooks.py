@@ -10,6 +10,7 @@ from bothends.core.display import amount
 from bothends.service import Consumer
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.sagas import operations
+from bothends.telemetry.metrics import Series
 
 _TROUBLES = {
     "undo_failed": ("an undo has failed", "redrive the receiver's dead letter, or discard it, undo by hand and resolve"),
@@ -49,9 +50,10 @@ class SagaStatusHooks(StatusHooks):
             )
         return problems
 
-    def gauges(self, consumer: ConsumerStatus) -> dict[str, float]:
+    def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:
         if "saga" not in consumer:
             return {}
         stuck = dict(consumer["saga"]["stuck"])
         overdue = stuck.pop("overdue", 0)
-        return {"sagas_open": consumer["saga"]["open"], "sagas_overdue": overdue, "sagas_stuck": sum(stuck.values())}
+        values = {"sagas_open": consumer["saga"]["open"], "sagas_overdue": overdue, "sagas_stuck": sum(stuck.values())}
+        return {(metric, consumer["consumer"]): value for metric, value in values.items()}

@@ -8,13 +8,14 @@ due. The database's clock is read after the commit to prove that; if the proof f
 
 from __future__ import annotations
 
-from typing import Any, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from bothends.admin.console import AdminDatabase
+from bothends.admin.trace import event_audit_target
 from bothends.core.key_digests import key_digest
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339
-from bothends.engine.repairs.audit import TEXT_MAX, AuditActor, audit
+from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.timers.scheduled import version_of
 from bothends.stores import Store
@@ -35,8 +36,6 @@ COMMIT_S = 2.0
 """Seconds that are allowed for the commit. Correctness does not depend on this margin; it only makes it rare that an event must
 be put back."""
 _LOCK_S, _SILENT_S = 30.0, 10.0
-_STATES = {"scheduled cancel": "cancelled", "scheduled run": "run_now", "scheduled too late": "too_late"}
-"""The state that ``trace`` shows for each audit verb."""
 
 
 class ScheduledEventActionResult(NamedTuple):
@@ -118,23 +117,10 @@ def run_now(database: AdminDatabase, seen: ScheduledEventRow, actor: AuditActor)
     return database.transact(lambda: _hasten_event(database.store, seen, actor))
 
 
-def fate(admin: AdminSteps, event_id: str) -> Steps[list[dict[str, Any]]]:
-    """Returns what operators have done to this event while it was scheduled, as entries of ``trace``."""
-    return [
-        {"where": "scheduled", "state": _STATES[verb], "source": source, "by": by, "reason": reason, "at": at}
-        for verb, at, by, reason, source in (yield from scheduled_changes.acts_on(admin, _target(event_id)))
-        if verb in _STATES
-    ]
-
-
-def _target(event_id: str) -> str:
-    return f"event {event_id}"[:TEXT_MAX]
-
-
 def _record(admin: AdminSteps, actor: AuditActor, verb: str, entry: ScheduledEventRow) -> Steps[None]:
     detail = {"source": entry.source, "name": entry.name, "timer": entry.timer, "due_at": rfc3339(entry.due_s)}
     detail["key_digest"] = key_digest(entry.key, entry.topic, id=entry.id).hex()
-    yield from audit(admin, actor, f"scheduled {verb}", _target(entry.id), detail)
+    yield from audit(admin, actor, f"scheduled {verb}", event_audit_target(entry.id), detail)
 
 
 # Timers

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from hashlib import sha256
-from typing import Any, NamedTuple
+from operator import itemgetter
+from typing import Any, NamedTuple, TypedDict
 
+from bothends.core.display import rounded
 from bothends.stores.common.wait_queues import IN_LINE
 from bothends.stores.dialect import COUNT, SqlBuilder
 from bothends.stores.message_names import name_in, of_task
-from bothends.stores.outages.circuit import IDLE_S, CircuitState, HandlerCircuitBreaker
+from bothends.stores.outages.circuit import IDLE_S, CircuitState, HandlerCircuitBreaker, split_circuit_name
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
@@ -38,6 +40,11 @@ _HAS_NO_LINE = " and ".join(
     f"(select turn from {{s}}.blocked_keys where {IN_LINE} and line = '{prefix}' || o.handler order by turn limit 1) is null"
     for prefix in LINE_PREFIXES
 )
+BLIP_S = 60.0
+"""Seconds for which a few keys may find a system unavailable before that is a finding."""
+_STATUS_NAMES = {CircuitState.OPEN: "probing", CircuitState.RESUMING: "resuming", CircuitState.CLOSED: "retrying"}
+"""The status name of each circuit state, ordered from worst to best."""
+_VALUES_MAX = 5
 
 
 class StoredCircuitBreakers(NamedTuple):
@@ -179,3 +186,40 @@ def probe_with(texts: SqlBuilder, consumer: int, key: OrderingKey) -> Steps[None
     yield texts.change(
         f"update {{s}}.outages set version = version + 1, probe = :probe {_OPEN}", consumer=consumer, probe=digest_of(key)
     )
+
+
+class OutageStatus(TypedDict):
+    """The handler or task `name` waits for another `system`. Its `state` is `retrying`, `probing` or `resuming`.
+
+    If it has a circuit for each value of `by`, this describes the worst, and `values` names up to five that are affected."""
+
+    name: str
+    system: str
+    state: str
+    age_s: float
+    next_try_s: float
+    values: list[str]
+
+
+def read_status(admin: SqlBuilder, consumer: int) -> Steps[list[OutageStatus]]:
+    """Returns one entry for each handler that has a tripped circuit, has failed since its last success, or has a message that
+    keeps failing while others succeed. The entry describes the handler's worst circuit."""
+    circuits = yield from read(admin, consumer)
+    waited_s = (yield from read_failing_keys(admin, consumer, BLIP_S)) if circuits.by_name else {}
+    outages: dict[str, OutageStatus] = {}
+    ranks = list(_STATUS_NAMES)
+    for name, circuit in sorted(circuits.by_name.items(), key=lambda pair: (ranks.index(pair[1].state), pair[1].since_s)):
+        handler, value = split_circuit_name(name)
+        if circuit.is_tripped or circuit.keys or handler in waited_s:
+            first: OutageStatus = {
+                "name": handler,
+                "system": circuit.system,
+                "state": _STATUS_NAMES[circuit.state],
+                "age_s": rounded(max(waited_s.get(handler, 0.0), circuits.now_s - circuit.since_s)),
+                "next_try_s": rounded(max(0.0, circuit.next_s - circuits.now_s)),
+                "values": [],
+            }
+            values = outages.setdefault(handler, first)["values"]
+            if value is not None and len(values) < _VALUES_MAX:
+                values.append(value)
+    return sorted(outages.values(), key=itemgetter("name"))

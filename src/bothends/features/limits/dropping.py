@@ -17,8 +17,8 @@ from bothends.core.times import rfc3339
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_stored
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.features.first_release.formats import as_carried
 from bothends.features.limits.uses import find_applicable_limits, find_circuit_use
+from bothends.service.first_release import as_carried
 from bothends.service.requests.reply_rows import reply_row
 from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import VersionedEntityKey

@@ -1,0 +1,39 @@
+"""Reports the unavailable external systems for which a consumer's handlers wait."""
+
+from __future__ import annotations
+
+from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.status_types import ConsumerStatus
+from bothends.stores.outages.outage_rows import BLIP_S, OutageStatus
+from bothends.telemetry.metrics import Series
+
+
+def describe_outage(outage: OutageStatus) -> str:
+    """Describes an outage in one sentence: which handler waits for which system, and for how long."""
+    for_values = f" (for {', '.join(map(repr, outage['values']))})" if outage["values"] else ""
+    began = f"{outage['name']}{for_values} has waited {outage['age_s']:,.0f} s for {outage['system']!r}"
+    if outage["state"] == "resuming":
+        return f"{began}, which answers again; more and more of its messages run"
+    if outage["next_try_s"] == 0:
+        return f"{began}, which is unavailable; a try is running, or waits for a worker"
+    return f"{began}, which is unavailable; the next try is in {outage['next_try_s']:,.0f} s"
+
+
+class OutageStatusHooks(StatusHooks):
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+        """Returns a problem for each outage for which the consumer's messages wait. A circuit can stay open after its messages
+        were withdrawn, dropped or cancelled; it is not reported then."""
+        name = consumer["consumer"]
+        problems = []
+        for outage in consumer["outages"] if consumer["parked"] or consumer["waiting"] else ():
+            if outage["state"] != "retrying" or outage["age_s"] >= BLIP_S:
+                fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
+                fix += f". `bothends consumers resume {name}` tries at once" if outage["state"] == "probing" else ""
+                problems.append(ConsumerHealthProblem(describe_outage(outage), fix, "system_unavailable", outage["age_s"]))
+        return problems
+
+    def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:
+        return {
+            ("outage_age_seconds", consumer["consumer"], outage["name"], outage["system"]): outage["age_s"]
+            for outage in consumer["outages"]
+        }
