@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.sources import AGAIN, ReplicationSlotState, WalPrerequisites, over_budget, plan
+from bothends.core.sources import AGAIN, PollReason, ReplicationSlotState, WalPrerequisites, over_budget, plan, poll_reason_of
 
 GOOD = WalPrerequisites(
     version=150_000,
@@ -38,6 +38,35 @@ def test_what_is_missing_is_said(change: dict[str, int], word: str, keeps: bool,
     found = plan(GOOD._replace(**change), keeps=keeps, messages=messages)
     assert found.action == "poll"
     assert word in found.reason
+
+
+POOLER = "the URL leads to a pooler, which has refused the replication connection"
+REFUSED = 'connection to server at "db", port 5432 failed: FATAL: '
+
+
+@pytest.mark.parametrize(
+    ("stored", "reason"),
+    [
+        ("the server is a stand-by", PollReason.STANDBY),
+        ("the server is older than PostgreSQL 14", PollReason.OLD_SERVER),
+        ("wal_level of the server is not logical", PollReason.WAL_LEVEL),
+        ("the role has no REPLICATION attribute", PollReason.NO_PRIVILEGE),
+        ("another relay of this outbox was told to read elsewhere", PollReason.MIXED_SOURCES),
+        ("no WAL sender is free (max_wal_senders)", PollReason.NO_FREE_SENDER),
+        ("no replication slot is free (max_replication_slots)", PollReason.NO_FREE_SLOT),
+        ("another session is making the slot, which waits for open transactions", PollReason.SLOT_CREATED_ELSEWHERE),
+        ("the slot waits for open transactions", PollReason.CREATING_SLOT),
+        ("the WAL budget of 1024 MB was reached", PollReason.OVER_BUDGET),
+        (f"{POOLER}: {REFUSED}unsupported startup parameter: replication", PollReason.POOLED),
+        (f"{POOLER}: {REFUSED}no pg_hba.conf entry for host", PollReason.NO_HBA_ENTRY),
+        (f"{REFUSED}no pg_hba.conf entry for host", PollReason.NO_HBA_ENTRY),
+        (f"{REFUSED}number of requested standby connections exceeds max_wal_senders (currently 2)", PollReason.NO_FREE_SENDER),
+        ("ERROR:  logical decoding requires wal_level >= logical", PollReason.WAL_LEVEL),
+        ("the broker is away", PollReason.OTHER),
+    ],
+)
+def test_a_reason_as_release_0_3_0_stores_it_has_its_code(stored: str, reason: PollReason) -> None:
+    assert poll_reason_of(stored) is reason
 
 
 def test_a_slot_is_made_where_there_is_none() -> None:

@@ -16,7 +16,7 @@ from bothends.admin.status_types import (
 )
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
-from bothends.core.sources import ON_THE_WAY
+from bothends.core.sources import ON_THE_WAY, poll_reason_of
 from bothends.errors import hint
 from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
@@ -27,24 +27,6 @@ RETAINED_BYTES = 16 * 1024 * 1024
 """Bytes of the write-ahead log (one segment) that a slot may retain without a live relay before this is a finding.
 Holds for slots that read the outbox table's rows."""
 
-ALLOWS = (
-    ("wal_level", "set wal_level = logical on the server and restart it"),
-    (
-        "no REPLICATION attribute",
-        "let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it rds_replication)",
-    ),
-    ("max_replication_slots", "raise max_replication_slots and restart the server, or drop slots that no client reads"),
-    ("max_wal_senders", "raise max_wal_senders and restart the server"),
-    ("told to read elsewhere", "give all relays of this outbox the same relay_source"),
-    ("is a stand-by", "give relays the URL of the primary"),
-    ("older than PostgreSQL", "upgrade the server, or set relay_source = poll"),
-    ("pg_hba.conf", "let the relay's role in with a line in pg_hba.conf, and reload the server"),
-    ("another session is making the slot", "end the transactions that it waits for, or wait"),
-    ("waits for open transactions", "end long transactions (pg_stat_activity), or wait"),
-    ("WAL budget", "see that the broker takes events as fast as they come, or raise wal_budget_mb"),
-    ("leads to a pooler", "start `bothends relay` with the server's own URL as its database_url"),
-)
-"""The fix for each reason why a relay polls, by a part of the reason's text."""
 
 DUPLICATES_MIN, DUPLICATES_SHARE = 100, 0.1
 """Duplicates are reported only from this count and this share of the messages on. Fewer are normal."""
@@ -218,16 +200,11 @@ def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
     if reason in ON_THE_WAY:
         return []
     waits = "; each new event waits in the log" if relay["wants"] == "message" else ""
-    fix = next(
-        (fix for part, fix in ALLOWS if part in reason),
-        "fix the reason given: the server must allow reading the log (wal_level = logical, a role with REPLICATION, a "
-        "free slot and WAL sender, a line in pg_hba.conf)",
-    )
     return [
         HealthFinding(
             name,
             f"relay {relay['name']} polls, though relay_source is {relay['wants']}: {reason}{waits}",
-            f"{fix}; the relay tries again by itself",
+            f"{poll_reason_of(reason).remedy}; the relay tries again by itself",
             "relay_polls",
         )
     ]

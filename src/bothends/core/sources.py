@@ -6,6 +6,8 @@ of that position, another client has moved the slot.
 
 from __future__ import annotations
 
+import enum
+import re
 from typing import Literal, NamedTuple
 
 from bothends.core.backoff import Backoff
@@ -18,9 +20,80 @@ AGAIN = Backoff(0.2, 30.0)
 
 BEGINS, TAKES_OVER, STANDS_BY = "about to switch to the WAL", "takes over the slot", "another relay reads the log"
 SEAM, LEAD = "publishing older rows before it reads the WAL", "the relay that is to read the log still polls"
-POOLED = "the URL leads to a pooler, which has refused the replication connection"
 ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 """Reasons for polling that are no problem: this relay will soon read the log, or another one does."""
+
+
+class PollReason(enum.Enum):
+    """Why a relay cannot read the write-ahead log: the ``text`` that the relay stores, and the ``remedy`` that ``health``
+    shows.
+
+    Only the text is stored, also by relays of earlier releases, so a text must never change.
+    """
+
+    STANDBY = "the server is a stand-by", "give relays the URL of the primary"
+    OLD_SERVER = "the server is older than PostgreSQL 14", "upgrade the server, or set relay_source = poll"
+    WAL_LEVEL = "wal_level of the server is not logical", "set wal_level = logical on the server and restart it"
+    NO_PRIVILEGE = (
+        "the role has no REPLICATION attribute",
+        "let a superuser run `alter role ... replication` for the relay's role (on RDS: grant it rds_replication)",
+    )
+    MIXED_SOURCES = (
+        "another relay of this outbox was told to read elsewhere",
+        "give all relays of this outbox the same relay_source",
+    )
+    NO_FREE_SENDER = "no WAL sender is free (max_wal_senders)", "raise max_wal_senders and restart the server"
+    NO_FREE_SLOT = (
+        "no replication slot is free (max_replication_slots)",
+        "raise max_replication_slots and restart the server, or drop slots that no client reads",
+    )
+    SLOT_CREATED_ELSEWHERE = (
+        "another session is making the slot, which waits for open transactions",
+        "end the transactions that it waits for, or wait",
+    )
+    CREATING_SLOT = "the slot waits for open transactions", "end long transactions (pg_stat_activity), or wait"
+    OVER_BUDGET = (
+        "the WAL budget of {} MB was reached",
+        "see that the broker takes events as fast as they come, or raise wal_budget_mb",
+    )
+    POOLED = (
+        "the URL leads to a pooler, which has refused the replication connection",
+        "start `bothends relay` with the server's own URL as its database_url",
+    )
+    # For these two, the relay stores the text of an error.
+    NO_HBA_ENTRY = "", "let the relay's role in with a line in pg_hba.conf, and reload the server"
+    OTHER = (
+        "",
+        "fix the reason given: the server must allow reading the log (wal_level = logical, a role with REPLICATION, a "
+        "free slot and WAL sender, a line in pg_hba.conf)",
+    )
+
+    def __init__(self, text: str, remedy: str) -> None:
+        self.text = text
+        self.remedy = remedy
+
+
+_BY_TEXT = {reason.text: reason for reason in PollReason if reason.text}
+_BY_SERVER_SETTING = {
+    "wal_level": PollReason.WAL_LEVEL,
+    "max_replication_slots": PollReason.NO_FREE_SLOT,
+    "max_wal_senders": PollReason.NO_FREE_SENDER,
+    "pg_hba.conf": PollReason.NO_HBA_ENTRY,
+}
+
+
+def poll_reason_of(stored: str) -> PollReason:
+    """Returns the code of the reason that a relay has stored.
+
+    A server's error is stored without a code, alone or after a text and ": ". It is recognized by the setting or file that it
+    names, which PostgreSQL does not translate. That takes precedence, since a pooler may only pass the server's refusal on.
+    """
+    head, _, server_error = stored.partition(": ")
+    known = _BY_TEXT.get(re.sub(r"\d+ MB", "{} MB", head))
+    for setting, reason in _BY_SERVER_SETTING.items():
+        if setting in (stored if known is None else server_error):
+            return reason
+    return known or PollReason.OTHER
 
 
 class ReplicationSlotState(NamedTuple):
@@ -75,27 +148,27 @@ def plan(facts: WalPrerequisites, *, keeps: bool, messages: bool) -> RelaySource
     write-ahead log, so a readable slot is always resumed, wherever it begins.
     """
     obstacles = {
-        "the server is a stand-by": facts.recovering,
-        "the server is older than PostgreSQL 14": facts.version < SERVER_MIN,
-        "wal_level of the server is not logical": not facts.logical,
-        "the role has no REPLICATION attribute": not facts.may_replicate,
-        "another relay of this outbox was told to read elsewhere": facts.pollers,
-        "no WAL sender is free (max_wal_senders)": facts.senders_free < 1,
+        PollReason.STANDBY: facts.recovering,
+        PollReason.OLD_SERVER: facts.version < SERVER_MIN,
+        PollReason.WAL_LEVEL: not facts.logical,
+        PollReason.NO_PRIVILEGE: not facts.may_replicate,
+        PollReason.MIXED_SOURCES: facts.pollers,
+        PollReason.NO_FREE_SENDER: facts.senders_free < 1,
     }
     for reason, applies in obstacles.items():
         if applies:
-            return RelaySourceDecision("poll", reason)
+            return RelaySourceDecision("poll", reason.text)
     slot = facts.slot if keeps else None
     if slot is None:
         if facts.slots_free < 1:
-            return RelaySourceDecision("poll", "no replication slot is free (max_replication_slots)")
+            return RelaySourceDecision("poll", PollReason.NO_FREE_SLOT.text)
         return RelaySourceDecision("create", "")
     if slot.lost:
         return RelaySourceDecision("recreate", "the server has removed the log that the slot needed")
     if not slot.here:
         return RelaySourceDecision("recreate", "the slot is another database's")
     if messages and not slot.confirmed:
-        return RelaySourceDecision("poll", "another session is making the slot, which waits for open transactions")
+        return RelaySourceDecision("poll", PollReason.SLOT_CREATED_ELSEWHERE.text)
     if facts.ahead:
         return RelaySourceDecision("resume" if messages else "recreate", "the stored position belongs to another log")
     if facts.position is None:

@@ -19,10 +19,10 @@ from bothends.core.sources import (
     AGAIN,
     BEGINS,
     LEAD,
-    POOLED,
     SEAM,
     STANDS_BY,
     TAKES_OVER,
+    PollReason,
     RelaySourceDecision,
     WalPrerequisites,
     over_budget,
@@ -245,7 +245,7 @@ class WalSource(OutboxTableSource):
         """Stores the position while the log is read. With ``spill``, first moves messages from the log into the table."""
         reader = self._reader
         if self._pipeline.fetcher.lanes != EVERY_LANE:
-            self._fall_back_to_polling("another relay of this outbox was told to read elsewhere", announce=True)
+            self._fall_back_to_polling(PollReason.MIXED_SOURCES.text, announce=True)
         elif reader is not None:
             if spill:
                 if self._pipeline.window:
@@ -350,7 +350,7 @@ class WalSource(OutboxTableSource):
             except ReplicationFailed as refused:
                 slot_plan = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
                 if self._pooled:
-                    slot_plan = RelaySourceDecision("poll", f"{POOLED}: {' '.join(str(refused).split())}")
+                    slot_plan = RelaySourceDecision("poll", f"{PollReason.POOLED.text}: {' '.join(str(refused).split())}")
                 _log.debug("log_not_read", reason=slot_plan.reason, error=refused)
         if slot_plan.action == "resume" and self._recreate_reason:
             slot_plan = slot_plan._replace(action="recreate", reason=self._recreate_reason)
@@ -427,7 +427,7 @@ class WalSource(OutboxTableSource):
         self._connection = self._replicate()
         self._connection.create(self._slot, keeps=self._has_permanent_slot)
         self.phase = WalSourcePhase.CREATING
-        self.fallback_reason = "the slot waits for open transactions"
+        self.fallback_reason = PollReason.CREATING_SLOT.text
 
     def _poll_slot_creation(self, now: float) -> None:
         assert self._connection is not None
@@ -515,7 +515,7 @@ class WalSource(OutboxTableSource):
         if retained is None or not over_budget(retained, budget_mb):
             return
         if self.is_leader:
-            self._fall_back_to_polling(f"the WAL budget of {budget_mb} MB was reached", pause_s=BUDGET_PAUSE_S, announce=True)
+            self._fall_back_to_polling(PollReason.OVER_BUDGET.text.format(budget_mb), pause_s=BUDGET_PAUSE_S, announce=True)
         if not drop_slot_over_budget(self._run, self._steps.slots, slot, retained):
             self._next_budget_check_at = now + BUDGET_PAUSE_S
 
