@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, TypeVar, cast
 
 from bothends.admin.dead_letters import owners
-from bothends.admin.names import as_declared
 from bothends.admin.time_limit import limited
 from bothends.base.config.resolving import app_name, need_broker, need_database
 from bothends.base.config.urls import mask
@@ -56,7 +55,7 @@ class AdminDatabase:
         """Runs a read-only step function. Redacts the result, and replaces stored consumer names by those in the code."""
         with self._naming_wrong_tables():
             result = run(limited(steps, self.connection, self.limit_s), self.connection)
-        return self.redactor.shown(cast("T", as_declared(result, self.renamed)))
+        return self.redactor.shown(cast("T", _as_declared(result, self.renamed)))
 
     def ask_list(self, steps: Steps[list[T]]) -> list[T]:
         """Like ``ask``, for a step function that lists a consumer's rows. Returns an empty list if the consumer has never
@@ -391,3 +390,24 @@ def console(app: str | None, flags: dict[str, Any] | None = None) -> Iterator[Ad
 
 def actor(by: str | None, reason: str) -> AuditActor:
     return AuditActor(by or os_user(), reason)
+
+
+def _as_declared(value: Any, renamed: Mapping[str, str], field: object = "") -> Any:
+    """Returns ``value`` with stored consumer names replaced according to ``renamed``: in a ``StoredConsumer``, and in the
+    fields ``consumer`` and ``consumers`` of dicts and named tuples, at any depth.
+
+    Commands show the names in the code. A consumer's row has the name that its most recently started worker used. During a
+    rename or its rollback, that may be a worker of the other release, and the name stays after that worker has gone.
+    """
+    if not renamed:
+        return value
+    if isinstance(value, str):
+        return renamed.get(value, value) if field in ("consumer", "consumers") else value
+    if isinstance(value, StoredConsumer):
+        name = renamed.get(value.name, value.name)
+        return value._replace(name=name, former=tuple(sorted(value.names - {name})))
+    if hasattr(value, "_asdict"):
+        return value._replace(**_as_declared(value._asdict(), renamed))
+    if type(value) is dict:
+        return {name: _as_declared(item, renamed, name) for name, item in value.items()}
+    return type(value)(_as_declared(item, renamed, field) for item in value) if type(value) in (list, tuple) else value

@@ -1,4 +1,5 @@
-"""Asks brokers how far consumers are behind, for the status, and finds workers that have stalled."""
+"""Asks brokers how far consumers are behind, for the status, and finds workers that have stalled. Also finds task calls that
+wait in a priority topic (band) that no worker reads, for example after a rollback."""
 
 from __future__ import annotations
 
@@ -7,22 +8,25 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
-from bothends.admin import bands, queues, troubles
+from bothends.admin import queues, troubles
 from bothends.admin.console import AdminDatabase
 from bothends.admin.health import HealthFinding, unreachable
-from bothends.admin.status_types import (
-    ConsumerStatus,
-)
+from bothends.admin.status_types import ConsumerStatus
 from bothends.base.events import queue_of
-from bothends.brokers.contract import Broker, Lag
+from bothends.brokers.contract import Broker, Lag, queues_for
 from bothends.core.capacity import drain_s
-from bothends.core.display import rounded
+from bothends.core.display import amount, rounded
+from bothends.engine.repairs.audit import consumer_row
+from bothends.engine.repairs.topic_records import has_unread
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.service import Consumer
 from bothends.stores.consumers import (
     SEEN_MAX,
     STALLED_S,
+    band_readers_are_gone,
 )
+from bothends.stores.contract import AdminSteps
+from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem, backlog_old
 
 _LOOKED_MAX = 3
@@ -58,8 +62,8 @@ def _add_bands(
     consumer: ConsumerStatus, declared: Consumer, database: AdminDatabase, broker: Broker, unknown: list[HealthFinding]
 ) -> None:
     try:
-        topics = database.ask(bands.unread(database.store.admin, consumer, declared))
-        consumer["troubles"] += map(troubles.as_json, bands.left_in(broker, consumer["group"], topics))
+        topics = database.ask(_unread_bands(database.store.admin, consumer, declared))
+        consumer["troubles"] += map(troubles.as_json, _find_stranded_calls(broker, consumer["group"], topics))
     except BothendsError as error:
         unknown.append(unreachable(consumer["consumer"], f"what waits in its bands of priority is unknown: {error}"))
 
@@ -191,3 +195,53 @@ def abandoned(brokers: list[Broker], declared: set[str], unknown: list[HealthFin
         except PublishError as error:
             unknown.append(unreachable("abandoned groups", str(error)))
     return {group: records for group, records in records_by_group.items() if group not in declared}
+
+
+def _unread_bands(admin: AdminSteps, consumer: ConsumerStatus, declared: Consumer) -> Steps[list[str]]:
+    """Returns the consumer's priority topics (bands) that its workers do not read."""
+    high, _, low = declared.bands
+    if consumer["worker_seen_age_s"] is None:
+        return [] if declared.reads_bands else [high, low]
+    row = yield from consumer_row(admin, consumer["consumer"])
+    return [high, low] if high not in row.topics or (yield from band_readers_are_gone(admin, row.id)) else []
+
+
+def _find_stranded_calls(broker: Broker, group: str, topics: list[str]) -> list[HealthProblem]:
+    """Returns a problem report if task calls are stranded in these priority topics, which no worker reads. Raises PublishError
+    if the broker does not answer."""
+    descriptions = [
+        what for topic in topics if _topic_exists(broker, topic) and (what := _describe_stranded_calls(broker, group, topic))
+    ]
+    if not descriptions:
+        return []
+    return [
+        HealthProblem(
+            "band_unread",
+            f"its workers read no bands of priority, but {', and '.join(descriptions)}",
+            "set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers, with a "
+            "release that has that option. To do without, remove the priorities first, and the topics once they are empty",
+        )
+    ]
+
+
+def _topic_exists(broker: Broker, topic: str) -> bool:
+    """Returns whether the topic exists. Returns False if access is denied, since applications without priorities do not need
+    that permission."""
+    try:
+        return broker.topic(topic).state in ("ok", "no_leader")
+    except PublishError as error:
+        if error.reason != "denied":
+            raise
+        return False
+
+
+def _describe_stranded_calls(broker: Broker, group: str, topic: str) -> str | None:
+    if (queues := queues_for(broker, topic)) is None:
+        waiting: int | None = sum(lag.unread for lag in broker.lag(group, [topic]) if has_unread(broker, lag, lag.high))
+    elif (state := queues.state(group, topic)) is None:
+        return f"topic {topic} exists without a queue, so calls that were sent there are lost"
+    else:
+        waiting = state.waiting
+    if waiting is None:
+        return f"calls may wait in topic {topic}"
+    return f"{amount(waiting, 'call waits', 'calls wait')} in topic {topic}" if waiting else None

@@ -7,8 +7,9 @@ letters are exact.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import UTC, datetime
 
-from bothends.admin import failovers, lag, running, troubles, warnings
+from bothends.admin import lag, running, troubles, warnings
 from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import HealthFinding, unreachable
@@ -28,14 +29,16 @@ from bothends.admin.status_types import (
 from bothends.base.codecs.manifests import group_for
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker
-from bothends.errors import BothendsError
+from bothends.errors import BothendsError, ConfigError, PublishError
 from bothends.service import Consumer, Service
+from bothends.stores import receipts
 from bothends.stores.consumers import (
     one_of_each_name,
 )
 from bothends.stores.operations import consumer_counts
 from bothends.stores.operations.owed import FutureWorkKind, find_owed
-from bothends.stores.troubles import OUTBOX, noted
+from bothends.stores.receipts import KEPT_S, BrokerWithPublishReceipts
+from bothends.stores.troubles import OUTBOX, HealthProblem, noted
 
 __all__ = ["consumer_status", "outbox_status", "read", "unread"]
 
@@ -133,7 +136,7 @@ class _AppStatusBuilder:
         """Reads the status of a service's outbox. Also collects the pending work and the messages of undeclared consumers in
         its database."""
         outbox = database.ask(outbox_status(database.store.admin))
-        outbox["troubles"] += map(troubles.as_json, failovers.losses(self._console, service, database, self._unknown))
+        outbox["troubles"] += map(troubles.as_json, _find_failover_losses(self._console, service, database, self._unknown))
         self._owed[database] = database.ask(find_owed(database.store.admin, whole=False))
         namesakes, strangers = _find_left_behind(self._console, database, self._chosen)
         self._left_behind += namesakes
@@ -239,3 +242,37 @@ def _with_declaration(
         "runbook": None,
         "never_received_types": [],
     }
+
+
+def _find_failover_losses(
+    console: AdminSession, service: Service, database: AdminDatabase, unknown: list[HealthFinding]
+) -> list[HealthProblem]:
+    """Checks whether the broker still has the last records that it confirmed to the outbox's relays. Returns a problem report
+    if a failover has lost events in the last seven days, or may have. Adds a finding to ``unknown`` if the broker cannot be
+    asked."""
+    stored = [row for row in database.ask(receipts.stored(database.store.admin)) if row.age_s < KEPT_S]
+    try:
+        if not stored or not isinstance(broker := console.broker(service), BrokerWithPublishReceipts):
+            return []
+        console.answering_broker(service)
+        fates = [(row, broker.fate(row.receipt)) for row in stored]
+    except (ConfigError, PublishError) as error:
+        unknown.append(unreachable(f"outbox {service.name}", f"it is unknown whether the broker has kept its events: {error}"))
+        return []
+    lost = [row for row, fate in fates if fate == "lost"]
+    if not (affected := lost or [row for row, fate in fates if fate == "kept" and not row.final]):
+        return []
+    at = datetime.fromtimestamp(affected[0].at_s, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    what = (
+        f"has lost the last events that were published before {at}"
+        if lost
+        else f"may have lost the events that a relay published around {at}, when it was killed or cut off"
+    )
+    return [
+        HealthProblem(
+            "broker_lost_events",
+            f"a failover or a restore of the broker {what}",
+            ("" if lost else "a synchronous standby has lost nothing; else ")
+            + "add what is missing again, from the business rows; this stays for seven days",
+        )
+    ]
