@@ -5,7 +5,7 @@ import json
 import pytest
 
 from bothends.brokers.sqs.layout import statement
-from bothends.brokers.sqs.policy import judge
+from bothends.brokers.sqs.policy import judge_policy
 
 ACCOUNT = "123456789012"
 TOPIC, QUEUE = f"arn:aws:sns:eu-west-1:{ACCOUNT}:shop_events.fifo", f"arn:aws:sqs:eu-west-1:{ACCOUNT}:stock--shop_events.fifo"
@@ -18,7 +18,7 @@ def when(operator, value, key="aws:SourceArn"):
 
 def verdict(*changes):
     statements = [{name: value for name, value in (OURS | one).items() if value is not None} for one in changes]
-    return judge(json.dumps({"Statement": statements}), TOPIC, QUEUE)
+    return judge_policy(json.dumps({"Statement": statements}), TOPIC, QUEUE)
 
 
 @pytest.mark.parametrize(
@@ -87,4 +87,4 @@ def test_parts_of_different_statements_do_not_add_up():
 
 @pytest.mark.parametrize("policy", ["{", "[]", '{"Statement": [1]}', '{"Statement": {}}', "[" * 100_000], ids=range(5))
 def test_of_a_policy_that_is_not_understood_nothing_is_known(policy):
-    assert judge(policy, TOPIC, QUEUE) == (None, None)
+    assert judge_policy(policy, TOPIC, QUEUE) == (None, None)

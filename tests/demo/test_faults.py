@@ -2,14 +2,14 @@ from collections import Counter
 
 import pytest
 
-from bothends.demo.faults import KINDS, Kind, plan
+from bothends.demo.faults import KINDS, Kind, plan_faults
 
 PROCESSES = ["relay-1", "relay-2", "work-inventory", "work-payments", "work-analytics"]
 CONSUMERS = ["inventory.stock", "payments.charge", "analytics.revenue"]
 
 
 def acts(kind: Kind, invoices: int = 16_459, seed: int = 1) -> Counter[str]:
-    return Counter(fault.action for fault in plan(kind, seed, invoices, PROCESSES, CONSUMERS))
+    return Counter(fault.action for fault in plan_faults(kind, seed, invoices, PROCESSES, CONSUMERS))
 
 
 def test_nine_months_with_everything() -> None:
@@ -37,7 +37,7 @@ def test_kills_grow_with_the_orders(invoices: int, kills: int) -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_moments_lie_within_the_run_in_order(seed: int) -> None:
-    faults = plan("all", seed, 16_459, PROCESSES, CONSUMERS)
+    faults = plan_faults("all", seed, 16_459, PROCESSES, CONSUMERS)
     moments = [fault.at for fault in faults]
     assert moments == sorted(moments)
     assert moments[0] == 0.0  # a relay forgets while orders are being placed
@@ -49,10 +49,10 @@ def test_moments_lie_within_the_run_in_order(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_a_short_run_kills_every_process_once(seed: int) -> None:
-    assert Counter(fault.target for fault in plan("crash", seed, 10, PROCESSES, CONSUMERS)) == Counter(PROCESSES)
+    assert Counter(fault.target for fault in plan_faults("crash", seed, 10, PROCESSES, CONSUMERS)) == Counter(PROCESSES)
 
 
 def test_the_seed_decides() -> None:
-    assert plan("all", 1, 16_459, PROCESSES, CONSUMERS) == plan("all", 1, 16_459, PROCESSES, CONSUMERS)
-    assert plan("all", 1, 16_459, PROCESSES, CONSUMERS) != plan("all", 2, 16_459, PROCESSES, CONSUMERS)
+    assert plan_faults("all", 1, 16_459, PROCESSES, CONSUMERS) == plan_faults("all", 1, 16_459, PROCESSES, CONSUMERS)
+    assert plan_faults("all", 1, 16_459, PROCESSES, CONSUMERS) != plan_faults("all", 2, 16_459, PROCESSES, CONSUMERS)
     assert KINDS == ("none", "crash", "acks", "outage", "all", "loss")

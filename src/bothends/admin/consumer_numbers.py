@@ -40,7 +40,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
     The lag is known only to the broker; ``lag.add_from_broker`` adds it.
     """
     states = yield from consumer_counts.states(admin, only)
-    lost = yield from losses.of_topics(admin, _RECENT_MAX)
+    lost = yield from losses.lost_topics(admin, _RECENT_MAX)
     reported = yield from noted(admin)
     rows = []
     for row in states:

@@ -150,7 +150,7 @@ def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
             "error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements"
         )
     # The counts no longer match the dead letters after a data-only restore, or after the triggers were missing for a while.
-    if not changes and database.ask(dead_letter_counts.are_wrong(database.store.admin)):
+    if not changes and database.ask(dead_letter_counts.counts_are_wrong(database.store.admin)):
         yield ConfigurationRisk(
             "error",
             "dead-counts",

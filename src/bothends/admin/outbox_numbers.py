@@ -41,7 +41,7 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     in_log = [
         slot["retained_bytes"] or 0 for slot in slots if slot["carries"] == "messages" and slot["wal_status"] != "missing"
     ]
-    lost = yield from losses.of_slots(admin, _RECENT_MAX)
+    lost = yield from losses.lost_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
     late += timer_troubles(timers, has_relay=bool(relays), has_debezium=debezium is not None)
     damaged = yield from unreadable(admin)

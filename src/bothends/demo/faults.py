@@ -27,7 +27,7 @@ class PlannedFault(NamedTuple):
     size: int = 0
 
 
-def plan(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consumers: Sequence[str]) -> list[PlannedFault]:
+def plan_faults(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consumers: Sequence[str]) -> list[PlannedFault]:
     """Returns the faults of a run, in order of progress. The same seed gives the same plan.
 
     ``processes`` are relays and workers, ``consumers`` are those whose stored positions can be moved.

@@ -20,7 +20,7 @@ from bothends.demo.csv_files import InvalidOrders
 from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
 from bothends.demo.fault_injector import DemoFaultInjector
-from bothends.demo.faults import Kind, lost_positions, plan
+from bothends.demo.faults import Kind, lost_positions, plan_faults
 from bothends.demo.gateway import read_charges
 from bothends.demo.losses import EventLossScenario, ledger_of
 from bothends.demo.names import APP
@@ -31,7 +31,7 @@ from bothends.demo.producer import DemoOrderSource, ProducerOrderShard
 from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.result import DemoResult
-from bothends.demo.shop import Connection
+from bothends.demo.shop import Connection as ShopConnection
 
 STUCK_S = 120.0
 """Seconds without any progress after which a demo run is stopped and fails."""
@@ -111,7 +111,7 @@ class _DemoRun:
         self._proxies: ProxyProcessController | None = None
         self._gateway: subprocess.Popen[str] | None = None
         self._producers: list[subprocess.Popen[bytes]] = []
-        self._counting: dict[str, Connection] = {}
+        self._counting: dict[str, ShopConnection] = {}
         self._last = PendingWorkCounts()
         self._marks: dict[str, str] = {}
         self._stuck_s = STUCK_S
@@ -201,7 +201,7 @@ class _DemoRun:
         started = time.monotonic()
         self._fleet.start()
         injector = DemoFaultInjector(
-            plan(
+            plan_faults(
                 self._options.faults,
                 self._options.source.seed,
                 len(self._orders),

@@ -22,7 +22,7 @@ def create_without_migrations(using: str, **_: object) -> None:
         migrate(connections[using])
 
 
-def empty(connection: Any) -> None:
+def empty_tables(connection: Any) -> None:
     """Deletes all events, inbox rows, dead letters and other traces of messages, if ``connection`` has the service's alias."""
     if connection.alias != configured().alias:
         return

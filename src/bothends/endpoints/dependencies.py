@@ -16,7 +16,7 @@ from typing import Any
 _MARK = "bothends_transaction"
 
 
-def mark(dependency: object) -> None:
+def mark_idempotent(dependency: object) -> None:
     """Marks a FastAPI dependency as the one that provides the idempotent request's transaction."""
     setattr(dependency, _MARK, True)
 

@@ -148,7 +148,7 @@ def idempotent(*, caller: Callable[..., Caller | Awaitable[Caller]], required: b
         async with transaction(request, caller=caller_id, required=required) as tx:
             yield tx
 
-    dependencies.mark(dependency)
+    dependencies.mark_idempotent(dependency)
     return dependency
 
 

@@ -14,9 +14,8 @@ from typing import Any, Literal, cast
 from urllib.parse import quote, urlencode
 
 from bothends.errors import ConfigError
-from bothends.stores.executors import fetched
 from bothends.stores.guard import Guard, outside_refusal
-from bothends.stores.steps import Sql, SqlResult, pyformat
+from bothends.stores.steps import Sql, SqlResult, fetched, pyformat
 
 _ONLY_DJANGO = frozenset(
     {

@@ -11,13 +11,12 @@ from collections.abc import Callable
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
-from bothends.stores.steps import Sql, SqlResult, numbered, pyformat
+from bothends.stores.steps import Sql, SqlResult, fetched, numbered, pyformat
 
 if TYPE_CHECKING:
     import aiosqlite
     import psycopg
     import sqlalchemy
-
 
 _UNKNOWN = SqlResult([], -1)
 
@@ -74,14 +73,6 @@ class Psycopg2Executor:
         with self._connection.cursor(cursor_factory=plain) as cursor:
             cursor.execute(*((pyformat(statement.text), dict(statement.params)) if statement.params else (statement.text,)))
             return fetched(cursor, statement)
-
-
-def fetched(cursor: Any, statement: Sql) -> SqlResult:
-    """Returns the result of a DB-API cursor, with bytes in place of psycopg2's memoryviews."""
-    rows = cursor.fetchall() if statement.rows and cursor.description else []
-    return SqlResult(
-        [tuple(bytes(value) if type(value) is memoryview else value for value in row) for row in rows], cursor.rowcount
-    )
 
 
 class AsyncpgExecutor:

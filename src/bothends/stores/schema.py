@@ -199,7 +199,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     if not planned.rolling:
         yield from _no_relay_runs(store)
     if planned.steps and target == 0:
-        yield from left_positions.leave(store.admin)
+        yield from left_positions.save_positions(store.admin)
     elif planned.rolling and tables.version:
         yield from store.admin.lock_ahead("\n".join(text for _, text in planned.steps))
     scripts = [text for _, text in planned.steps]
@@ -208,7 +208,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     for text in scripts:
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
-    yield from left_positions.take_back(store.admin)  # also after the SQL was run by hand
+    yield from left_positions.restore_positions(store.admin)  # also after the SQL was run by hand
     return [name for name, _ in planned.steps]
 
 

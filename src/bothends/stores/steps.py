@@ -175,3 +175,11 @@ def pyformat(text: str) -> str:
     """Returns ``text`` with ``%(name)s`` in place of ``:name``."""
     # Double any literal ``%`` first, or the driver would take it for a placeholder.
     return _NAME.sub(r"%(\1)s", text.replace("%", "%%"))
+
+
+def fetched(cursor: Any, statement: Sql) -> SqlResult:
+    """Returns the result of a DB-API cursor, with bytes in place of psycopg2's memoryviews."""
+    rows = cursor.fetchall() if statement.rows and cursor.description else []
+    return SqlResult(
+        [tuple(bytes(value) if type(value) is memoryview else value for value in row) for row in rows], cursor.rowcount
+    )

@@ -14,7 +14,7 @@ from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, event
 from bothends.admin.forecasting import totals
 from bothends.admin.health import of_outbox
 from bothends.admin.status import outbox_status
-from bothends.base.codecs.debezium import PACKED, unpacked
+from bothends.base.codecs.debezium import PACKED, unpack_debezium_record
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
 from bothends.stores.common.debezium import LATE_S
@@ -213,4 +213,4 @@ def test_a_header_may_mention_the_header_of_codecs(database: str) -> None:
 )
 def test_records_of_other_programs_stay_as_they_are(headers: list[tuple[str, bytes]]) -> None:
     record = Record(RecordPosition("t", 0, 0), None, b"", headers, -1)
-    assert unpacked(record) is record
+    assert unpack_debezium_record(record) is record

@@ -16,7 +16,7 @@ import pytest
 
 from bench.peers import fetching
 from bothends import Context, Permanent, Service, Tombstone, command, event
-from bothends.base.codecs.debezium import PACKED, unpacked
+from bothends.base.codecs.debezium import PACKED, unpack_debezium_record
 from bothends.brokers import open_broker
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
@@ -198,7 +198,7 @@ def check_odd_events(site: Site, said: Callable[[], str]) -> None:
     assert [record.value for record in odd if record.key == b"k"] == [large, b"", None]
     assert [record.value for record in odd if record.key is None] == [b" "]
     assert {record.headers[-1][0] for record in odd} == {PACKED}
-    copy = unpacked(site.records(site.dead)[0]).headers
+    copy = unpack_debezium_record(site.records(site.dead)[0]).headers
     assert [value for name, value in copy if name == "ce_id"] == [poison.encode()]
     assert [header for header in copy if header in HEADERS] == HEADERS
     with running(Worker(site.service.consumers["replies"], site.store, site.broker, prefix=site.prefix, features=wiring)):

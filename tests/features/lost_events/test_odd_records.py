@@ -255,12 +255,12 @@ def drawn(draw, is_accepted):
 @on_both_stores
 def test_odd_records_of_each_format_are_stored_or_refused_and_everything_can_be_read(ends, monkeypatch, caplog, pytestconfig):
     random, topic, replies = Random(pytestconfig.getoption("--seed") or 0), ends.topic, f"{ends.topic}.replies"
-    plain, stamps = delivery.unpacked, odd.TIMESTAMPS_MS
+    plain, stamps = delivery.unpack_debezium_record, odd.TIMESTAMPS_MS
 
     def stamped(record):
         return plain(msgspec.structs.replace(record, timestamp_ms=stamps[record.origin.offset % len(stamps)]))
 
-    monkeypatch.setattr(delivery, "unpacked", stamped)
+    monkeypatch.setattr(delivery, "unpack_debezium_record", stamped)
     declare_all(ends)
     asked = [f"asked {n}" for n in range(4)]
     for id in asked:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 PACKED = "bothends-packed-headers"
 
 
-def unpacked(record: Record) -> Record:
+def unpack_debezium_record(record: Record) -> Record:
     """Returns a record from Debezium as a relay would have sent it, and any other record as it is."""
     headers = record.headers
     if not headers or headers[-1][0] != PACKED:
@@ -35,7 +35,7 @@ def unpacked(record: Record) -> Record:
     return msgspec.structs.replace(record, headers=[*(header for header in headers[:-1] if header[1]), *event_headers])
 
 
-def check(row: OutboxRow) -> None:
+def check_for_debezium(row: OutboxRow) -> None:
     """Raises InvalidEvent for an event that Debezium cannot publish: a delayed event, or one whose schema must be
     registered."""
     if row.deliver_at is not None or row.delay_s is not None:

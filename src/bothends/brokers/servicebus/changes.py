@@ -26,13 +26,13 @@ _BUSY = (409, 429)
 _OUTCOME_UNKNOWN = (408, 500, 502, 503, 504)
 
 
-def create(what: object, look: Callable[[], Any], make: Callable[[], object]) -> bool:
+def create_entity(what: object, look: Callable[[], Any], make: Callable[[], object]) -> bool:
     """Creates a Service Bus entity with ``make``, and retries while the service is busy. Returns False if ``look`` finds the
     entity and this call has not created it. ``what`` names it in errors."""
     return _bring_about(what, look, make, exists=True)
 
 
-def delete(what: object, look: Callable[[], Any], remove: Callable[[], object]) -> None:
+def delete_entity(what: object, look: Callable[[], Any], remove: Callable[[], object]) -> None:
     """Deletes a Service Bus entity with ``remove``, and retries while the service is busy. ``look`` reads the entity, and
     ``what`` names it in errors. A missing entity is not an error."""
     try:

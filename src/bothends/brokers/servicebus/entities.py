@@ -114,10 +114,12 @@ class ServiceBusAdmin:
             duplicate_detection_history_time_window=DUPLICATE_WINDOW,
             user_metadata=json.dumps({"topic": name}),
         )
-        return changes.create(name, partial(self._get_topic, topic_name(name)), make)
+        return changes.create_entity(name, partial(self._get_topic, topic_name(name)), make)
 
     def delete_topic(self, name: str) -> None:
-        changes.delete(name, partial(self._get_topic, topic_name(name)), partial(self._changer.delete_topic, topic_name(name)))
+        changes.delete_entity(
+            name, partial(self._get_topic, topic_name(name)), partial(self._changer.delete_topic, topic_name(name))
+        )
 
     def _read(self, address: ServiceBusEntityPath) -> tuple[Any, Any, list[Any]]:
         """Returns settings and counts of a queue or subscription, and the settings of its topic if it has one."""
@@ -168,7 +170,7 @@ class ServiceBusAdmin:
             lock_duration=timedelta(seconds=self._namespace.lease_s),
             user_metadata=json.dumps({"consumer": place.group}),
         )
-        return changes.create(address, partial(self._admin.get_subscription, *address), make)
+        return changes.create_entity(address, partial(self._admin.get_subscription, *address), make)
 
     def places(self, group: str) -> list[ConsumerQueueId]:
         with translated(self._namespace.host):
@@ -184,7 +186,7 @@ class ServiceBusAdmin:
     def delete(self, place: ConsumerQueueId) -> None:
         address = address_of(place)
         look = partial(self._admin.get_subscription, *address)
-        changes.delete(address, look, partial(self._changer.delete_subscription, *address))
+        changes.delete_entity(address, look, partial(self._changer.delete_subscription, *address))
 
     def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         address = address_of(place)

@@ -23,7 +23,7 @@ class QueuePolicyVerdict(NamedTuple):
     denied: _Applies
 
 
-def judge(policy: str, topic_arn: str, queue_arn: str) -> QueuePolicyVerdict:
+def judge_policy(policy: str, topic_arn: str, queue_arn: str) -> QueuePolicyVerdict:
     """Evaluates whether a queue's JSON policy lets the SNS topic send to it. Never raises: for a policy that it cannot parse,
     both results are None."""
     try:

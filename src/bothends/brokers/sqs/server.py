@@ -18,7 +18,7 @@ from bothends.brokers.sqs import layout
 from bothends.brokers.sqs.client import PATIENT_S, AwsClientCache, unavailable
 from bothends.brokers.sqs.layout import queue_name, topic_name
 from bothends.brokers.sqs.messages import BYTES_MAX
-from bothends.brokers.sqs.policy import judge, with_statement
+from bothends.brokers.sqs.policy import judge_policy, with_statement
 from bothends.brokers.sqs.traffic import BATCH_MAX, SqsQueue
 from bothends.brokers.time_limit import is_polling
 from bothends.core.risks import ConfigurationRisk
@@ -263,7 +263,7 @@ class SqsAdmin:
             )["QueueUrl"]
         attributes, tags = description
         policy = attributes.get("Policy", "")
-        verdict = judge(policy, topic_arn, queue_arn)
+        verdict = judge_policy(policy, topic_arn, queue_arn)
         if verdict.denied:
             raise ConfigError(f"{name!r}: {_denial(topic_arn)}")
         # A statement that only AWS can evaluate may be meant for others, unless it names the topic.
@@ -351,7 +351,7 @@ def _why_topic_cannot_send(
     name, key = queue_arn.rpartition(":")[2], attributes.get("KmsMasterKeyId", "")
     if not attributes.get("Policy"):
         return f"it has no policy, so SNS cannot deliver to it; {_REPAIR} ({_APPLIES})"
-    verdict = judge(attributes["Policy"], topic_arn, queue_arn)
+    verdict = judge_policy(attributes["Policy"], topic_arn, queue_arn)
     if verdict.denied:
         return _denial(topic_arn)
     if verdict.allowed is False:

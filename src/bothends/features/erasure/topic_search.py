@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.admin.console import AdminSession
-from bothends.base.codecs.debezium import unpacked
+from bothends.base.codecs.debezium import unpack_debezium_record
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker
 from bothends.engine.repairs.topic_records import pages
@@ -60,7 +60,7 @@ class ErasureTopicSearch:
                 self.is_missing = broker.topic(self.topic).state == "missing"
                 for page in () if self.is_missing else self._new_pages(broker, newest):
                     for record in page:
-                        plain = unpacked(record)
+                        plain = unpack_debezium_record(record)
                         names, key = self._note_record(target, plain)
                         if names:
                             on_match(record, names, key)

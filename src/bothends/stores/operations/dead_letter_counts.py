@@ -6,7 +6,7 @@ from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
 
 
-def by_reason(texts: SqlBuilder, consumer: int) -> Steps[dict[str, int]]:
+def counts_by_reason(texts: SqlBuilder, consumer: int) -> Steps[dict[str, int]]:
     """Counts a consumer's open dead letters by reason. All dead letters of one cause are counted under the reason of its oldest
     one."""
     result = yield texts.sql(
@@ -21,7 +21,7 @@ def by_reason(texts: SqlBuilder, consumer: int) -> Steps[dict[str, int]]:
     return {reason: count for reason, count in result.rows}
 
 
-def are_wrong(texts: SqlBuilder) -> Steps[bool]:
+def counts_are_wrong(texts: SqlBuilder) -> Steps[bool]:
     """Returns whether the totals in ``dead_counts`` differ from the actual numbers of open dead letters."""
     result = yield texts.sql(
         f"select 1 from (select hour, consumer, fingerprint, -letters as letters from {texts.table('dead_counts')} "

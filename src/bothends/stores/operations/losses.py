@@ -21,13 +21,13 @@ class LostSlotOrTopic(NamedTuple):
     detail: dict[str, str]
 
 
-def of_slots(texts: SqlBuilder, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
+def lost_slots(texts: SqlBuilder, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
     """Returns the recent losses of replication slots from the audit log, the latest first. ``detail`` has the log positions
     ``after`` and ``until``."""
     return _losses(texts, "lost the slot", rows_max)
 
 
-def of_topics(texts: SqlBuilder, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
+def lost_topics(texts: SqlBuilder, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
     """Returns the recent cases in the audit log of a topic that was deleted and created again, the latest first. ``detail`` has
     the ``topic``."""
     return _losses(texts, LOST_TOPIC, rows_max)

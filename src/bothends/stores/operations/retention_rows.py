@@ -24,7 +24,7 @@ class ServiceRetentionPeriods(NamedTuple):
     given_ids_s: float
 
 
-def stored(admin: AdminSteps) -> Steps[dict[str, ServiceRetentionPeriods]]:
+def stored_retentions(admin: AdminSteps) -> Steps[dict[str, ServiceRetentionPeriods]]:
     """Returns the retention periods that services have stored, by service name. Raises ConfigError for a row that cannot be
     read."""
     rows = yield admin.sql(
@@ -38,7 +38,7 @@ def stored(admin: AdminSteps) -> Steps[dict[str, ServiceRetentionPeriods]]:
     return retentions
 
 
-def save(admin: AdminSteps, retention: ServiceRetentionPeriods) -> Steps[None]:
+def save_retentions(admin: AdminSteps, retention: ServiceRetentionPeriods) -> Steps[None]:
     """Stores the retention periods of one service. Runs in the caller's transaction."""
     yield from admin.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",

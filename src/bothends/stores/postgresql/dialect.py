@@ -179,7 +179,7 @@ class PostgresqlAdminSteps(AdminSteps):
         return rotation.free_beside_relays(self)
 
     def repair_sequences(self) -> Steps[None]:
-        return sequences.catch_up(self)
+        return sequences.catch_up_sequences(self)
 
     def slots(self) -> Steps[SqlResult]:
         """Returns the recorded replication slots, and any temporary slot from which a relay reads rows instead: (name, carries

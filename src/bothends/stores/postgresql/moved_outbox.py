@@ -63,7 +63,7 @@ class _RestoredOutboxSequenceNumbers(NamedTuple):
 def repair(texts: PostgresqlAdminSteps) -> Steps[int]:
     """Adjusts a restored or copied outbox so that the relays' cursors are valid for it, changing only what is inconsistent.
     Returns the highest number of a copied row. Runs in the caller's transaction, while no relay is registered."""
-    yield from sequences.catch_up(texts)
+    yield from sequences.catch_up_sequences(texts)
     numbers = yield from _numbers(texts)
     if numbers.reused or numbers.given < max(numbers.copied, numbers.highest):
         yield from _renumber(texts, numbers.copied)

@@ -16,7 +16,7 @@ _MAY_BE_CONNECTED = """
 see."""
 # A connection may outlast its process, behind a pooler or when a machine is lost, so the heartbeat's age is checked too.
 # Workers of earlier releases do not renew that time.
-_ALIVE = f"""
+_ALIVE_WORKERS = f"""
     with beats as materialized (
         select worker, bool_or({{age:renewed}} <= lease_s) as is_fresh from {{s}}.sessions group by worker)
     select r.id, {WORKER_LIVES} or {_MAY_BE_CONNECTED}, b.is_fresh, n.call
@@ -38,7 +38,7 @@ class PostgresqlRunningHandlers(RunningSteps):
         first = yield Sql("select pg_is_in_recovery(), pg_stat_clear_snapshot()::text")
         if first.rows[0][0]:  # a standby has neither the sessions nor their table
             return list(markers)
-        result = yield self._texts.sql(_ALIVE, runs=[marker.id for marker in markers])
+        result = yield self._texts.sql(_ALIVE_WORKERS, runs=[marker.id for marker in markers])
         known = {id: facts for id, *facts in result.rows}
         completed = []
         for marker in markers:

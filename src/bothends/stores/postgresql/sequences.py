@@ -19,7 +19,7 @@ _COLUMNS = """
         and not t.relispartition and s.relname <> 'outbox_seq' order by 1, 2"""
 
 
-def catch_up(texts: SqlBuilder) -> Steps[None]:
+def catch_up_sequences(texts: SqlBuilder) -> Steps[None]:
     """Advances each sequence of our tables past the highest number in its column. Leaves out the outbox's sequence, whose rows
     need more: see ``moved_outbox.py``."""
     for sequence, table, column in (yield texts.sql(_COLUMNS)).rows:

@@ -11,11 +11,11 @@ from bothends.errors import InProgress
 from bothends.stores.common.markers import ExistingInboxRow, StandaloneInboxKey
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns
 
-KEY = StandaloneInboxKey("shop.stock", "shop", "m1")
+_INBOX_KEY = StandaloneInboxKey("shop.stock", "shop", "m1")
 
 
 def _add(work: StoreTestConnection, *, wait: bool = True) -> ExistingInboxRow | None:
-    return work.do(work.store.markers.add(KEY, b"hash", None, keep_s=math.inf, wait=wait))
+    return work.do(work.store.markers.add(_INBOX_KEY, b"hash", None, keep_s=math.inf, wait=wait))
 
 
 class ManualInboxConformance(StoreConformanceBase):
@@ -24,17 +24,17 @@ class ManualInboxConformance(StoreConformanceBase):
     def test_the_application_commits_an_inbox_row_with_its_result(self, work: StoreTestConnection) -> None:
         """Fails: ``inbox.add`` lets a duplicate through, or the duplicate gets a different result than the original."""
         markers = work.store.markers
-        assert work.do(markers.read(KEY)) is None
+        assert work.do(markers.read(_INBOX_KEY)) is None
         with work.transaction():
             assert _add(work) is None
-            assert [work.do(markers.set_result(KEY, result)) for result in (b"1", b"2")] == [True, False]
+            assert [work.do(markers.set_result(_INBOX_KEY, result)) for result in (b"1", b"2")] == [True, False]
         with work.transaction():
             assert _add(work) == ExistingInboxRow("p", b"hash", b"1")
 
     def test_a_worker_takes_over_the_rows_of_a_loop(self, work: StoreTestConnection) -> None:
         """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
-            work.do(work.store.markers.lock_consumer(KEY.consumer))
+            work.do(work.store.markers.lock_consumer(_INBOX_KEY.consumer))
             _add(work)
         registered = self.register(work)
         assert (registered.first, registered.start_at) == (True, "earliest")

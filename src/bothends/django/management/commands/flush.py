@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.commands import flush
 from django.db import connections, transaction
 
-from bothends.django.table_resets import empty
+from bothends.django.table_resets import empty_tables
 
 
 class Command(flush.Command):
@@ -20,7 +20,7 @@ class Command(flush.Command):
         def execute(statements: list[str]) -> None:
             with transaction.atomic(connection.alias):
                 original_flush(statements)
-                empty(connection)
+                empty_tables(connection)
 
         vars(connection.ops)["execute_sql_flush"] = execute
         try:

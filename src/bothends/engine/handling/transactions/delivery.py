@@ -11,7 +11,7 @@ import msgspec
 
 from bothends.base.codecs.casts import DROPPED, event_of, readings
 from bothends.base.codecs.cloudevents import from_record
-from bothends.base.codecs.debezium import unpacked
+from bothends.base.codecs.debezium import unpack_debezium_record
 from bothends.base.codecs.outbox_rows import sequence_of
 from bothends.base.codecs.resent import ResentEventHeader, find, hidden
 from bothends.base.events import queue_of
@@ -304,7 +304,7 @@ def read(consumer: Consumer, record: Record) -> Delivery:
 
 def read_envelope(consumer: Consumer, record: Record) -> Delivery:
     """Decodes all of a record but its event, and so runs no validator and no upcaster."""
-    delivery = _decode_envelope(consumer, unpacked(record))
+    delivery = _decode_envelope(consumer, unpack_debezium_record(record))
     if consumer.format is not None or delivery.message is None or delivery.message.headers:  # most have no other headers
         delivery.resent = find(record.headers)
         if delivery.resent is not None and delivery.message is not None:
