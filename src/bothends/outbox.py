@@ -7,9 +7,14 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypedDict, TypeVar
 
-from bothends.base.codecs.debezium import check_for_debezium
-from bothends.base.codecs.outbox_rows import OutboxRow, outbox_row
-from bothends.base.codecs.sizes import REPLY_BYTES, SMALL, BrokerSizeLimitChecker
+from bothends.base.codecs.outbox_rows import (
+    REPLY_BYTES,
+    SMALL,
+    BrokerSizeLimitChecker,
+    OutboxRow,
+    check_for_debezium,
+    outbox_row,
+)
 from bothends.base.events import UNSET, EventId, Unset
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.stores import open_store

@@ -7,7 +7,7 @@ from contextlib import closing
 from typing import Any
 
 from bothends.admin.status import consumer_status
-from bothends.demo.comparisons import last_manifest, of_consumer
+from bothends.demo.operator import last_manifest, of_consumer
 from bothends.features.lost_events import missing_events
 from bothends.stores import open_store
 from bothends.stores.steps import run

@@ -22,10 +22,10 @@ from bothends.admin.status import consumer_status, outbox_status
 from bothends.base.codecs import manifests
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
-from bothends.demo.backlog import PendingWorkCounts, behind
 from bothends.demo.deployment import moved
 from bothends.demo.processes import DemoProcess, DemoProcessGroup
 from bothends.demo.proxies import Address
+from bothends.demo.run import PendingWorkCounts, behind
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run

@@ -22,9 +22,8 @@ import redis
 
 from bothends.admin.status import outbox_status
 from bothends.demo import names
-from bothends.demo.comparisons import workers_alive
 from bothends.demo.deployment import PARTITIONS, DemoDeployment
-from bothends.demo.operator import SimulatedOperator
+from bothends.demo.operator import SimulatedOperator, workers_alive
 from bothends.demo.producer import DemoOrderSource
 from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.run import DemoOptions, _DemoRun

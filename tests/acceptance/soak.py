@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from bothends.demo.backlog import PendingWorkCounts
 from bothends.demo.deployment import address_of, moved
 from bothends.demo.processes import DemoProcess, children_of
 from bothends.demo.proxies import ProxyProcessController
+from bothends.demo.run import PendingWorkCounts
 from tests.acceptance.alarms import Alarms
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.drawing import EVERYTHING, Kind, Packs, schedule

@@ -4,7 +4,7 @@ from pathlib import Path
 
 from bothends import Service
 from bothends.admin import topics
-from bothends.stores.operations.waiting_events import count_by_topic
+from bothends.stores.operations.outbox_counts import count_by_topic
 from tests.admin.shelf import Shelf
 
 

@@ -20,8 +20,7 @@ from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadL
 from bothends.errors import Blame, ConfigError
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
-from bothends.testing.conformance.topics import numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, reports_of, values
 from tests.brokers.event_hubs import EventHubs
 from tests.brokers.patience import LONG_S
 from tests.cli.conftest import Cli, bothends, project  # noqa: F401

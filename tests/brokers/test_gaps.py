@@ -25,8 +25,7 @@ from bothends.errors import ConfigError
 from bothends.features.lost_events.consumer_progress import LogConsumerProgress
 from bothends.message import RecordPosition
 from bothends.stores import open_store
-from bothends.testing.conformance.members import publish
-from bothends.testing.conformance.topics import log_of, values
+from bothends.testing.conformance.members import log_of, publish, values
 from tests.admin.shelf import Shelf
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database

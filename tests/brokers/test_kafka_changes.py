@@ -14,8 +14,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.client import publish_error
 from bothends.errors import Blame, PositionLost
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
 from tests.brokers.test_kafka_shared import remove, transact
 from tests.waiting import HANG_S, until
 

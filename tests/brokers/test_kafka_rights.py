@@ -16,8 +16,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.engine.repairs.topic_records import newest
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
 from tests.brokers.nodes import KafkaNode
 from tests.cli.conftest import Cli, bothends, project  # noqa: F401
 from tests.cli.every_command import run_every_command

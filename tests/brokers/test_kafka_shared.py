@@ -12,9 +12,8 @@ from confluent_kafka import Producer, TopicPartition
 
 from bothends.brokers.contract import Broker
 from bothends.brokers.kafka import KafkaBroker
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
 from bothends.testing.conformance.neighbours import NeighbourConformance
-from bothends.testing.conformance.topics import numbered, values
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.usefixtures("patient")

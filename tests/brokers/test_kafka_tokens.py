@@ -10,11 +10,10 @@ from contextlib import closing, contextmanager
 import pytest
 
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.login import OAuthTokenProvider
+from bothends.brokers.kafka.client import OAuthTokenProvider
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
-from bothends.testing.conformance.topics import numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, reports_of, values
 from tests.brokers.foreign import produce
 from tests.brokers.nodes import KafkaNode
 from tests.waiting import HANG_S, until
@@ -53,7 +52,7 @@ def issuer(monkeypatch: pytest.MonkeyPatch) -> Issuer:
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, seconds in {"_SHARED_S": 0.0, "_LIFE_S": 1.0, "_AGAIN_S": 1.0}.items():
-        monkeypatch.setattr(f"bothends.brokers.kafka.login.{name}", seconds)
+        monkeypatch.setattr(f"bothends.brokers.kafka.client.{name}", seconds)
 
 
 @contextmanager
@@ -139,7 +138,7 @@ def test_a_later_failure_is_reported_and_the_last_token_stays(
     issuer: Issuer,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("bothends.brokers.kafka.login._WAIT_S", HANG_S)
+    monkeypatch.setattr("bothends.brokers.kafka.client._WAIT_S", HANG_S)
     callback = OAuthTokenProvider(f"kafka://{nowhere}", FROM.partition("=")[2], {})
     first, issuer.away = callback(None)[0], True
     assert callback(None)[0] == first

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 from bothends.brokers.contract import Partition
 from bothends.brokers.database_listener import NewRecordListener
-from bothends.brokers.log.caught_up import CaughtUpPartitions
+from bothends.brokers.log.shared_poller import CaughtUpPartitions
 
 
 def test_a_subscription_is_asked_only_about_its_own_partitions():

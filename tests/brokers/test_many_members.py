@@ -24,9 +24,8 @@ from bothends.stores import open_store
 from bothends.stores.groups import GroupRows
 from bothends.stores.postgresql import log_tables
 from bothends.stores.postgresql.connection import PostgresqlConnection
-from bothends.stores.postgresql.log_connection import BrokerDatabaseConnection
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import numbered, values
+from bothends.stores.postgresql.log_tables import BrokerDatabaseConnection
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
 from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database
@@ -122,7 +121,7 @@ def process(url: str, sent: list[str]) -> Iterator[Process]:
 def test_idle_members_have_three_connections_and_share_each_statement(
     process: Process, monkeypatch: pytest.MonkeyPatch, count: int
 ) -> None:
-    monkeypatch.setattr("bothends.brokers.database_readers._SURPLUS_S", 0.0)
+    monkeypatch.setattr("bothends.brokers.database_listener._SURPLUS_S", 0.0)
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
     monkeypatch.setattr("bothends.brokers.log.groups.OWNER_EVERY_S", 0.0)
     topics = [process.topic(2) for _ in range(min(count, 10))]
@@ -193,7 +192,7 @@ def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatc
 
 
 def test_a_topic_without_its_table_stops_no_other(pg_database: str, sent: list[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.brokers.database_readers._MOST", 1)
+    monkeypatch.setattr("bothends.brokers.database_listener._MOST", 1)
     with Process(prepared(pg_database), pg_database, sent) as process:
         with closing(open_broker(f"{pg_database}?retention_days=0")) as endless:
             endless.create_topic("broken", 1)
@@ -327,7 +326,7 @@ def test_a_refused_connection_is_no_outage(
     process: Process, url: str, sent: list[str], caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, limit: int
 ) -> None:
     caplog.set_level("INFO", "bothends")
-    monkeypatch.setattr("bothends.brokers.database_readers._SECOND_AFTER_S", LONG_S)  # until the listener has asked
+    monkeypatch.setattr("bothends.brokers.database_listener._SECOND_AFTER_S", LONG_S)  # until the listener has asked
     topic, role = process.topic(), f"role_{uuid.uuid4().hex}"
     sql(url, f"create role {role} login connection limit {limit} in role pg_read_all_data, pg_write_all_data")
     process.callback(sql, url, f"drop role {role}")
@@ -336,7 +335,7 @@ def test_a_refused_connection_is_no_outage(
         reader = limited.reader(topic)
         reader.ready(1)
         limited.until(lambda: caplog.records or limited.connections("listen%"))
-        monkeypatch.setattr("bothends.brokers.database_readers._SECOND_AFTER_S", 0.001)
+        monkeypatch.setattr("bothends.brokers.database_listener._SECOND_AFTER_S", 0.001)
         with limited.broker._readers.lent(limited.broker._records):
             asked = pool.submit(limited.broker.topic, topic)
             until(lambda: any(record.event == "broker_reader_refused" for record in caplog.records))

@@ -14,9 +14,8 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing
-from bothends.brokers.mqtt import MqttBroker
+from bothends.brokers.mqtt import MqttBroker, MqttSender
 from bothends.brokers.mqtt.connection import WINDOW
-from bothends.brokers.mqtt.sender import MqttSender
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
 from bothends.stores import open_store

@@ -3,8 +3,7 @@
 import pytest
 from paho.mqtt.packettypes import PacketTypes
 
-from bothends.brokers.mqtt.arrival import IncomingMqttMessage, arrival_of
-from bothends.brokers.mqtt.connection import properties_of
+from bothends.brokers.mqtt.connection import IncomingMqttMessage, arrival_of, properties_of
 
 PAIRS = [("name", "ä" * 300), ("name", ""), ("", "x")]
 EVERY = dict(

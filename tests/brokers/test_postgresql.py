@@ -21,8 +21,7 @@ from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store, open_store
 from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import log_of, numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
 from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import of, sql, tables_of
 from tests.conftest import fresh_database

@@ -19,7 +19,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.errors import PublishError
-from bothends.testing.conformance.topics import log_of, numbered, values
+from bothends.testing.conformance.members import log_of, numbered, values
 from tests.acceptance.aged import DAY_S, AgedServer
 from tests.acceptance.servers import servers
 from tests.brokers.patience import running

@@ -28,8 +28,7 @@ from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.stores.steps import run
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import log_of, numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
 from tests.acceptance.servers import Server, servers
 from tests.brokers.patience import LONG_S, returned, running
 from tests.brokers.test_postgresql_conformance import sql

@@ -21,8 +21,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.pubsub.client import GLOBAL, PubSubClient, PubSubSettings
 from bothends.brokers.pubsub.messages import encode, record_of
-from bothends.brokers.pubsub.pulling import PubSubQueue
-from bothends.brokers.pubsub.risks import exports, topic_risks
+from bothends.brokers.pubsub.server import PubSubQueue, exports, topic_risks
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.errors import Blame, ConfigError, PublishError
@@ -44,7 +43,7 @@ def front(pubsub_url):
 
 @pytest.fixture
 def broker(front, monkeypatch):
-    monkeypatch.setattr("bothends.brokers.pubsub.sender.CALL_S", HANG_S)  # a stall must not repeat a request that is counted
+    monkeypatch.setattr("bothends.brokers.pubsub.messages.CALL_S", HANG_S)  # a stall must not repeat a request that is counted
     with closing(open_broker(front.url, wait_s=0.3)) as broker:
         yield broker
 
@@ -277,13 +276,13 @@ def test_a_missing_right_is_the_topics_fault_and_wrong_credentials_the_brokers(b
 
 
 def test_broker_that_neither_accepts_nor_refuses(broker, front, topic, monkeypatch):
-    monkeypatch.setattr("bothends.brokers.pubsub.sender.CALL_S", 0.2)
+    monkeypatch.setattr("bothends.brokers.pubsub.messages.CALL_S", 0.2)
     front.before["Publish"] = hang
     publisher = broker.publisher("relay")
     publisher.send(0, events(topic, 0, 50, keys=1))
     until(lambda: publisher.poll(0.01) or len(front.requests["Publish"]) >= 2)
     assert publisher.pending() == 50
-    monkeypatch.setattr("bothends.brokers.pubsub.sender.CALL_S", HANG_S)
+    monkeypatch.setattr("bothends.brokers.pubsub.messages.CALL_S", HANG_S)
     front.before.clear()
     assert (reports_of(publisher, 1), publisher.close(HANG_S)) == ({0: {}}, [])
 

@@ -27,8 +27,7 @@ from bothends.brokers.time_limit import poll_limit
 from bothends.demo.proxies import Address, ProxyProcessController
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
-from bothends.testing.conformance.topics import log_of, numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, reports_of, values
 from tests.brokers.patience import returned
 from tests.waiting import HANG_S, until
 

@@ -27,9 +27,8 @@ from bothends.core.retention import inbox_keep_s
 from bothends.core.retry import Retry
 from bothends.errors import ConfigError, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
 from bothends.testing.conformance.neighbours import NeighbourConformance
-from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.usefixtures("patient")

@@ -14,8 +14,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import RecordingGroupMember
-from bothends.testing.conformance.topics import log_of, numbered
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered
 from tests.brokers.nodes import Node, RabbitMQNode
 from tests.waiting import HANG_S, until
 

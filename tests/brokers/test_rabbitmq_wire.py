@@ -19,14 +19,13 @@ from pika import frame, spec
 from bothends.base.codecs.requests import REPLY_QUEUE, REPLY_TO, REQUEST_ID, TO_QUEUES
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, Partition
-from bothends.brokers.log.refusing import refusals
+from bothends.brokers.log.log import refusals
 from bothends.brokers.rabbitmq import reading, wire
 from bothends.brokers.rabbitmq import records as rabbit_records
+from bothends.brokers.rabbitmq.connection import FastDeliveryPikaConnection
 from bothends.brokers.rabbitmq.messages import message_of, record_of
-from bothends.brokers.rabbitmq.shortcuts import FastDeliveryPikaConnection
 from bothends.errors import Blame, PublishError
-from bothends.testing.conformance.members import publish
-from bothends.testing.conformance.topics import log_of
+from bothends.testing.conformance.members import log_of, publish
 from tests.waiting import HANG_S
 
 FRAME_MAX = 4096

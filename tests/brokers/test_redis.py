@@ -26,8 +26,7 @@ from bothends.brokers.redis.client import ANSWER_S
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
-from bothends.testing.conformance.topics import log_of, numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, reports_of, values
 from tests.brokers.patience import LONG_S, returned
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until

@@ -17,9 +17,8 @@ from bothends.errors import PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
 from bothends.testing.conformance.neighbours import NeighbourConformance
-from bothends.testing.conformance.topics import log_of, numbered, values
 from tests.brokers.test_redis import DAY_MS, Server, broker, server  # noqa: F401
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until

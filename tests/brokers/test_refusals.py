@@ -29,7 +29,7 @@ from bothends.runtime.purger import RetentionPurger
 from bothends.service.application import of
 from bothends.stores import open_store
 from bothends.stores.faults import is_refusal
-from bothends.testing.conformance.topics import log_of, numbered
+from bothends.testing.conformance.members import log_of, numbered
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.brokers.test_postgresql_trouble import add
@@ -145,7 +145,7 @@ def test_a_publisher_names_an_error_of_unknown_kind_that_stays(
         def append(self, *_: object) -> None:
             raise PublishError("MISCONF cannot persist", blame=Blame.BROKER, reason="unavailable")
 
-    monkeypatch.setattr("bothends.brokers.log.refusing._TOLD_AFTER_S", 0.0)
+    monkeypatch.setattr("bothends.brokers.log.log._TOLD_AFTER_S", 0.0)
     log: Any = Failing()
     publisher = LogPublisher(log)
     publisher.send(1, numbered("t", 0, 1))

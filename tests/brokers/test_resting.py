@@ -18,8 +18,7 @@ from bothends.brokers.redis import RedisRecordLog
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.stores import open_store
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import numbered, values
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
 from tests.brokers.patience import LONG_S, be_patient, returned
 from tests.brokers.test_redis import server  # noqa: F401
 from tests.waiting import HANG_S, until

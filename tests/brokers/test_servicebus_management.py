@@ -243,7 +243,7 @@ def test_all_connections_share_one_token(broker: ServiceBusBroker, topic: str, m
 def clock(monkeypatch: pytest.MonkeyPatch) -> Mock:
     clock = Mock(now_s=time.time())
     clock.time = clock.monotonic = lambda: clock.now_s
-    monkeypatch.setattr("bothends.brokers.servicebus.tokens.time", clock)
+    monkeypatch.setattr("bothends.brokers.servicebus.namespace.time", clock)
     return clock
 
 

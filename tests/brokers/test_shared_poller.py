@@ -12,9 +12,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.errors import PositionLost
 from bothends.stores.groups import GroupRows
-from bothends.stores.postgresql.log_connection import BrokerDatabaseConnection
-from bothends.testing.conformance.members import RecordingGroupMember, publish
-from bothends.testing.conformance.topics import numbered, values
+from bothends.stores.postgresql.log_tables import BrokerDatabaseConnection
+from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_many_members import Process, member_of, process, sent, url  # noqa: F401
 from tests.brokers.test_postgresql_conformance import sql, tables_of

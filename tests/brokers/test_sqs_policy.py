@@ -4,8 +4,7 @@ import json
 
 import pytest
 
-from bothends.brokers.sqs.layout import statement
-from bothends.brokers.sqs.policy import judge_policy
+from bothends.brokers.sqs.layout import judge_policy, statement
 
 ACCOUNT = "123456789012"
 TOPIC, QUEUE = f"arn:aws:sns:eu-west-1:{ACCOUNT}:shop_events.fifo", f"arn:aws:sqs:eu-west-1:{ACCOUNT}:stock--shop_events.fifo"

@@ -15,7 +15,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.queue.memory import MemoryQueueServer
-from bothends.brokers.queue.refusing import check_consumer
+from bothends.brokers.queue.subscription import check_consumer
 from bothends.engine.worker import Worker
 from bothends.errors import Blame, PublishError
 from bothends.features import wiring

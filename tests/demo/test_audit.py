@@ -9,8 +9,7 @@ import pytest
 
 from bothends.demo.audit import DemoAuditFindings, GatewayCharge, LoggedEffect, Sums, audit, plain_sums
 from bothends.demo.export import read_export, write_export
-from bothends.demo.orders import Order
-from bothends.demo.seeded import make_orders
+from bothends.demo.orders import Order, make_orders
 
 CONSUMERS = ("inventory.stock", "payments.charge", "analytics.revenue")
 CONFIRMED = "analytics.confirmations"

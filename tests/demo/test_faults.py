@@ -2,7 +2,7 @@ from collections import Counter
 
 import pytest
 
-from bothends.demo.faults import KINDS, Kind, plan_faults
+from bothends.demo.fault_injector import KINDS, Kind, plan_faults
 
 PROCESSES = ["relay-1", "relay-2", "work-inventory", "work-payments", "work-analytics"]
 CONSUMERS = ["inventory.stock", "payments.charge", "analytics.revenue"]

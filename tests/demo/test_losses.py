@@ -8,12 +8,11 @@ import pytest
 from bothends.base.codecs.manifests import topic_for
 from bothends.demo.audit import LoggedEffect, audit, plain_sums
 from bothends.demo.deployment import DemoDeployment
-from bothends.demo.faults import LOST_RUN, lost_positions
+from bothends.demo.fault_injector import LOST_RUN, lost_positions
 from bothends.demo.losses import naming_errors
 from bothends.demo.lossy_relay import DroppedRecords, read_dropped
-from bothends.demo.report import DemoProgressDisplay
-from bothends.demo.result import DemoResult, EventLossResult
-from bothends.demo.seeded import make_orders
+from bothends.demo.orders import make_orders
+from bothends.demo.report import DemoProgressDisplay, DemoResult, EventLossResult
 
 DROPPED = DroppedRecords({"a", "b", "c"}, {1: ["a", "z"]})
 

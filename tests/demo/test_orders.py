@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from bothends.demo.audit import Sums, plain_sums
 from bothends.demo.csv_files import InvalidOrders
-from bothends.demo.orders import COLUMNS, LINES_MAX, InvoiceLine, read_orders
-from bothends.demo.seeded import make_orders
+from bothends.demo.orders import COLUMNS, LINES_MAX, InvoiceLine, make_orders, read_orders
 
 HEADER = ",".join(COLUMNS)
 

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.demo import lockholder
-from bothends.demo.outages import SqliteLockOutage
+from bothends.demo.fault_injector import SqliteLockOutage
 from tests.waiting import until
 
 

@@ -12,9 +12,8 @@ import pytest
 from bothends.demo.app import order_event
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import OrderCancelled, OrderCreated, OrderLine
-from bothends.demo.orders import Order
+from bothends.demo.orders import Order, make_orders
 from bothends.demo.producer import DemoOrderSource, ProducerOrderShard, place_all
-from bothends.demo.seeded import make_orders
 from bothends.demo.shop import Connection, open_database
 from tests.demo.conftest import outbox
 from tests.waiting import HANG_S

@@ -3,8 +3,7 @@ import json
 import pytest
 
 from bothends.demo.audit import DemoAuditFindings
-from bothends.demo.report import DemoProgressDisplay
-from bothends.demo.result import DemoResult
+from bothends.demo.report import DemoProgressDisplay, DemoResult
 
 FIXED = [
     "events",

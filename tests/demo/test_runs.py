@@ -16,12 +16,11 @@ import pytest
 
 from bothends.demo.audit import plain_sums
 from bothends.demo.export import read_export
-from bothends.demo.faults import lost_positions
-from bothends.demo.orders import COLUMNS, Order
+from bothends.demo.fault_injector import lost_positions
+from bothends.demo.orders import COLUMNS, Order, make_orders
 from bothends.demo.producer import DemoOrderSource
 from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.run import DemoOptions, _DemoRun, run_demo
-from bothends.demo.seeded import make_orders
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import run

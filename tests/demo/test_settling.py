@@ -9,12 +9,12 @@ import pytest
 from bothends.base.config.settings import Source
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Lag
-from bothends.demo.backlog import PendingWorkCounts, behind, count_pending
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import RUN
 from bothends.demo.forgetful import RelayCrashFault
+from bothends.demo.orders import make_orders
 from bothends.demo.producer import place_all
-from bothends.demo.seeded import make_orders
+from bothends.demo.run import PendingWorkCounts, behind, count_pending
 from bothends.engine.relay import Relay
 from bothends.engine.relay.events import RelaySourceChanged
 from bothends.engine.relay.settings import RelaySettings

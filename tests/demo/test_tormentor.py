@@ -12,11 +12,9 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.demo.deployment import DemoDeployment
-from bothends.demo.fault_injector import DemoFaultInjector
-from bothends.demo.faults import PlannedFault
+from bothends.demo.fault_injector import DemoFaultInjector, PlannedFault, PositionRewindFault
 from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.lost_acks import LostQueueAckFault
-from bothends.demo.position_rewind import PositionRewindFault
 from bothends.demo.processes import DemoProcessGroup, children_of
 from bothends.demo.report import DemoProgressDisplay
 from bothends.errors import BothendsError
@@ -29,7 +27,7 @@ GROUP, TOPIC = "inventory.stock", "orders"
 
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.demo.position_rewind.PATIENCE_S", HANG_S)
+    monkeypatch.setattr("bothends.demo.fault_injector.PATIENCE_S", HANG_S)
 
 
 @pytest.fixture
@@ -154,7 +152,7 @@ def test_nothing_handled_is_nothing_lost(torment: Callable[..., DemoFaultInjecto
 def test_one_outage_at_a_time_and_kills_meanwhile(
     torment: Callable[..., DemoFaultInjector], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.demo.outages.HOLD_S", 0.01)
+    monkeypatch.setattr("bothends.demo.fault_injector.HOLD_S", 0.01)
     tormentor = torment(
         PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage"), PlannedFault(0.3, "kill", "relay-1")
     )
@@ -186,7 +184,7 @@ def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: DemoProc
 
 
 def test_closing_ends_what_was_going_on(torment: Callable[..., DemoFaultInjector], monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.demo.outages.HOLD_S", 3600)
+    monkeypatch.setattr("bothends.demo.fault_injector.HOLD_S", 3600)
     tormentor = torment(PlannedFault(0.1, "database outage"))
     tormentor.tick(0.5)
     holders = until(
@@ -224,7 +222,7 @@ def test_the_wait_for_an_empty_group_begins_when_its_workers_have_stopped(fresh_
     monkeypatch.setattr(PositionRewindFault, "_rewind", refused)
     workers = fleet.processes["work-inventory"]
     with monkeypatch.context() as stopping:
-        stopping.setattr("bothends.demo.position_rewind.PATIENCE_S", -1.0)
+        stopping.setattr("bothends.demo.fault_injector.PATIENCE_S", -1.0)
         rewinding = PositionRewindFault(fresh_deployment, GROUP, 1, workers)
         until(workers.has_stopped)
     assert not rewinding.ended()

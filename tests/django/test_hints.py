@@ -11,7 +11,7 @@ import typer
 
 from bothends.cli.commands import build
 from bothends.cli.output import copyable, with_app
-from bothends.django.hints import for_manage_py
+from bothends.django.conf import for_manage_py
 from bothends.stores.schema import grants
 from tests.django.logins import LOGIN, MIGRATE
 from tests.django.project import Project

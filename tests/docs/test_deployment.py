@@ -9,8 +9,7 @@ from types import SimpleNamespace
 import pytest
 from confluent_kafka import Producer
 
-from bothends.brokers.kafka.client import common_settings
-from bothends.brokers.kafka.login import with_token
+from bothends.brokers.kafka.client import common_settings, with_token
 from tests.docs.pages import ROOT, blocks
 
 BIN = Path(sys.executable).parent

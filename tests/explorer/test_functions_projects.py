@@ -3,7 +3,7 @@
 import pytest
 
 from bothends.explorer.databases.postgresql import kept
-from bothends.explorer.databases.postgresql.saved_states import tables
+from bothends.explorer.databases.postgresql.database import tables
 from bothends.explorer.databases.saved_states import SavedRunState
 from bothends.stores.steps import SqlResult
 from tests.explorer.test_functions import PAY, TWIN, VIEWS, project  # noqa: F401

@@ -14,7 +14,7 @@ from bothends.explorer import recorded
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.saved_states import VaryingColumnMasks, masks_of
 from bothends.explorer.fault_order import singles
-from bothends.explorer.findings.verdict import judge
+from bothends.explorer.findings.references import judge
 from bothends.explorer.simulations import ANOTHER_DAY_S, SimulatedRunResult, Simulation
 from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from tests.explorer.mutants import MUTANTS, Mutant

@@ -10,13 +10,12 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.databases.constants import MASKED
-from bothends.explorer.databases.saved_states import SavedRunState, TableDifference, masks_of
+from bothends.explorer.databases.saved_states import MASKED, SavedRunState, TableDifference, masks_of
 from bothends.explorer.databases.snapshots import TooManyRows
-from bothends.explorer.databases.sqlite.saved_states import tables
+from bothends.explorer.databases.sqlite.database import tables
 from bothends.explorer.findings.causes import FindingCause
+from bothends.explorer.findings.references import judge
 from bothends.explorer.findings.stories import describe, relative
-from bothends.explorer.findings.verdict import judge
 from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import BoundaryKind
 from bothends.explorer.world.recorder import RunRecording

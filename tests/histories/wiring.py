@@ -7,7 +7,7 @@ import random
 from bothends.base.system.runtime_dir import directory
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.demo.lossy import LossyPublisher
+from bothends.demo.lossy_relay import LossyPublisher
 from bothends.runtime import assembly
 from tests.histories import application, commands
 

@@ -16,7 +16,7 @@ FINDING = (
     "admin/status.py",
     "features/timers/troubles.py",
     "admin/troubles.py",
-    "stores/refusals.py",
+    "stores/troubles.py",
     "stores/troubles.py",
     "features/lost_events/missing_events.py",
     "engine/worker/stall_detector.py",

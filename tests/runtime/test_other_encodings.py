@@ -16,8 +16,7 @@ from bothends.stores import open_store
 from bothends.stores.postgresql.encoding import codec_of, fitted
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql
-from bothends.testing.conformance.members import publish
-from bothends.testing.conformance.topics import log_of
+from bothends.testing.conformance.members import log_of, publish
 from tests.runtime.test_odd_errors import _patience  # noqa: F401
 from tests.stores.handles import POSTGRESQL
 from tests.waiting import until

@@ -30,7 +30,7 @@ from bothends.admin.purge import PurgeStatistics, purge
 from bothends.base.config.resolving import resolve
 from bothends.engine.worker.renamed_consumers import find_consumer_row
 from bothends.stores import open_store
-from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
+from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from bothends.stores.steps import run
 from tests.stores.handles import Held, HeldAsync
 from tests.stores.test_outbox_handles import Opened, business

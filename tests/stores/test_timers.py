@@ -19,9 +19,8 @@ from bothends.admin.schema import losses
 from bothends.admin.trace import trace
 from bothends.features.timers.firing import RETRY_S, TimerFiring
 from bothends.stores import open_store
-from bothends.stores.schema import apply, grants
+from bothends.stores.schema import apply, delete_messages, grants
 from bothends.stores.steps import Sql, run
-from bothends.stores.table_resets import delete_messages
 from bothends.stores.timers.timer_rows import BATCH_MAX, has_fired_time
 from bothends.testing import context
 from bothends.testing.clock import clock_forward

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bothends.brokers.contract import DatabaseId
-from bothends.brokers.log.refusing import check_claim
+from bothends.brokers.log.log import check_claim
 from bothends.errors import ConfigError
 from bothends.telemetry import logs
 

@@ -2,9 +2,8 @@
 
 import pytest
 
-from bothends.testing import snapshots
-from bothends.testing.databases import HarnessDatabase
-from bothends.testing.snapshots import difference
+from bothends.testing import databases
+from bothends.testing.databases import HarnessDatabase, difference
 
 
 def test_our_own_tables_are_not_compared(database: HarnessDatabase) -> None:
@@ -61,7 +60,7 @@ def test_strange_names_and_bytes(database: HarnessDatabase) -> None:
 
 
 def test_a_table_that_is_too_big_is_refused(database: HarnessDatabase, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(snapshots, "ROWS_MAX", 2)
+    monkeypatch.setattr(databases, "ROWS_MAX", 2)
     database.connection.execute("create table mails (who text)")
     database.connection.execute("insert into mails values ('a'), ('b'), ('c')")
     with pytest.raises(ValueError, match="more than 2 rows"):

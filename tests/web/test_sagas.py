@@ -52,8 +52,8 @@ def test_phases_are_counted_and_joined_up_to_their_bounds(travel, monkeypatch):
         ("part.book", "finished"),
         ("part.book", "undoing"),
     ]
-    monkeypatch.setattr("bothends.stores.sagas.phases.COUNT_MAX", 2)
-    monkeypatch.setattr("bothends.stores.sagas.phases.SAMPLE_MAX", 1)
+    monkeypatch.setattr("bothends.stores.sagas.operations.COUNT_MAX", 2)
+    monkeypatch.setattr("bothends.stores.sagas.operations.SAMPLE_MAX", 1)
     monkeypatch.setattr("bothends.web.sagas.PHASES_MAX", 2)
     assert ask(travel)["sagas"][0]["capped"] == ["open"]
     page = travel.get("/sagas").text

@@ -15,7 +15,7 @@ from bothends.service import Service
 from bothends.stores.common.leases import broker_stamp
 from bothends.stores.coverage import note_recovery
 from bothends.stores.meta import BROKER
-from bothends.stores.operations.relay_processes import relay_processes
+from bothends.stores.operations.outbox_counts import relay_processes
 from bothends.stores.steps import Steps
 
 

@@ -21,8 +21,7 @@ from bothends.errors import ConfigError
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import cause_rows
 from bothends.stores.operations.cause_rows import DeadLetterCauseKey
-from bothends.stores.operations.dead_letter_rows import is_old_copy
-from bothends.stores.operations.letter_selection import DeadLetterSelection
+from bothends.stores.operations.dead_letter_rows import DeadLetterSelection, is_old_copy
 from bothends.stores.steps import Steps
 
 TREND_HOURS = 24

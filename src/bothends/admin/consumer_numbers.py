@@ -22,7 +22,7 @@ from bothends.stores.consumers import (
     seen,
 )
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import consumer_counts, losses, start_markers, wait_queue_counts
+from bothends.stores.operations import audit_log, consumer_counts, start_markers
 from bothends.stores.operations.audit_log import last_pause
 from bothends.stores.operations.queries import SCAN_MAX
 from bothends.stores.outages import outage_rows
@@ -40,7 +40,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
     The lag is known only to the broker; ``lag.add_from_broker`` adds it.
     """
     states = yield from consumer_counts.states(admin, only)
-    lost = yield from losses.lost_topics(admin, _RECENT_MAX)
+    lost = yield from audit_log.lost_topics(admin, _RECENT_MAX)
     reported = yield from noted(admin)
     rows = []
     for row in states:
@@ -51,7 +51,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 def _numbers_of(
     admin: AdminSteps,
     row: consumer_counts.ConsumerState,
-    lost: Sequence[losses.LostSlotOrTopic],
+    lost: Sequence[audit_log.LostSlotOrTopic],
     reported: Sequence[StoredHealthProblem],
 ) -> Steps[ConsumerNumbers]:
     names = [row.name, *row.former]
@@ -78,13 +78,13 @@ def _numbers_of(
         "schema_keys": at_least(states.get("schema", 0), more_keys),
         "oldest_parked_age_s": rounded(max((age for _, _, age in keys), default=None)),
         "parked": parked,
-        "waiting": (yield from wait_queue_counts.count_waiting(admin, row.id)),
+        "waiting": (yield from consumer_counts.count_waiting(admin, row.id)),
         "parked_full": row.parked_full,
         "worker_alive": row.seen_age_s <= WORKER_GONE_S,
         "worker_seen_age_s": rounded(max(0.0, row.seen_age_s)),
         "applications": apps,
         "received_types": sorted(received_types),
-        "ignored_types": [{"type": type_, "age_s": rounded(age)} for type_, age in ignored.items() if age < losses.LOST_S],
+        "ignored_types": [{"type": type_, "age_s": rounded(age)} for type_, age in ignored.items() if age < audit_log.LOST_S],
         **dead,
         "key_ages_s": {state: rounded(age) for state, _, age in keys},
         "pause": (yield from last_pause(admin, names)) if row.paused else None,

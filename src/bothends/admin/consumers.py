@@ -22,8 +22,7 @@ from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, functions_o
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_rows
 from bothends.stores.operations.audit_log import last_pause
-from bothends.stores.operations.consumer_rows import count_rows_by_kind
-from bothends.stores.operations.owed import FutureWorkKind
+from bothends.stores.operations.consumer_rows import FutureWorkKind, count_rows_by_kind
 from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 

@@ -31,7 +31,7 @@ from bothends.stores.connection import is_pooled
 from bothends.stores.consumers import WORKER_GONE_S, recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.faults import fault_of, sqlstate_of
-from bothends.stores.operations import dead_letter_counts
+from bothends.stores.operations import cause_rows
 from bothends.stores.steps import Steps
 
 Examined = dict[str, list[ConfigurationRisk]]
@@ -150,12 +150,12 @@ def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
             "error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements"
         )
     # The counts no longer match the dead letters after a data-only restore, or after the triggers were missing for a while.
-    if not changes and database.ask(dead_letter_counts.counts_are_wrong(database.store.admin)):
+    if not changes and database.ask(cause_rows.counts_are_wrong(database.store.admin)):
         yield ConfigurationRisk(
             "error",
             "dead-counts",
             "the counts of dead letters are wrong, so pages and alerts can miss some",
-            f"stop the workers, and run `{dead_letter_counts.recount_script(database.store.admin)}`",
+            f"stop the workers, and run `{cause_rows.recount_script(database.store.admin)}`",
         )
 
 

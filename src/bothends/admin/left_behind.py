@@ -13,8 +13,8 @@ from bothends.service import Consumer
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
+from bothends.stores.operations.consumer_counts import count_waiting
 from bothends.stores.operations.queries import COUNT_MAX
-from bothends.stores.operations.wait_queue_counts import count_waiting
 from bothends.stores.steps import Steps
 
 _Successor = Literal["declared", "started"]

@@ -20,7 +20,7 @@ from bothends.core.thread_context import empty_context
 from bothends.service.application import LoadedApplication
 from bothends.stores.consumers import recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import consumer_counts, dead_letter_counts, start_markers
+from bothends.stores.operations import cause_rows, consumer_counts, start_markers
 from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -206,7 +206,7 @@ def _more(admin: AdminSteps, consumer: ConsumerStatus, timeout_s: float) -> Step
     due_keys, due = yield from consumer_counts.due(admin, number, SOON_S)
     # A start marker that is older than a handler may run was left by a dead worker.
     markers = yield from start_markers.opened_within(admin, number, min(timeout_s, 86_400.0))
-    dead = yield from dead_letter_counts.counts_by_reason(admin, number)
+    dead = yield from cause_rows.counts_by_reason(admin, number)
     # Workers carry on redrive jobs, so an unfinished one must keep a worker alive.
     with_jobs = yield from consumer_counts.redriving(admin, _JOBS_MAX)
     redriving = int(row is not None and not row.names.isdisjoint(with_jobs))

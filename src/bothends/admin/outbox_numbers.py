@@ -15,12 +15,12 @@ from bothends.admin.status_types import (
 from bothends.core.capacity import drain_s, rate_per_s
 from bothends.core.capped_counts import at_least, capped_names
 from bothends.core.display import rounded
-from bothends.stores.common.debezium import debezium_status
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import losses, outbox_counts
+from bothends.stores.operations import audit_log, outbox_counts
+from bothends.stores.operations.outbox_counts import debezium_status
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.steps import Steps
-from bothends.stores.timers.timer_counts import TimerCounts, count_timers, timer_troubles
+from bothends.stores.timers.scheduled_rows import TimerCounts, count_timers, timer_troubles
 from bothends.stores.troubles import OUTBOX, noted, unreadable
 
 _RECENT_MAX = 1_000
@@ -41,7 +41,7 @@ def outbox_status(admin: AdminSteps) -> Steps[OutboxNumbers]:
     in_log = [
         slot["retained_bytes"] or 0 for slot in slots if slot["carries"] == "messages" and slot["wal_status"] != "missing"
     ]
-    lost = yield from losses.lost_slots(admin, _RECENT_MAX)
+    lost = yield from audit_log.lost_slots(admin, _RECENT_MAX)
     debezium, late = yield from debezium_status(admin, COUNT_MAX)
     late += timer_troubles(timers, has_relay=bool(relays), has_debezium=debezium is not None)
     damaged = yield from unreadable(admin)

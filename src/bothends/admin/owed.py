@@ -11,7 +11,7 @@ from bothends.admin.health import HealthFinding
 from bothends.core.display import amount
 from bothends.core.message_names import TASK_TYPE
 from bothends.stores.consumers import StoredConsumer, functions_of
-from bothends.stores.operations.owed import FutureWorkKind, find_owed
+from bothends.stores.operations.consumer_rows import FutureWorkKind, find_owed
 
 OwedByDatabase = Mapping[AdminDatabase, Mapping[FutureWorkKind, int]]
 REMEDY = (

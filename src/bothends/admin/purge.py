@@ -28,10 +28,10 @@ from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.lost_events import kept_events
 from bothends.stores.lost_events.received_manifests import unsettled_s
 from bothends.stores.operations import purge_rows
-from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
+from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps, run
-from bothends.stores.timers import scheduled_changes
+from bothends.stores.timers import scheduled_rows
 from bothends.stores.transactions import in_transaction
 
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
@@ -102,7 +102,7 @@ def purge(
     _batches(connection, admin, "expired inbox rows", purged, keep_going, partial(purge_rows.delete_expired_inbox_rows, admin))
     purge_kept(connection, admin, purged=purged, keep_going=keep_going)
     purged.rows["outbox tables"] += sum(name.startswith("outbox") for name in run(admin.free_outbox(), connection))
-    _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(scheduled_changes.delete_withdrawn, admin))
+    _batches(connection, admin, "", PurgeStatistics(), keep_going, partial(scheduled_rows.delete_withdrawn, admin))
     stored = in_transaction(connection, partial(record, admin, retentions))
     own_retention = stored[settings.service]
     all_retentions = list(stored.values())

@@ -14,7 +14,7 @@ from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker, Queues, QueueState, Resource, queues_for
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.brokers.queue.refusing import check_consumer, check_order
+from bothends.brokers.queue.subscription import check_consumer, check_order
 from bothends.core.risks import ConfigurationRisk
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.worker.wait_queue_maintenance import PAUSING_KEYS

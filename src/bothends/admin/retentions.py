@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from bothends.service import Service
 from bothends.service.application import LoadedApplication
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import retention_rows
-from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
+from bothends.stores.operations import purge_rows
+from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from bothends.stores.steps import Steps
 
 _DAY_S = 86_400.0
@@ -29,9 +29,9 @@ def retentions_sharing_tables(app: LoadedApplication, service: Service) -> list[
 def record(admin: AdminSteps, ours: Sequence[ServiceRetentionPeriods]) -> Steps[dict[str, ServiceRetentionPeriods]]:
     """Stores the retentions in ``ours``, and returns the stored retentions of all services by name. Runs in the caller's
     transaction. Raises ConfigError for a row that cannot be read, since it may have the longest retention."""
-    stored = yield from retention_rows.stored_retentions(admin)
+    stored = yield from purge_rows.stored_retentions(admin)
     for retention in sorted(ours):
         if stored.get(retention.service) != retention:
-            yield from retention_rows.save_retentions(admin, retention)
+            yield from purge_rows.save_retentions(admin, retention)
             stored[retention.service] = retention
     return stored

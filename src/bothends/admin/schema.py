@@ -12,7 +12,7 @@ from bothends.core.display import amount, size
 from bothends.service.application import LoadedApplication
 from bothends.stores import Store, open_store, schema
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations.table_contents import RowKind, count_lost_contents
+from bothends.stores.schema import RowKind, count_lost_contents
 from bothends.stores.steps import Steps, run
 
 _NOUNS: dict[RowKind, tuple[str, str | None]] = {

@@ -36,7 +36,7 @@ from bothends.stores.consumers import (
     one_of_each_name,
 )
 from bothends.stores.operations import consumer_counts
-from bothends.stores.operations.owed import FutureWorkKind, find_owed
+from bothends.stores.operations.consumer_rows import FutureWorkKind, find_owed
 from bothends.stores.receipts import KEPT_S, BrokerWithPublishReceipts
 from bothends.stores.troubles import OUTBOX, HealthProblem, noted
 

@@ -20,7 +20,7 @@ from bothends.engine.repairs.topic_records import newest as newest_records
 from bothends.errors import ConfigError, PublishError, Undecodable
 from bothends.service import Service
 from bothends.service.jobs import JobRun
-from bothends.stores.operations.waiting_events import count_by_topic
+from bothends.stores.operations.outbox_counts import count_by_topic
 
 _EVENTS_MAX, _FILES_MAX, _SIZE_MAX = 10_000, 2_000, 1_000_000
 _OF_DJANGO = {("bothends.django", name) for name in ("", "outbox", "service")}

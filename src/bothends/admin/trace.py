@@ -32,7 +32,7 @@ from bothends.stores.operations.trace import ContentTable, EventFoundByKey, Outb
 from bothends.stores.rows import unpack_headers
 from bothends.stores.sagas import operations
 from bothends.stores.steps import Steps
-from bothends.stores.timers import scheduled_changes
+from bothends.stores.timers import scheduled_rows
 
 CAUSED_MAX = 50
 """Largest number of caused events per handler run that are looked up."""
@@ -248,7 +248,7 @@ def _find_scheduled_actions(admin: AdminSteps, event_id: str) -> Steps[list[dict
     """Returns what operators have done to this event while it was scheduled, as entries of ``trace``."""
     return [
         {"where": "scheduled", "state": _SCHEDULED_STATES[verb], "source": source, "by": by, "reason": reason, "at": at}
-        for verb, at, by, reason, source in (yield from scheduled_changes.acts_on(admin, event_audit_target(event_id)))
+        for verb, at, by, reason, source in (yield from scheduled_rows.acts_on(admin, event_audit_target(event_id)))
         if verb in _SCHEDULED_STATES
     ]
 

@@ -19,13 +19,10 @@ import msgspec
 
 from bothends.base.config.urls import mask, parts_of
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
-from bothends.brokers.database_listener import NewRecordListener
-from bothends.brokers.database_readers import ReadConnectionPool
+from bothends.brokers.database_listener import NewRecordListener, ReadConnectionPool
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
-from bothends.brokers.log.caught_up import CaughtUpPartitions
-from bothends.brokers.log.log import TopicMetadata
-from bothends.brokers.log.refusing import refusals, refused_topics
-from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller
+from bothends.brokers.log.log import TopicMetadata, refusals, refused_topics
+from bothends.brokers.log.shared_poller import CaughtUpPartitions, ReadPosition, RecordPage, SharedPoller
 from bothends.brokers.notes import read_note
 from bothends.brokers.time_limit import time_left
 from bothends.core.retention import TopicRetentionWindow

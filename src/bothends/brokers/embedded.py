@@ -19,8 +19,9 @@ import threading
 import time
 import uuid
 import zlib
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
+from typing import Any, Protocol, TypeVar
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 import msgspec
@@ -29,15 +30,14 @@ from bothends.base.system import sqlite_wal as wal
 from bothends.base.system.processes import boot_clock
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.embedded_formats import prepare
-from bothends.brokers.embedded_watcher import EndOffsetWatcher, Ends
 from bothends.brokers.log.broker import LogBroker, keep_s_of
 from bothends.brokers.log.groups import SqlConsumerGroupStore
-from bothends.brokers.log.log import LEASE_S, TopicMetadata
-from bothends.brokers.log.refusing import refusals
+from bothends.brokers.log.log import LEASE_S, TopicMetadata, refusals
 from bothends.brokers.time_limit import time_left
+from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, RecordPosition
-from bothends.stores.executors import SqliteExecutor
+from bothends.stores.caller_transaction import SqliteExecutor
 from bothends.stores.groups import sqlite_groups
 from bothends.stores.steps import Steps, run
 from bothends.telemetry import logs
@@ -59,6 +59,10 @@ PROBE_BYTES = 256 * 1024
 _PROBE = "insert into meta values ('probe', hex(randomblob(?))) on conflict (name) do update set value = excluded.value"
 _NOTE_KEEP = "insert into meta values ('keep_s', ?1) on conflict (name) do update set value = ?1 where value <> ?1"
 _OPEN_TIMEOUT_S = 2.0
+_ASK_EVERY_S = 0.01
+
+Ends = Mapping[Partition, tuple[str, int]]
+"""For each partition, the topic's id and the offset of the next record."""
 
 
 class SqliteLogConnection:
@@ -435,3 +439,65 @@ class EmbeddedBroker(LogBroker):
             with contextlib.closing(self.open_records()) as log:
                 while log.expire() and keep_going():
                     pass
+
+
+class _WatchedRecordLog(Protocol):
+    def version(self) -> int: ...
+
+    def all_ends(self) -> Ends: ...
+
+    def close(self) -> None: ...
+
+
+class EndOffsetWatcher:
+    """Polls the embedded log's end offsets, and wakes the idle members whose partitions have changed. Its thread and connection
+    exist only while a member is waiting.
+
+    SQLite does not announce commits, so one thread polls for them. Each heartbeat is a commit too. If the members polled for
+    themselves, all of them would read their partitions at every heartbeat of any member.
+    """
+
+    def __init__(self, open_log: Callable[[], _WatchedRecordLog]) -> None:
+        self._open_log = open_log
+        self._lock = threading.Lock()
+        self._resting: dict[threading.Event, Ends] = {}
+        self._runs = self._has_newcomer = False
+
+    @contextmanager
+    def watching(self, ends: Ends, news: threading.Event) -> Iterator[None]:
+        """While the block runs, sets the event ``news`` as soon as a partition's end in the log differs from its value in
+        ``ends``."""
+        with self._lock:
+            if not self._runs:
+                threading.Thread(target=self._run, name="bothends-watcher", daemon=True, **empty_context()).start()
+                self._runs = True
+            self._resting[news], self._has_newcomer = ends, True
+        try:
+            yield
+        finally:
+            with self._lock:
+                del self._resting[news]
+
+    def _run(self) -> None:
+        seen_version: int | None = None
+        current_ends: Ends = {}
+        with closing(self._open_log()) as log:
+            while True:
+                time.sleep(_ASK_EVERY_S)
+                # List the waiting members before reading the log. If the ends were read first, a member could have read further
+                # meanwhile, and would be woken for nothing.
+                with self._lock:
+                    resting, must_compare, self._has_newcomer = list(self._resting.items()), self._has_newcomer, False
+                    if not resting:
+                        self._runs = False
+                        return
+                try:
+                    if (version := log.version()) != seen_version:
+                        seen_version, current_ends, must_compare = version, log.all_ends(), True
+                except Exception as error:
+                    _log.debug("log_not_watched", error=error, effect="each consumer reads for itself, and reports what fails")
+                    seen_version, current_ends, must_compare = None, {}, True
+                if must_compare:
+                    for news, ends in resting:
+                        if not ends.items() <= current_ends.items():
+                            news.set()

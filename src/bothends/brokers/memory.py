@@ -16,8 +16,16 @@ from urllib.parse import urlsplit
 
 from bothends.brokers.contract import DatabaseId, Features, Outgoing, Partition, StartAt
 from bothends.brokers.log.broker import LogBroker
-from bothends.brokers.log.log import ConsumerGroupMember, PartitionAssignment, PartitionClaim, TopicMetadata, first_offsets
-from bothends.brokers.log.refusing import check_claim, fenced, refusals
+from bothends.brokers.log.log import (
+    ConsumerGroupMember,
+    PartitionAssignment,
+    PartitionClaim,
+    TopicMetadata,
+    check_claim,
+    fenced,
+    first_offsets,
+    refusals,
+)
 from bothends.core.partition_shares import share
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError

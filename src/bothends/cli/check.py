@@ -101,7 +101,7 @@ def check(
     from bothends.base.config.resolving import app_name
     from bothends.explorer.check_targets import CheckTargetResolver
     from bothends.explorer.databases import abandon_scratch
-    from bothends.explorer.files.scratch_folders import abandon_folders
+    from bothends.explorer.files.overlay import abandon_folders
     from bothends.explorer.findings.reports import as_text
     from bothends.explorer.progress import shown_on
     from bothends.explorer.world.interrupts import ending_at_once

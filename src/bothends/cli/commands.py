@@ -28,7 +28,7 @@ _COMMANDS = {
     "work": "processes",
     "run": "processes",
     "status": "status",
-    "running": "running",
+    "running": "status",
     "config": "status",
     "trace": "trace",
     "health": "status",

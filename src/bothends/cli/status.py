@@ -1,21 +1,24 @@
-"""``status``, ``health`` and ``config``: print numbers, problems and settings."""
+"""``status``, ``running``, ``health`` and ``config``: print numbers, the handlers that are running now, problems and
+settings."""
 
 from __future__ import annotations
 
 import shlex
 from collections import Counter
+from collections.abc import Sequence
 
 import typer
 
 from bothends.admin.console import console
 from bothends.admin.health import findings
+from bothends.admin.running import longest_first, runs, which
 from bothends.admin.status import read
-from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
+from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus, Run
 from bothends.base.config.resolving import app_name, shown, unknown_variables
+from bothends.cli.dead import ConsumerOption, Limit
 from bothends.cli.limits import describe_wait
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import app_options, as_json, copyable, duration, echo, note, say, table
-from bothends.cli.running import print_long_runs
 from bothends.compat import json_fields
 from bothends.core.display import amount, size
 from bothends.features.outages.status_hooks import describe_outage
@@ -284,3 +287,51 @@ def config(
         table(("setting", "value", "from"), shown(loaded.settings[declared.name]))
     for name in unknown:
         say(f"{name} sets nothing: no setting has this name")
+
+
+def running(
+    app: AppArgument = None,
+    app_option: AppOption = None,
+    consumer: ConsumerOption = None,
+    limit: Limit = 100,
+    service: ServiceOption = None,
+    json: Json = False,
+) -> None:
+    """List the handlers, tasks and jobs that run now, the longest running first."""
+    with console(app or app_option) as app_console:
+        places = app_console.places(consumer, service)
+        rows = longest_first([row for database, name in places for row in runs(app_console, database, name, service)])
+    if len(rows) > limit:
+        note(f"these are the {limit} longest of {len(rows)} runs; a higher --limit shows more")
+    if json:
+        as_json(rows[:limit])
+    else:
+        _print(rows[:limit])
+
+
+def print_long_runs(consumers: Sequence[ConsumerStatus], app: str | None) -> None:
+    """Prints the table of long-running handlers for the ``status`` command, or nothing if there are none."""
+    if rows := longest_first([row for consumer in consumers for row in consumer["long_runs"]]):
+        say()
+        _print(rows)
+        if (count := sum(consumer["running"] for consumer in consumers)) > len(rows):
+            say(f"{count} runs in all: bothends running{app_options(app)}")
+
+
+def _print(rows: Sequence[Run]) -> None:
+    table(
+        ("running for", "consumer", "name", "key", "attempt", "message", "worker"),
+        [
+            [
+                duration(row["age_s"]),
+                row["consumer"],
+                "not known" if row["name"] is None else row["name"],
+                row["key"],
+                row["attempt"],
+                which(row),
+                row["worker"] + ("" if row["worker_alive"] else " (may have died)"),
+            ]
+            for row in rows
+        ],
+        empty="nothing runs",
+    )

@@ -1,19 +1,96 @@
-"""Applies the planned faults during a run, and counts those that really happened."""
+"""Plans the faults of a demo run, applies them, and counts those that really happened. Each fault is triggered by the run's
+progress, not by the time.
+
+An outage makes a broker or a database unavailable without touching the servers. They are behind the demo's proxies, which cut
+connections and refuse new ones. For SQLite files, a process holds the write lock longer than any busy timeout, one file after
+another.
+"""
 
 from __future__ import annotations
 
+import math
 import random
+import subprocess
+import sys
+import time
 from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Literal, NamedTuple, get_args
 
+from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
-from bothends.demo.faults import PlannedFault
 from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.lost_acks import LostQueueAckFault
-from bothends.demo.outages import Outage, SimulatedNetworkOutage, SqliteLockOutage
-from bothends.demo.position_rewind import PositionRewindFault
-from bothends.demo.processes import DemoProcessGroup
+from bothends.demo.processes import DemoProcess, DemoProcessGroup
 from bothends.demo.proxies import ProxyProcessController
 from bothends.demo.report import DemoProgressDisplay
+from bothends.errors import BothendsError
+from bothends.message import RecordPosition
+
+Kind = Literal["none", "crash", "acks", "outage", "all", "loss"]
+KINDS: tuple[Kind, ...] = get_args(Kind)
+FaultAction = Literal["kill", "rewind", "forget", "broker outage", "database outage"]
+
+KILLS_MIN = 5
+INVOICES_PER_KILL = 400
+REWIND_MAX = 500
+LOST_SINGLES, LOST_RUN = 3, 10
+_FIRST, _LAST = 0.03, 0.93
+CUT_S = 4.0
+HOLD_S = 6.5
+"""Seconds for which a lock is held: longer than the busy timeout of 5 s."""
+PATIENCE_S = 30.0
+"""Seconds to wait for the consumer group to be empty, which it must be before its position can be moved. Kafka notices a dead
+member after 6 s."""
+_AGAIN_S = 0.25
+
+
+class PlannedFault(NamedTuple):
+    """One planned fault. ``at`` is a progress from 0 to 1, ``target`` a process, consumer or server, and ``size`` the
+    number of records by which a position is moved back."""
+
+    at: float
+    action: FaultAction
+    target: str = ""
+    size: int = 0
+
+
+def plan_faults(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consumers: Sequence[str]) -> list[PlannedFault]:
+    """Returns the faults of a run, in order of progress. The same seed gives the same plan.
+
+    ``processes`` are relays and workers, ``consumers`` are those whose stored positions can be moved.
+    """
+    rng = random.Random(seed)
+    faults: list[PlannedFault] = []
+    if kind in ("crash", "all"):
+        kills = max(KILLS_MIN, invoices // INVOICES_PER_KILL)
+        # Each process in turn, shuffled, so that even a short run kills both relays and workers.
+        turns = [rng.sample(list(processes), len(processes)) for _ in range(kills // len(processes) + 1)]
+        targets = [name for turn in turns for name in turn][:kills]
+        faults += [PlannedFault(_moment(rng), "kill", name) for name in targets]
+    if kind in ("acks", "all"):
+        faults += [PlannedFault(_moment(rng), "rewind", name, rng.randint(1, REWIND_MAX)) for name in consumers]
+        # Early for orders, since their outbox is only busy while orders are placed; that of payments is busy until the end.
+        faults += [PlannedFault(0.0, "forget", "orders"), PlannedFault(_moment(rng) * 0.7, "forget", "payments")]
+    if kind in ("outage", "all"):
+        faults += [
+            PlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
+            PlannedFault(rng.uniform(0.5, 0.8), "database outage"),
+        ]
+    return sorted(faults, key=lambda fault: fault.at)
+
+
+def lost_positions(seed: int, invoices: int) -> list[int]:
+    """Returns the positions of the orders whose events ``--faults loss`` drops: the first, a few isolated ones, a consecutive
+    range, and the last."""
+    rng = random.Random(seed)
+    singles = [int(_moment(rng) * invoices) for _ in range(LOST_SINGLES)]
+    begin = int(_moment(rng) * invoices)
+    return sorted({0, *singles, *range(begin, min(invoices, begin + LOST_RUN)), invoices - 1})
+
+
+def _moment(rng: random.Random) -> float:
+    return rng.uniform(_FIRST, _LAST)
 
 
 class DemoFaultInjector:
@@ -171,3 +248,106 @@ class DemoFaultInjector:
     def _give_up(self, what: str) -> bool:
         self._given_up.append(what)
         return True
+
+
+class SimulatedNetworkOutage:
+    """A simulated outage of a server, made by cutting its proxy. Once the time is up, a call of ``ended`` lets clients connect
+    again."""
+
+    def __init__(self, proxies: ProxyProcessController, name: str, seconds: float = CUT_S) -> None:
+        self._proxies = proxies
+        self._name = name
+        self._until: float | None = time.monotonic() + seconds
+        proxies.cut(name)
+
+    def ended(self) -> bool:
+        if self._until is not None and time.monotonic() >= self._until:
+            self.end()
+        return self._until is None
+
+    def end(self) -> None:
+        if self._until is not None:
+            self._until = None
+            self._proxies.restore(self._name)
+
+    @property
+    def happened(self) -> bool:
+        return True
+
+
+class SqliteLockOutage:
+    """A simulated outage of SQLite files, made by holding their write locks from another process. ``happened`` is true if each
+    lock was held for the full time."""
+
+    def __init__(self, files: Sequence[Path], seconds: float | None = None) -> None:
+        seconds = HOLD_S if seconds is None else seconds
+        self._process = subprocess.Popen(
+            [sys.executable, "-m", "bothends.demo.lockholder", str(seconds), *map(str, files)],
+            stdout=subprocess.DEVNULL,
+        )
+
+    def ended(self) -> bool:
+        return self._process.poll() is not None
+
+    def end(self) -> None:
+        if self._process.poll() is None:
+            self._process.kill()
+            self._process.wait()
+
+    @property
+    def happened(self) -> bool:
+        return self._process.returncode == 0
+
+
+Outage = SimulatedNetworkOutage | SqliteLockOutage
+
+
+class PositionRewindFault:
+    """A demo fault that makes a consumer lose acknowledgements, by stopping its workers and moving its position back.
+
+    Call ``ended()`` until it returns True; each call does the next step. Then ``forgotten`` is the number of lost
+    acknowledgements, and ``how`` describes the result.
+
+    It works in small steps, so that the rest of the run, including other faults, goes on meanwhile.
+    """
+
+    def __init__(self, deployment: DemoDeployment, consumer: str, size: int, workers: DemoProcess) -> None:
+        self._deployment = deployment
+        self._consumer = consumer
+        self._size = size
+        self._workers = workers
+        self._until = math.inf
+        self._again_at = 0.0
+        self.forgotten = 0
+        self.how = ""
+        workers.begin_stop()
+
+    def ended(self) -> bool:
+        now = time.monotonic()
+        if not self._workers.has_stopped() or now < self._again_at:
+            return False
+        self._until = min(self._until, now + PATIENCE_S)
+        try:
+            self._rewind()
+        except BothendsError as error:
+            if now < self._until:
+                self._again_at = now + _AGAIN_S
+                return False
+            self.how = f"{self._consumer} could not lose acknowledgements: {error}"
+        self._workers.start()
+        return True
+
+    def _rewind(self) -> None:
+        deployment = self._deployment
+        consumer = self._consumer
+        broker = deployment.broker_of(consumer)
+        group = deployment.groups[consumer]
+        topic = deployment.topics[names.CONSUMERS[consumer]]
+        lag = max(broker.lag(group, [topic]), key=lambda lag: lag.position - lag.low)
+        to = lag.back(lag.position, self._size)
+        if lag.position <= to:
+            self.how = f"{consumer} had no acknowledgements to lose"
+            return
+        broker.set_position(group, RecordPosition(topic, lag.partition, to))
+        self.forgotten = lag._replace(position=to).unread - lag.unread
+        self.how = f"{consumer} lost {self.forgotten} acknowledgements (partition {lag.partition}: {lag.position} -> {to})"

@@ -7,12 +7,10 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from bothends.demo import names
-from bothends.demo.comparisons import workers_alive
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.lossy_relay import DroppedRecords, read_dropped
-from bothends.demo.operator import SimulatedOperator
-from bothends.demo.report import DemoProgressDisplay
-from bothends.demo.result import EventLossResult
+from bothends.demo.operator import SimulatedOperator, workers_alive
+from bothends.demo.report import DemoProgressDisplay, EventLossResult
 
 _READERS = [consumer for consumer, topic in names.CONSUMERS.items() if topic == "orders"]
 _EXAMPLES_MAX = 5

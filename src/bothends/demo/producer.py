@@ -21,8 +21,7 @@ from pathlib import Path
 
 from bothends.demo.app import order_event, place_order, was_placed
 from bothends.demo.events import OrderLine
-from bothends.demo.orders import Order, read_orders
-from bothends.demo.seeded import make_orders
+from bothends.demo.orders import Order, make_orders, read_orders
 from bothends.demo.shop import Connection, open_database
 
 GIVE_UP_S = 300.0

@@ -18,9 +18,8 @@ class BothendsConfig(AppConfig):
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:
-        from bothends.django import checks, table_resets, tasks
-        from bothends.django.conf import configured, project_service
-        from bothends.django.hints import for_manage_py
+        from bothends.django import checks, tables, tasks
+        from bothends.django.conf import configured, for_manage_py, project_service
 
         register(checks.check_settings, "bothends")
         register(checks.check_before_database_use, "bothends", Tags.database)
@@ -32,6 +31,6 @@ class BothendsConfig(AppConfig):
             # report the error.
             return
         reword_hints(partial(for_manage_py, configured().service, configured().alias))
-        post_migrate.connect(table_resets.create_without_migrations, sender=self)
+        post_migrate.connect(tables.create_without_migrations, sender=self)
         tasks.declare_queues()
         autodiscover_modules("handlers")

@@ -1,10 +1,12 @@
-"""Reads the setting ``BOTHENDS``, and makes the project's Service from it."""
+"""Reads the setting ``BOTHENDS``, makes the project's Service from it, and rewrites the commands that error messages suggest
+into the ``manage.py`` form."""
 
 from __future__ import annotations
 
 import inspect
+import shlex
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -13,6 +15,7 @@ from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from bothends.base.config.resolving import resolve
+from bothends.core.command_texts import MentionedCliCommand, rewritten
 from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service
@@ -113,3 +116,24 @@ def keeps_own_topics() -> bool:
     resolved = resolve(project_service())
     uses_database = resolved.origins["broker_url"].startswith("Service(")
     return uses_database and (resolved.create_topics or resolved.origins["create_topics"] == "default")
+
+
+def for_manage_py(service: str, alias: str, text: str) -> str:
+    """Rewrites each ``bothends`` command in ``text`` as a ``manage.py`` command, and ``schema apply`` as ``migrate`` for the
+    database ``alias``. A second call changes nothing."""
+    return rewritten(text, partial(_as_manage_py_command, service, alias))
+
+
+def _as_manage_py_command(service: str, alias: str, command: MentionedCliCommand) -> MentionedCliCommand:
+    words = command.words
+    for n in range(len(words) - 1):
+        # the dashboard uses the service's name as the application's name
+        if words[n] == "--app" and words[n + 1] in ("bothends.django.app", service):
+            words = words[:n] + words[n + 2 :]
+            break
+    program = "python manage.py bothends" if command.program == "bothends" else command.program
+    if words[:2] == ("schema", "apply") and not {"--app", "--to", "--help"} & set(words[2:3]):
+        database = () if alias == DEFAULT_DB_ALIAS else ("--database", shlex.quote(alias))
+        program = program.removesuffix(" bothends")
+        words = ("migrate", *database, *words[2:])
+    return command._replace(program=program, words=words)

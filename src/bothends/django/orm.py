@@ -1,11 +1,14 @@
 """Implements the ``OrmAdapter`` interface for Django: while a handler runs, the service's database alias uses the worker's
-connection."""
+connection.
+
+Code within a handler can also use Django's connections as a management command does: any alias, and autocommit.
+"""
 
 from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import Any, NamedTuple, TypeVar, cast
@@ -17,15 +20,14 @@ from django.urls import set_script_prefix
 
 from bothends.base.contexts import RUNNING
 from bothends.base.system.thread_end import at_thread_end
-from bothends.django.autocommit import new_connections
 from bothends.django.leftovers import ConnectionAttributesSnapshot, changed_ones_replaced
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.orm import OrmAdapter
-from bothends.errors import EffectNotAllowed
+from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.integrations.django_writes import JUDGE, is_setting, is_write, warn
 from bothends.service import Consumer, name_of
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, lent, typed
+from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, is_left_open, lent, typed
 from bothends.stores.faults import StoreFault, fault_of, within
 from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
@@ -423,3 +425,58 @@ def _refuse(alias: str, sql: object) -> None:
     raise EffectNotAllowed(
         "an `async def` handler uses Django's ORM, which would run outside of the worker's transaction; write it with `def`"
     )
+
+
+@contextmanager
+def new_connections(is_current: Callable[[], bool], watch: Callable[[str, object], None]) -> Iterator[None]:
+    """Gives this thread new Django connections, which open at their first statement and are closed after the block, so that no
+    state reaches the next run. ``watch`` is called with the alias and the text of each statement.
+
+    Once ``is_current`` returns False, statements and commits are refused, since another run may have begun. Raises
+    TransactionManagementError if the block leaves a transaction open.
+    """
+    thread = threading.get_ident()
+    is_over = False
+
+    def admit() -> None:
+        if not is_over and not is_current():
+            raise StoreUnavailable("this run was given up, as after its timeout or at a stop, and may no longer use a database")
+
+    def commit(plain: Callable[[], None]) -> None:
+        admit()
+        plain()
+
+    def judge(alias: str, sql: object) -> None:
+        admit()
+        # a copy of a connection may have any alias
+        if is_over or threading.get_ident() != thread or alias not in connections.settings:
+            return
+        watch(alias, sql)
+        if "commit" not in vars(connection := connections[alias]):
+            vars(connection)["commit"] = partial(commit, connection.commit)
+
+    previous_connections = _detach_connections()
+    token = JUDGE.set(judge)
+    try:
+        yield
+        for connection in connections.all(initialized_only=True):
+            if is_left_open(connection):
+                raise transaction.TransactionManagementError(
+                    f"the task has left a transaction open on {connection.alias!r}, whose writes are rolled back; "
+                    "use `with atomic():`"
+                )
+    finally:
+        is_over = True
+        JUDGE.reset(token)
+        with ExitStack() as closing:
+            for connection in _detach_connections():
+                closing.callback(connection.close)
+            for connection in previous_connections:
+                connections[connection.alias] = connection
+
+
+def _detach_connections() -> list[Any]:
+    taken = connections.all(initialized_only=True)
+    for connection in taken:
+        del connections[connection.alias]
+    return list(taken)

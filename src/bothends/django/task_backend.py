@@ -1,31 +1,42 @@
-"""The backend for Django's tasks: a call of a task is an event, and a queue is a topic with one consumer."""
+"""The backend for Django's tasks: a call of a task is an event, and a queue is a topic with one consumer.
+
+The task calls of a queue can be divided into three priority bands: above 0, 0, and below 0. Each band is a topic of the queue's
+consumer.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, cached_property
-from typing import Any
+from typing import Any, cast
 
 from asgiref.sync import iscoroutinefunction
 from django.conf import settings
 from django.db import connections
 from django.utils import timezone
 
-from bothends.base.contexts import Context
-from bothends.django import task_bands, task_logging, task_modules, task_results
+from bothends.base.contexts import RUNNING, Context
+from bothends.django import task_logging, task_modules, task_results
 from bothends.django.boxes import outbox
-from bothends.django.conf import configured, project_service
+from bothends.django.conf import configured, keeps_own_topics, project_service
+from bothends.django.orm import HANDLER, is_before_begin
 from bothends.django.task_calls import EnqueuedTaskCall, TaskCall, arg_names, extras_of, plain
 from bothends.django.task_interface import BaseTaskBackend, Task, TaskResult, signals
-from bothends.django.task_limits import read_argument
-from bothends.django.task_on_dead import call_on_dead
-from bothends.django.task_options import TaskBackendOptions, TaskOptions
-from bothends.django.task_runs import TaskRun, find_cancelled
+from bothends.django.task_options import TaskBackendOptions, TaskOptions, read_argument
+from bothends.django.task_runs import TaskRun, call_on_dead, find_cancelled
+from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.message import Message
 from bothends.outbox import AddOptions
 from bothends.service import Consumer, Handler
+from bothends.stores import Store, open_store
+from bothends.stores.consumers import topics_of
+from bothends.stores.django_connections import DjangoExecutor, dialect_of
+from bothends.stores.steps import run
+from bothends.telemetry import logs
+
+_log = logs.get("django")
 
 _DEADLOCK_FIX = "give that task the option 'atomic': False, with which it keeps no locks, or let it lock rows in one order"
 
@@ -61,7 +72,7 @@ class Backend(BaseTaskBackend):
                 raise ConfigError(f"{where}: another backend has the queue {queue!r} already; give each its own 'QUEUES'")
             consumer = service.consumer(
                 f"tasks.{queue}",
-                topic=task_bands.topic_for(queue, 0),
+                topic=topic_for(queue, 0),
                 batch_max=1,  # in a shared transaction, the failure of one task would repeat the outside calls of the others
                 retry=replace(options.default.retry, by=None),  # it names a parameter, so only each task's handler gets it
                 timeout_s=max(task_options.timeout_s for task_options in options.every()),
@@ -70,7 +81,7 @@ class Backend(BaseTaskBackend):
             consumer.fed_by_service = True
             consumer.find_cancelled = find_cancelled
             consumer.subtype_deadlock_fix = _DEADLOCK_FIX
-            task_bands.declare_bands(consumer, queue, options.priorities)
+            declare_bands(consumer, queue, options.priorities)
             consumer.handle(TaskCall)(self._handler(queue))
             self._refine(consumer)
             consumer.preload = preload
@@ -86,7 +97,7 @@ class Backend(BaseTaskBackend):
         """
         self.validate_task(task)
         result, call = self._call(task, args, kwargs)
-        topic = task_bands.topic_for(task.queue_name, call.priority, self._options.priorities)
+        topic = topic_for(task.queue_name, call.priority, self._options.priorities)
         added = AddOptions(topic=topic, subject=task.module_path)
         if task.run_after is not None:
             added["deliver_at"] = task_results.aware(task.run_after)
@@ -193,3 +204,66 @@ class Backend(BaseTaskBackend):
         consumer.handlers[type_] = replace(
             common, refine=refine, variants=tuple(handler(options, False) for options in self._options.every())
         )
+
+
+def declare_bands(consumer: Consumer, queue: str, wanted: bool | None) -> None:
+    """Subscribes a task queue's consumer to the topics of all three priority bands, if ``wanted`` (the backend's option
+    ``priorities``) is true. If it is None, that is done only where bothends creates the topics itself."""
+    consumer.bands = _bands(queue)
+    try:
+        if keeps_own_topics() if wanted is None else wanted:
+            consumer.declared_topics = consumer.bands
+            consumer.makes_bands = wanted is None
+    except ConfigError as error:
+        # Incomplete settings, as during a build. No worker starts with them, and the system checks report them.
+        _log.debug("bands_not_declared", error=error)
+
+
+def topic_for(queue: str, priority: int, wanted: bool | None = None) -> str:
+    """Returns the topic for a task call of this priority.
+
+    Workers may have other settings than this process, or be of another release. So the topics that they have recorded in the
+    database decide, once there is such a record. Only a priority other than 0 costs a query.
+    """
+    high, middle, low = _bands(queue)
+    if not priority:
+        return middle
+    band = high if priority > 0 else low
+    if wanted is not False and band in _topics_read(queue):
+        return band
+    _warn_once(queue)
+    return middle
+
+
+def _bands(queue: str) -> tuple[str, str, str]:
+    """Returns a task queue's topics for high, normal and low priority. A service's name has no dot, so these cannot clash with
+    the topics of another queue."""
+    service = project_service().name
+    return f"{service}.tasks-high.{queue}", f"{service}.tasks.{queue}", f"{service}.tasks-low.{queue}"
+
+
+def _topics_read(queue: str) -> set[str]:
+    service = project_service()
+    connection = connections[configured().alias]
+    recorded = topics_of(_store(dialect_of(connection)).admin, service.name, f"{service.name}.tasks.{queue}")
+    declared = service.consumers.get(f"tasks.{queue}")
+    if is_before_begin() and isinstance(HANDLER.get(), Context):  # Django's connection is refused until ctx.begin()
+        topics: set[str] = cast("HandlerScope", RUNNING.get()).own(recorded)
+    else:
+        topics = run(recorded, DjangoExecutor(connection))
+    return topics or set(declared.topics if declared is not None else ())
+
+
+@cache
+def _store(dialect: str) -> Store:
+    return open_store(f"{dialect}://", project_service().schema)
+
+
+@cache
+def _warn_once(queue: str) -> None:
+    _log.warning(
+        "priority_ignored",
+        queue=queue,
+        effect="its calls wait like those without a priority, since its workers read one topic only",
+        do="set 'priorities': True in the OPTIONS of TASKS, run `bothends topics create`, and restart the workers",
+    )

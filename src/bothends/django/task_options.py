@@ -1,19 +1,24 @@
-"""Reads the ``OPTIONS`` of a Django tasks backend, and finds those that apply to one task."""
+"""Reads the ``OPTIONS`` of a Django tasks backend, and finds those that apply to one task. The ``by`` of a limit or a retry
+policy may name a parameter of the task."""
 
 from __future__ import annotations
 
+import inspect
 import pkgutil
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
 from datetime import timedelta
 from typing import Any, cast
 
-from bothends.core.limits import Limit, limits_of
+import msgspec
+
+from bothends.core.limits import By, Limit, limits_of
 from bothends.core.retry import Retry
 from bothends.core.signatures import check_function
+from bothends.django.task_calls import TaskCall, signature_of
 from bothends.django.task_interface import Task
-from bothends.django.task_limits import find_unknown_parameters
 from bothends.errors import ConfigError
+from bothends.message import Message
 from bothends.service.handlers import TASK_TIMEOUT_S
 
 _TIMEOUT_MAX_S = 86_400
@@ -169,3 +174,27 @@ def _error_class(value: object, where: str = "") -> type[Exception]:
     if not (isinstance(error_class, type) and issubclass(error_class, Exception)):
         raise ConfigError(f"{where}'ignore' has {value!r}, which is no class of exceptions; give a class or its path")
     return error_class
+
+
+class _TaskArgumentNames(msgspec.Struct):
+    arg_names: list[str] = []
+
+
+_NAMES = msgspec.json.Decoder(_TaskArgumentNames)
+
+
+def read_argument(call: TaskCall, message: Message, by: By) -> object:
+    """Returns a task call's argument for the parameter ``by``, or None if the call has none. If ``by`` is a function, it is
+    called with all the arguments. The task is not imported, since no timeout applies yet."""
+    if not isinstance(by, str):
+        return by(*call.args, **call.kwargs)
+    names = _NAMES.decode(message.body or b"{}").arg_names if call.args else []
+    return {**dict(zip(names, call.args, strict=False)), **call.kwargs}.get(by)
+
+
+def find_unknown_parameters(task: Task[..., Any], limits: Sequence[Limit], retry: Retry) -> Iterator[str]:
+    parameters = signature_of(task.func).parameters
+    if all(parameter.kind is not inspect.Parameter.VAR_KEYWORD for parameter in parameters.values()):
+        for owner, by in {**{f"the limit {limit.name}": limit.by for limit in limits}, "its Retry": retry.by}.items():
+            if isinstance(by, str) and by not in parameters:
+                yield f"{owner} has by={by!r}, which is no parameter of {task.module_path}; correct it"

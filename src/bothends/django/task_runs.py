@@ -1,4 +1,5 @@
-"""Runs one call of a task in a worker: with or without a transaction, with Django's signals, and with its result."""
+"""Runs one call of a task in a worker: with or without a transaction, with Django's signals, and with its result. Also calls
+the function that the task's option ``on_dead`` names, in the transaction of the task's dead letter."""
 
 from __future__ import annotations
 
@@ -27,7 +28,7 @@ from bothends.django.orm import ORM, after_transaction, refuse_broken
 from bothends.django.task_calls import TaskCall, TaskCallExtras, extras_of
 from bothends.django.task_interface import Task, TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from bothends.django.task_options import TaskOptions
-from bothends.django.task_results import in_order, now_text, ready, worker_id
+from bothends.django.task_results import errors_of, in_order, now_text, ready, worker_id
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.transactions.delivery import skip_run
 from bothends.errors import Permanent
@@ -220,3 +221,26 @@ def _refuse_unfinished(value: object) -> None:
             f"the task has returned a {type(value).__name__}, whose code has not run; "
             "remove the yield, or declare the task with async def and await it"
         )
+
+
+def call_on_dead(function: Callable[[Any], object], call: TaskCall, *, backend: str, queue: str) -> object:
+    """Calls ``function`` with the failed result of ``call``, and returns what it returns."""
+    delivery = cast("HandlerScope", RUNNING.get()).delivery
+    message, failure = delivery.message, delivery.failure
+    assert message is not None
+    assert failure is not None
+    task = task_modules.declared(call.task, Task).using(backend=backend, queue_name=queue, priority=extras_of(message).priority)
+    runs = failed_runs(failure.history)
+    enqueued_at, finished_at = in_order(message.time, now_text())
+    result = ready(
+        task,
+        message.id,
+        call.args,
+        call.kwargs,
+        status=TaskResultStatus.FAILED,
+        enqueued_at=enqueued_at,
+        finished_at=finished_at,
+        errors=errors_of(runs),
+        worker_ids=[""] * failure.attempts,  # Django counts attempts by this list
+    )
+    return function(result)

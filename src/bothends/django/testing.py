@@ -8,7 +8,7 @@ from typing import Any, NoReturn, Self
 from asgiref.sync import sync_to_async
 
 from bothends.django.conf import project_service
-from bothends.django.testing_stage import DjangoTestEnvironment
+from bothends.django.testing_orm import DjangoTestEnvironment
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.testing import harness

@@ -1,30 +1,48 @@
 """Runs handlers on the connection of a Django test, while the worker keeps its own tables in the harness's database.
 
 The handlers' transaction on the test's connection follows the worker's: it begins, commits and rolls back with it.
+
+That database is in memory, and the harness runs its relay and its inbox in it. ``DjangoTestEnvironment`` connects the two.
 """
 
 from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from typing import Any, TypeVar
 
 from django.db import DatabaseError, connections, transaction
 
 from bothends.base.contexts import RUNNING
+from bothends.django.conf import configured
 from bothends.django.leftovers import ConnectionAttributesSnapshot
 from bothends.django.orm import DjangoOrm, call_after_commit
 from bothends.django.threads import other_threads_watched
 from bothends.engine.handling.running.handler_scope import HandlerScope
-from bothends.errors import EffectNotAllowed
+from bothends.errors import ConfigError, EffectNotAllowed
 from bothends.integrations.django_writes import JUDGE, is_write
 from bothends.stores import open_store, steps
+from bothends.stores.common import tasks
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.django_connections import DjangoExecutor, dialect_of, forget_session
-from bothends.stores.django_tests import NestedTestTransaction, borrowed, kept_open
+from bothends.stores.django_connections import (
+    DjangoExecutor,
+    NestedTestTransaction,
+    borrowed,
+    dialect_of,
+    forget_session,
+    in_transaction,
+    is_test_database,
+    kept_open,
+    urls_of,
+)
 from bothends.stores.guard import ConnectionGuardPhase, guard_of
+from bothends.stores.steps import Steps, run
+from bothends.testing.clock import clock_forward, forget_expired
+from bothends.testing.databases import Snapshot, snapshot
+from bothends.testing.environment import HarnessEnvironment
+from bothends.testing.relay_driver import take_events
 
 T = TypeVar("T")
 _SAVEPOINTS = re.compile(r"\s*(savepoint|release|rollback\s+to)\b", re.I)
@@ -126,13 +144,13 @@ class DjangoTestConnectionOrm(DjangoOrm):
         ended, self._transaction = self._transaction, None
         if ended is not None:
             ended.end(committed=committed)
-        for run in runs:
+        for callbacks in runs:
             before = ConnectionAttributesSnapshot(self._own)
-            run.choose(self._own)
+            callbacks.choose(self._own)
             try:
-                self._call_all(deque(run.due(committed=committed)))
+                self._call_all(deque(callbacks.due(committed=committed)))
             finally:
-                if run.choices:
+                if callbacks.choices:
                     before.restore()
         forget_session(self._own)
 
@@ -197,3 +215,74 @@ def _protecting_test_transaction(connection: Any) -> Iterator[None]:
         raise
     finally:
         block.__exit__(None, None, None)
+
+
+class DjangoTestEnvironment(HarnessEnvironment):
+    """Runs the Django project's service for one test. Only the thread that opens it may use it, as with Django's connection."""
+
+    def _admit(self) -> list[str]:
+        self._own = connection = connections[configured().alias]
+        connection.ensure_connection()  # Django raises a clear error if this test may not use the database
+        if not is_test_database(connection):
+            raise ConfigError(
+                f"Django's {connection.alias!r} is not a database for tests, and a harness would take its waiting events: "
+                "use it in a django.test.TestCase, or with the fixture db of pytest-django"
+            )
+        self._store = open_store(f"{dialect_of(connection)}://", self.services[0].schema)
+        return urls_of(connections.all())
+
+    def _open(self, resources: Mapping[str, Any]) -> None:
+        service = self.services[0]
+        connection = self._own
+        real = service.orm
+        assert real is not None
+        self._kept.callback(setattr, service, "orm", real)
+        service.orm = lambda consumer: (
+            real(consumer) if consumer.is_async else DjangoTestConnectionOrm(consumer.name, connection)
+        )
+        super()._open(resources)
+
+    def publish(self) -> bool:
+        while self._run(self._store.timers.fire_inside()):
+            pass
+        self._take_events()
+        self._copy_failures()
+        return super().publish()
+
+    def refuse_open_writers(self) -> None:
+        if in_transaction(self._own):
+            raise AssertionError(
+                "an atomic() of the test is open, whose events no relay would see yet: leave it before settle(), advance() "
+                "and ask(); to test code that asks within atomic(), replace service.ask with a mock"
+            )
+        self._own.check_constraints()  # else the next handler would fail for a row of the test
+
+    def forward(self, seconds: float) -> None:
+        self._take_events()
+        super().forward(seconds)
+        self._run(clock_forward(self._store, seconds))
+
+    def advance(self, seconds: float) -> None:
+        super().advance(seconds)
+        self._run(forget_expired(self._store))
+
+    def snapshots(self) -> list[Snapshot]:
+        return [self._run(snapshot(self._store))]
+
+    def _take_events(self) -> None:
+        database = self.database_of(None)
+        while taken := self._run(take_events(self._store)):
+            database.run(database.store.outbox.add(taken, again=True))
+
+    def _copy_failures(self) -> None:
+        """Copies the failed attempts of tasks from the harness's database to the test's, where task results are read, even
+        after the harness is closed."""
+        database = self.database_of(None)
+        for source, id in database.run(tasks.unsettled(database.store.admin)):
+            call = self._run(tasks.row(self._store.admin, source, id))
+            if call is not None and (progress := database.run(tasks.progress_of(database.store.admin, call))) is not None:
+                may_join = database.run(tasks.is_parked_and_not_begun(database.store, call))
+                self._run(tasks.copy_progress(self._store.admin, source, id, progress, may_join=may_join))
+
+    def _run(self, steps: Steps[T]) -> T:
+        return run(steps, DjangoExecutor(self._own))

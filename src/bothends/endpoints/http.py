@@ -1,22 +1,27 @@
 """Makes routes of FastAPI and Starlette safe to retry with an ``Idempotency-Key`` header.
 
 The route opens the transaction, after authentication. The middleware ends it, since only it sees the finished response.
+
+The transaction is found among a route's FastAPI dependencies, and the dependencies that use it are finished before it commits.
+FastAPI has no public API for either. If its ASGI scope lacks a key that is read here, nothing is found or changed, and the
+middleware refuses to commit while a dependency may still write.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
+import inspect
 import os
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
-from bothends.endpoints import dependencies, http_calls
+from bothends.endpoints import http_calls
 from bothends.endpoints.calls import (
     KEY,
     Caller,
@@ -44,6 +49,7 @@ __all__ = ["IdempotencyMiddleware", "idempotent", "transaction"]
 
 _SCOPE = "bothends.idempotency"
 _THREADS = 32
+_MARK = "bothends_transaction"
 
 
 class IdempotencyMiddleware:
@@ -126,8 +132,8 @@ async def transaction(request: Request, *, caller: Caller, required: bool = True
     tx = await exchange.open(request, caller, required)
     if exchange.substitute is not None:
         raise HTTPException(exchange.substitute.status)
-    if isinstance(request.scope.get("app"), FastAPI) and dependencies.may_write_late(request.scope):
-        exchange.writing, exchange.end_dependencies = True, dependencies.end_before_the_response(request.scope)
+    if isinstance(request.scope.get("app"), FastAPI) and may_write_late(request.scope):
+        exchange.writing, exchange.end_dependencies = True, end_before_the_response(request.scope)
     try:
         yield tx
     except BaseException:
@@ -148,7 +154,7 @@ def idempotent(*, caller: Callable[..., Caller | Awaitable[Caller]], required: b
         async with transaction(request, caller=caller_id, required=required) as tx:
             yield tx
 
-    dependencies.mark_idempotent(dependency)
+    mark_idempotent(dependency)
     return dependency
 
 
@@ -284,7 +290,7 @@ class _IdempotentHttpExchange:
         """The ASGI ``receive`` for the application. It refuses an oversized body while it arrives, since FastAPI reads the
         whole body before it calls a dependency."""
         message = await self._request.receive()
-        if self._request.is_too_large() and dependencies.is_idempotent(scope):
+        if self._request.is_too_large() and is_idempotent(scope):
             self.substitute = http_calls.problem(self._request.refusal())
             raise HTTPException(self.substitute.status)
         return message
@@ -356,3 +362,73 @@ class _IdempotentHttpExchange:
     async def _send(self, message: Message) -> None:
         if not self.abandoned:
             await self._outer_send(message)
+
+
+def mark_idempotent(dependency: object) -> None:
+    """Marks a FastAPI dependency as the one that provides the idempotent request's transaction."""
+    setattr(dependency, _MARK, True)
+
+
+def is_idempotent(scope: Mapping[str, Any]) -> bool:
+    """Returns whether the request has been routed to a route that depends on the idempotent transaction."""
+    return any(True for _ in _dependency_paths(_dependant(scope)))
+
+
+def may_write_late(scope: Mapping[str, Any]) -> bool:
+    """Returns whether a FastAPI dependency might write to the transaction after the response is sent. That is the case if a
+    ``yield`` dependency uses the transaction, or if the route's dependencies are unknown."""
+    paths = list(_dependency_paths(_dependant(scope)))
+    return not paths or any(_yields(call) for path in paths for call in path)
+
+
+def end_before_the_response(scope: Mapping[str, Any]) -> Callable[[], Awaitable[None]] | None:
+    """Makes the FastAPI dependencies that are entered from now on finish when the route returns. FastAPI would otherwise run
+    their code after ``yield`` only after the response, and so after the commit.
+
+    FastAPI 0.118 to 0.120 run nothing between the route and the response. For those versions this returns a function that
+    finishes the dependencies, provided that the route's own task calls it.
+    """
+    request = scope.get("fastapi_inner_astack")
+    function = scope.get("fastapi_function_astack")
+    if not isinstance(request, AsyncExitStack):
+        return None
+    earlier = request.pop_all()
+    task = asyncio.current_task()
+    request.push_async_exit(earlier)
+
+    async def end(*reason: Any) -> bool | None:
+        later: AsyncExitStack = request.pop_all()
+        request.push_async_exit(earlier.pop_all())
+        return await later.__aexit__(*reason)
+
+    async def end_now() -> None:
+        if asyncio.current_task() is task:
+            await end(None, None, None)
+
+    if not isinstance(function, AsyncExitStack):
+        return end_now
+    function.push_async_exit(end)
+    return None
+
+
+def _dependant(scope: Mapping[str, Any]) -> Any:
+    """Returns the tree of the route's dependencies, with those that ``include_router`` has added."""
+    route = scope.get("fastapi", {}).get("effective_route_context") or scope.get("route")
+    return getattr(route, "dependant", None)
+
+
+def _dependency_paths(dependant: Any, above: tuple[Any, ...] = ()) -> Iterator[tuple[Any, ...]]:
+    """Yields, for each use of the marked dependency, the dependencies between it and the route."""
+    for dependency in getattr(dependant, "dependencies", ()):
+        if getattr(dependency.call, _MARK, None) is True:
+            yield above
+        else:
+            yield from _dependency_paths(dependency, (*above, dependency.call))
+
+
+def _yields(call: Any) -> bool:
+    inner = inspect.unwrap(call)
+    if isinstance(inner, partial):
+        return _yields(inner.func)
+    functions = (call, inner, type(inner).__call__, inspect.unwrap(type(inner).__call__))
+    return any(inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function) for function in functions)

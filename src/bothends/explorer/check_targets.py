@@ -17,13 +17,13 @@ from bothends.errors import ConfigError
 from bothends.explorer.cases import CheckCase, cases_in
 from bothends.explorer.exploration import BUDGET, explore
 from bothends.explorer.findings.reports import Report
-from bothends.explorer.functions.applications import is_view
 from bothends.explorer.functions.callables import is_command, is_model, is_task, method_of, plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.layouts import explaining, module_named
 from bothends.explorer.functions.plain_caller import FunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, parsed, sample_of
+from bothends.explorer.functions.web import is_view
 from bothends.explorer.world.frameworks import framework_of
 from bothends.service import Service
 

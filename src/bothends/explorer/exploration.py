@@ -13,7 +13,7 @@ from typing import Any, Literal, cast
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase, own_url
 from bothends.explorer.databases.snapshots import TooManyRows
-from bothends.explorer.files.scratch_folders import scratch_folder
+from bothends.explorer.files.overlay import scratch_folder
 from bothends.explorer.findings.baseline import BaselineOptions
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report

@@ -25,7 +25,7 @@ from multiprocessing.connection import Connection, Pipe
 from typing import NoReturn, TypeVar
 
 from bothends.explorer.databases import abandon_scratch
-from bothends.explorer.files.open_files import flush_open_files
+from bothends.explorer.files.functions import flush_open_files
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.collector import FINDINGS_MAX
 from bothends.explorer.findings.reports import Finding, Report

@@ -23,7 +23,6 @@ from bothends.explorer.loops.loop import ConsumerLoopRunner
 from bothends.explorer.timers import SimulatedTimers
 from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault, FaultBoundary
 from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
-from bothends.explorer.world.follow_ups import FollowUpTaskTracker, due_s
 from bothends.explorer.world.jobs import SimulatedJobSchedule
 from bothends.explorer.world.meetings import (
     AFTERWARDS,
@@ -34,6 +33,7 @@ from bothends.explorer.world.meetings import (
 )
 from bothends.explorer.world.memory import ProcessMemorySnapshot
 from bothends.explorer.world.outside import OutsideCallRecorder
+from bothends.explorer.world.queues import FollowUpTaskTracker, due_s
 from bothends.explorer.world.recorder import EndlessRun, RunRecording
 from bothends.explorer.world.workers import SimulatedConsumer, SimulatedRelay, defined_at
 from bothends.features.jobs.planning import plan as plan_job

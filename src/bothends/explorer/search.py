@@ -17,7 +17,7 @@ from bothends.explorer.findings.collector import FINDINGS_MAX, FindingCollector
 from bothends.explorer.findings.damage import FailedRunDamage, RunDamageAssessor
 from bothends.explorer.findings.harms import HarmKind, ObservedHarm
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
-from bothends.explorer.findings.references import ReferenceRunComparer
+from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge, processed, wrongly_accepted
 from bothends.explorer.findings.refusals import GuardRefusalTracker, LongLivedThreadEnded, RunRefusedByGuard
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
@@ -25,10 +25,8 @@ from bothends.explorer.findings.stories import describe, story_of
 from bothends.explorer.findings.traits import RemedyTrait, traits_of_simulation
 from bothends.explorer.findings.trials import DiagnosticRuns
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
-from bothends.explorer.findings.verdict import RunVerdict, judge, processed, wrongly_accepted
 from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, SimulatedRunResult, Simulation
 from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary, Plan
-from bothends.explorer.world.follow_ups import early_follow_ups
 from bothends.explorer.world.meetings import (
     COPY,
     GETS,
@@ -38,6 +36,7 @@ from bothends.explorer.world.meetings import (
     early_tasks,
     meetings,
 )
+from bothends.explorer.world.queues import early_follow_ups
 from bothends.service import Consumer
 
 REPEAT_FROM = 20

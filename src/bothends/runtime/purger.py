@@ -16,10 +16,9 @@ from bothends.service import Consumer
 from bothends.stores import Store, warnings
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of, is_refusal
-from bothends.stores.operations.retention_rows import ServiceRetentionPeriods
-from bothends.stores.refusals import RENEW_S, PermanentErrorReporter
+from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from bothends.stores.steps import run
-from bothends.stores.troubles import OUTBOX, HealthProblem, safe_error_text
+from bothends.stores.troubles import OUTBOX, RENEW_S, HealthProblem, PermanentErrorReporter, safe_error_text
 from bothends.telemetry import logs
 
 _PURGE_S = 60.0

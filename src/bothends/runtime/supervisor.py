@@ -20,8 +20,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from bothends.base.system.deadline import QUIET_S, SharedDeadlineMemory
-from bothends.base.system.orphans import children, reap_orphans
-from bothends.base.system.processes import is_stopped
+from bothends.base.system.processes import children, is_stopped, reap_orphans
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
 from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, ChildStatusReport, SpareProcess, spawn, split

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from bothends.message import Record
-from bothends.stores import json_rows, meta
+from bothends.stores import meta
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.rows import KEY_MAX, queue_key
@@ -72,9 +72,9 @@ def carried(
     )
     if not result.rows:
         return None
-    note: MigratedConsumerState | list[str] | None = json_rows.parsed(result.rows[0][0], NOTE)
+    note: MigratedConsumerState | list[str] | None = meta.parsed(result.rows[0][0], NOTE)
     if note is None and not to_show:
-        raise json_rows.unreadable(meta.carried_over_row(consumer.id))
+        raise meta.unreadable(meta.carried_over_row(consumer.id))
     if not isinstance(note, list):
         return note
     return MigratedConsumerState(

@@ -1,12 +1,25 @@
-"""Defines the interface of the database connections that bothends opens itself."""
+"""Defines the interface of the database connections that bothends opens itself, and how many of them a database allows."""
 
 from __future__ import annotations
 
 import enum
-from typing import Any, Protocol
+import math
+from typing import Any, NamedTuple, Protocol
 
 from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Sql, SqlResult
+
+
+class ConnectionLimit(NamedTuple):
+    """How many connections the current database role may open under each of three limits. Infinite where there is no limit."""
+
+    role: float = math.inf
+    database: float = math.inf
+    server: float = math.inf
+
+    @property
+    def least(self) -> float:
+        return min(self)
 
 
 class DriverTransactionState(enum.Enum):

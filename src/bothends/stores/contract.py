@@ -44,7 +44,7 @@ from bothends.stores.common.parked_messages import ParkedMessageSteps
 from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.common.sessions import SessionSteps
-from bothends.stores.connection_limit import ConnectionLimit
+from bothends.stores.connection import ConnectionLimit
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.groups import GroupRows

@@ -16,8 +16,7 @@ import msgspec
 from bothends.core.times import unix_of
 from bothends.stores import meta
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.json_rows import unreadable
-from bothends.stores.meta import BEGINS, beginning
+from bothends.stores.meta import BEGINS, beginning, unreadable
 from bothends.stores.steps import Steps
 
 

@@ -1,7 +1,10 @@
-"""Reads and compares the names of stored messages (``core/message_names.py``).
+"""Reads and compares the names of stored messages (``core/message_names.py``), and fixes the rows of a message id that has
+arrived with several different bodies.
 
-No column holds a name. A task's is among the ``headers`` of a parked call or a dead letter, and among the ``attributes`` of
-an event in the outbox, whichever release has written the row.
+No column holds a name. A task's is among the ``headers`` of a parked call or a dead letter, and among the ``attributes`` of an
+event in the outbox, whichever release has written the row.
+
+``name`` is (source, id). The step functions run in the caller's transaction.
 """
 
 from __future__ import annotations
@@ -12,11 +15,16 @@ import msgspec
 
 from bothends.base.codecs.cloudevents import unpack_attributes
 from bothends.core.message_names import TASK_TYPE, name_from
-from bothends.stores.dialect import AdminSteps
+from bothends.stores.dialect import AdminSteps, SqlBuilder
 from bothends.stores.rows import unpack_headers
+from bothends.stores.steps import Steps
 
 Column = Literal["headers", "attributes"]
 _HEADER = "ce_subject"
+_LETTERS = "select 1 from {s}.dead_letters where consumer = :consumer and message_id = :id and source = :source"
+_REOPEN = f"""update {{s}}.inbox set state = 'k' where consumer = :consumer and id = :id and source = :source
+                    and state in ('d', 'x') and exists ({_LETTERS} and hash <> :hash and reason <> 'conflict')
+                    and not exists ({_LETTERS} and hash = :hash and state in ('open', 'discarded'))"""
 
 
 def of_task(column: Column, table: str = "") -> str:
@@ -48,3 +56,21 @@ def is_named(admin: AdminSteps, name: str, column: Column, table: str = "") -> t
     packed = msgspec.msgpack.encode((_HEADER, name.encode())) if column == "headers" else f'"subject":"{name}"'
     called = f"{at}type = '{TASK_TYPE}' and {admin.contains(f'{at}{column}', 'packed_name')}"
     return f"({at}type = :name or {called})", {"name": name, "packed_name": packed}
+
+
+def is_parked(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
+    """Returns whether a message with this (source, id) and body hash is parked."""
+    result = yield texts.sql(
+        "select 1 from {s}.parked where consumer = :consumer and id = :id and source = :source and hash = :hash limit 1",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        hash=hash,
+    )
+    return bool(result.rows)
+
+
+def reopen_inbox_row(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[None]:
+    """Marks a dead or discarded inbox row as parked again, if its dead letter has another body than the one with this
+    ``hash``."""
+    yield texts.change(_REOPEN, consumer=consumer, source=name[0], id=name[1], hash=hash)

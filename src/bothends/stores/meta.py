@@ -1,4 +1,5 @@
-"""Names every kind of row in the key-value table ``meta``, and finds rows by the prefix of their name.
+"""Names every kind of row in the key-value table ``meta``, finds rows by the prefix of their name, and checks their JSON, which
+another program may have damaged.
 
 Releases share these rows during an upgrade, so a name never changes. A *timestamped* row has a time and a JSON list
 (``dated_rows``).
@@ -6,8 +7,14 @@ Releases share these rows during an upgrade, so a name never changes. A *timesta
 
 from __future__ import annotations
 
+import json
 import re
-from typing import Final, Literal, get_args
+from typing import Annotated, Any, Final, Literal, get_args
+
+import msgspec
+
+from bothends.core.times import TIME_MAX
+from bothends.errors import ConfigError
 
 # Single rows
 
@@ -68,6 +75,9 @@ Seen = Literal["application", "worker", "handler", "received", "ignored", "stall
 """What workers report of a consumer: their application, their name, their handlers, the types of events with and without a
 handler, errors that stop them from going on, their starts, the address at which they reach the database, and their name again
 if they read bands of priority. Each row has the time of the last report."""
+UNREADABLE_ROW_FIX = "find the program that wrote it; then take the row from a backup, or delete it"
+
+_Seconds = Annotated[float, msgspec.Meta(ge=0, le=TIME_MAX)]
 
 
 def carried_over_row(consumer: int) -> str:
@@ -119,3 +129,35 @@ def beginning(text: str) -> dict[str, str]:
     differs in a letter or digit, since collations may ignore other characters."""
     match = _LAST.match(text)
     return {"beginning": text, "beyond": match[1] + chr(ord(match[2]) + 1) if match else text}
+
+
+class EventRetentionFields(msgspec.Struct, array_like=True):
+    """The leading fields of the JSON array in the ``meta`` row ``keep:SOURCE``, which says how long published events are
+    kept."""
+
+    seconds: _Seconds
+    on: bool
+    whole_since: _Seconds = 0.0
+    declared_at: _Seconds = 0.0
+
+
+class ServiceRetentionFields(msgspec.Struct, array_like=True):
+    """The leading fields of the JSON array in the ``meta`` row ``retention:SERVICE``, which holds a service's retention
+    periods."""
+
+    service: str
+    source: str
+    history_s: _Seconds
+    given_ids_s: _Seconds
+
+
+def parsed(value: str, kind: Any) -> Any:
+    """Decodes the JSON text ``value`` as the type ``kind``. Returns None if it is invalid or does not match."""
+    try:
+        return msgspec.convert(json.loads(value), kind)
+    except (ValueError, msgspec.ValidationError, RecursionError):
+        return None
+
+
+def unreadable(name: str) -> ConfigError:
+    return ConfigError(f"the row {name!r} of the table meta cannot be read; {UNREADABLE_ROW_FIX}")

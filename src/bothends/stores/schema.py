@@ -6,10 +6,13 @@ and the others find the work done.
 
 PostgreSQL queues all statements on a table behind a migration that waits for its lock, say during a backup. So a migration
 waits only briefly, lets the queue pass, and tries again.
+
+It also counts what the tables contain, before an operator drops them.
 """
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Sequence
 from contextlib import closing
@@ -18,15 +21,18 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from bothends.base.config.urls import mask
 from bothends.base.system.processes import lives
+from bothends.core.capped_counts import at_least
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
-from bothends.stores import left_positions, meta
+from bothends.stores import meta
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.connection import Connection
-from bothends.stores.dialect import quoted_schema
+from bothends.stores.dialect import AdminSteps, quoted_schema
 from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
-from bothends.stores.schema_detection import DetectedSchemaState, shape_of, tables_absent_from_first_release
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
+from bothends.stores.schema_detection import DetectedSchemaState, columns_file, shape_of, tables_absent_from_first_release
 from bothends.stores.steps import Sql, Steps, run
+from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
@@ -60,6 +66,42 @@ _IN_USE = ("0A000", "2BP01")
 _WORKERS_RUN, _SLOT_TOO_SMALL = "BE003", "BE004"
 """The errors with which a migration refuses to begin."""
 _log = logs.get("schema")
+_COLUMNS = "group_name, log, number, topic, position"
+_SPARED = frozenset(
+    {
+        "consumers",
+        "group_members",
+        "group_positions",
+        "kept_topics",
+        "meta",
+        "parked_seq",
+        "relay_lanes",
+        "relay_log",
+        "relay_progress",
+        "relays",
+        "sources",
+    }
+)
+"""The tables that are not emptied. They hold no messages, but say how far relays and consumers have read: without that, old
+events would come again."""
+RowKind = Literal[
+    "unpublished", "held", "dead", "delayed", "parked", "dead_letters", "inbox", "effects", "audit", "kept", "timers"
+]
+
+_ROWS: dict[RowKind, str] = {
+    "held": "held where state <> 'dead'",
+    "dead": "held where state = 'dead'",
+    "delayed": f"delayed where {NOT_WITHDRAWN}",
+    "timers": "timers",
+    "parked": "parked",
+    "dead_letters": "dead_letters where state = 'open'",
+    "inbox": "inbox",
+    "effects": "effects",
+    "audit": "audit",
+    "kept": "kept where count > 0",
+}
+_SINCE: dict[RowKind, int] = {"kept": 8, "timers": 11}
+"""The first schema version that has the table of each of these kinds."""
 
 
 class SchemaStatus(NamedTuple):
@@ -199,7 +241,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     if not planned.rolling:
         yield from _no_relay_runs(store)
     if planned.steps and target == 0:
-        yield from left_positions.save_positions(store.admin)
+        yield from save_positions(store.admin)
     elif planned.rolling and tables.version:
         yield from store.admin.lock_ahead("\n".join(text for _, text in planned.steps))
     scripts = [text for _, text in planned.steps]
@@ -208,7 +250,7 @@ def migrate(store: Store, target: int | None = None) -> Steps[list[str]]:
     for text in scripts:
         for statement in statements(text, store.admin.quoted):
             yield Sql(statement, rows=False)
-    yield from left_positions.restore_positions(store.admin)  # also after the SQL was run by hand
+    yield from restore_positions(store.admin)  # also after the SQL was run by hand
     return [name for name, _ in planned.steps]
 
 
@@ -313,3 +355,62 @@ def grants(schema: str, role: str, what: Literal["add", "run"]) -> str:
         f"grant usage, select, update on all sequences in schema {name} to {to};\n"
         f"grant execute on all functions in schema {name} to {to};\n"
     )
+
+
+def save_positions(admin: AdminSteps) -> Steps[None]:
+    """Copies the consumer groups' positions, if any, to the table ``left_positions``. Runs in the caller's transaction, before
+    the tables are dropped.
+
+    A broker that stores positions itself would preserve them too when our tables are dropped. The broker's records outlast the
+    tables, and without the positions a new, empty inbox would let all of them run again.
+    """
+    if "group_positions" not in (yield from admin.columns()):
+        return
+    yield from restore_positions(admin)
+    if (yield admin.sql("select 1 from {s}.group_positions limit 1")).rows:
+        yield admin.change(f"create table {{s}}.left_positions as select {_COLUMNS} from {{s}}.group_positions")
+
+
+def restore_positions(admin: AdminSteps) -> Steps[None]:
+    """Restores the consumer groups' positions that ``save_positions`` has saved, and drops its table. Runs in the caller's
+    transaction, after the tables are created."""
+    if {"group_positions", "left_positions"} <= (yield from admin.columns()).keys():
+        yield from admin.insert_new(
+            f"insert into {{s}}.group_positions ({_COLUMNS}) select {_COLUMNS} from {{s}}.left_positions"
+        )
+        yield admin.change("drop table {s}.left_positions")
+
+
+def delete_messages(admin: AdminSteps) -> Steps[None]:
+    """Deletes all events, inbox rows, dead letters and other traces of messages.
+
+    This empties our tables between two tests of an application.
+    """
+    versions = json.loads(columns_file(admin.dialect.name).read_text("utf-8")).values()
+    for table in sorted((yield from admin.columns()).keys() & set().union(*versions)):  # the schema may have others too
+        if (name := table.removeprefix("bothends_")) not in _SPARED:
+            yield admin.change(f"delete from {{s}}.{name}")
+
+
+def count_lost_contents(admin: AdminSteps, version: int, to: int) -> Steps[dict[RowKind, int]]:
+    """Counts, by kind, the data that a downgrade from schema ``version`` to version ``to`` would delete."""
+    if to == 0:
+        return (yield from count_contents(admin, version))
+    counts: dict[RowKind, int] = {}
+    for kind, since in _SINCE.items():
+        if to < since <= version:
+            counts[kind] = yield from counted(admin, f"{{s}}.{_ROWS[kind]}")
+    return counts
+
+
+def count_contents(admin: AdminSteps, version: int) -> Steps[dict[RowKind, int]]:
+    """Counts, by kind, the data that dropping bothends's tables of this schema version would delete, each kind up to
+    ``COUNT_MAX``."""
+    waiting = yield admin.waiting(COUNT_MAX, SCAN_MAX)
+    events = sum(row[1] for row in waiting.rows)
+    stopped = events >= COUNT_MAX or not all(row[3] for row in waiting.rows)
+    counts: dict[RowKind, int] = {"unpublished": at_least(events, stopped)}
+    for kind, rows in _ROWS.items():
+        if version >= _SINCE.get(kind, 0):
+            counts[kind] = yield from counted(admin, f"{{s}}.{rows}")
+    return counts

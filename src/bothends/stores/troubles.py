@@ -1,23 +1,28 @@
-"""Stores the current problems of workers and relays in the table ``meta``, where ``status`` reads them."""
+"""Stores the current problems of workers and relays in the table ``meta``, where ``status`` reads them. Also reports the
+failures of a relay, a purge or a worker's start, which all try again, to the log and to ``health``."""
 
 from __future__ import annotations
 
 import json
+import time
+import uuid
 from collections.abc import Sequence
 from contextlib import closing
 from hashlib import sha256
 from typing import NamedTuple
 
+from bothends.base.config.urls import mask
 from bothends.core.error_texts import describe_error
 from bothends.core.times import unix_of
-from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.stores import Store, dated_rows, json_rows, meta, schema
+from bothends.errors import BothendsError, ConfigError, PositionLost, PublishError
+from bothends.stores import Store, dated_rows, meta, schema, troubles
 from bothends.stores.carried_over import NOTE
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.dialect import SqlBuilder
+from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.meta import BEGINS, beginning
 from bothends.stores.steps import Steps, run
-from bothends.telemetry import logs
+from bothends.telemetry import logs, outages
 
 OUTBOX = ""
 """The ``place`` under which a relay's problem is stored. For a worker's problem, it is the full name of the consumer."""
@@ -25,6 +30,8 @@ _ROWS_MAX = 2_000
 _KEPT_S = 3_600.0
 """Seconds after which a row that a killed worker has left is removed."""
 _log = logs.get("troubles")
+RENEW_S = 10.0
+"""Seconds between two writes of a permanent error's report. ``status`` ignores a report that is not renewed."""
 
 
 class HealthProblem(NamedTuple):
@@ -72,8 +79,8 @@ def unreadable(texts: SqlBuilder) -> Steps[list[HealthProblem]]:
     marks = yield texts.sql(f"select name, value from {{s}}.meta where name = '{meta.DEBEZIUM}'")
     names = [name for name, value in marks.rows if unix_of(value.partition(" ")[0]) is None]
     plain = {
-        meta.KEEP: json_rows.EventRetentionFields,
-        meta.RETENTION: json_rows.ServiceRetentionFields,
+        meta.KEEP: meta.EventRetentionFields,
+        meta.RETENTION: meta.ServiceRetentionFields,
         meta.CARRIED_OVER: NOTE,
     }
     for kind in (*dated_rows.KINDS, *plain):
@@ -81,14 +88,14 @@ def unreadable(texts: SqlBuilder) -> Steps[list[HealthProblem]]:
             f"select name, value from {{s}}.meta where {BEGINS} order by name limit :most", **beginning(kind), most=_ROWS_MAX
         )
         for name, value in result.rows:
-            if (json_rows.parsed(value, plain[kind]) if kind in plain else dated_rows.parsed(name, value, 0.0)) is None:
+            if (meta.parsed(value, plain[kind]) if kind in plain else dated_rows.parsed(name, value, 0.0)) is None:
                 names.append(name)
     if not names:
         return []
     rows, first = ("1 row", "") if len(names) == 1 else (f"{len(names)} rows", "the first is ")
     return [
         HealthProblem(
-            "row_unreadable", f"{rows} of the table meta cannot be read: {first}{names[0]!r}", json_rows.UNREADABLE_ROW_FIX
+            "row_unreadable", f"{rows} of the table meta cannot be read: {first}{names[0]!r}", meta.UNREADABLE_ROW_FIX
         )
     ]
 
@@ -146,3 +153,57 @@ def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Health
         f"a message has waited {age_s / 3600:.3g} h in {queue}, which deletes it after {keep_s / 3600:.3g} h",
         "raise its retention, and remove the cause of the lag: too few workers, a limit, an outage or a pause",
     )
+
+
+class PermanentErrorReporter:
+    """Logs a component's failures to use a server, and stores the permanent ones (refusals) for ``health``. It is for one
+    thread.
+
+    ``place`` is as in ``troubles.note``, ``user`` is the component's name in the log, and ``who`` names it in a sentence.
+    """
+
+    def __init__(self, store: Store, place: str, user: str, who: str, connect: ConnectionFactory | None = None) -> None:
+        self._connect = connect or store.connect
+        self._store = store
+        self._place = place
+        self._user = user
+        self._who = who
+        self._reporter = uuid.uuid4().hex
+        self._renew_at = 0.0
+        self._url = ""
+        self.count = 0
+        """The number of permanent errors since the last success."""
+
+    def failed(self, url: str, error: Exception) -> None:
+        """Logs an error of the server at ``url``. If it is permanent and not an outage, also stores it as a problem for
+        ``health``."""
+        outages.lost(url, self._user, error, refused=(refused := is_refusal(error)))
+        if refused:
+            self.count += 1
+            self._url = url
+        if refused and time.monotonic() >= self._renew_at:
+            self._renew_at = time.monotonic() + RENEW_S
+            trouble = troubles.HealthProblem(
+                "refused",
+                f"{mask(url)} refuses {self._who}: {troubles.safe_error_text(error)}",
+                "see `refused` in the log, and remove the cause; it is tried again, and nothing is lost meanwhile",
+            )
+            self._write(troubles.note(self._store.admin, self._place, self._reporter, trouble))
+
+    def succeeded(self) -> None:
+        if self.count:
+            self.count = 0
+            self._renew_at = 0.0
+            outages.back(self._url, self._user)
+            self._write(troubles.clear(self._store.admin, self._place, self._reporter))
+
+    def _write(self, steps: Steps[None]) -> None:
+        """Runs ``steps`` on a new connection, and only logs database errors. If the report cannot be stored, ``health`` still
+        notices the work that waits."""
+        try:
+            with closing(self._connect(name="bothends troubles")) as connection:
+                run(steps, connection)
+        except Exception as error:
+            if not isinstance(error, BothendsError) and fault_of(error) is None:
+                raise
+            _log.debug("trouble_not_noted", error=error)

@@ -1,33 +1,39 @@
-"""Opens services with their databases, a memory broker and their consumers for one test. ``Harness`` and ``Scenario`` use
-it."""
+"""Opens services with their databases, a memory broker and their consumers for one test, and reads their dead letters.
+``Harness`` and ``Scenario`` use it."""
 
 from __future__ import annotations
 
 import asyncio
 import importlib
+import json
 from collections.abc import Coroutine, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager
+from dataclasses import dataclass
 from typing import Any
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
+from bothends.core.on_dead import last_report
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.transactions.commands import Commands
+from bothends.engine.handling.transactions.delivery import read
 from bothends.errors import ConfigError
-from bothends.service import Service, check_receivers
+from bothends.message import Record, RecordPosition
+from bothends.service import Consumer, Service, check_receivers
 from bothends.service.lifespans import call_lifespan
+from bothends.stores import Store
+from bothends.stores.rows import unpack_headers
+from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import logs
 from bothends.testing.callers import RefusingRequestCaller, asking_through
 from bothends.testing.clients import watched
-from bothends.testing.clock import VirtualClock, forget_expired
+from bothends.testing.clock import VirtualClock, forget_expired, table
 from bothends.testing.consumer_driver import HarnessConsumerDriver
-from bothends.testing.databases import HarnessDatabase, memory_name
-from bothends.testing.dead_letters import Dead, dead_of
+from bothends.testing.databases import HarnessDatabase, Snapshot, memory_name
 from bothends.testing.guard import SideEffectGuard, SideEffectKind
 from bothends.testing.http import FakeHttpServer, http_answered
 from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
-from bothends.testing.snapshots import Snapshot
 
 _log = logs.get("testing")
 _WAYS_OUT = "A server that runs for this test is named in servers=['host:port']; guard=False allows every action"
@@ -337,3 +343,72 @@ class HarnessEnvironment:
             consumers = {intake.number: intake.consumer for intake in self.intakes_on(database)}
             letters += database.run(dead_of(database.store, consumers))
         return letters
+
+
+@dataclass(frozen=True, slots=True)
+class Dead:
+    """One open dead letter. ``reason`` is its short code, ``error`` the last exception, ``attempts`` the number of runs,
+    ``message_id`` the event's id."""
+
+    consumer: str
+    """``<service>.<consumer>``."""
+    reason: str
+    error: str = ""
+    attempts: int = 0
+    message_id: str = ""
+    event: Any = None
+    """The decoded event; None if it cannot be decoded."""
+    on_dead: str = ""
+    """What became of its ``on_dead`` call: ``done``, ``done_before``, ``skipped: WHY``, ``failed: ERROR``, or nothing."""
+
+
+def dead_of(store: Store, consumers: Mapping[int, Consumer]) -> Steps[list[Dead]]:
+    """Returns the open dead letters of these consumers (by id), oldest first."""
+    consumer_ids = ", ".join(str(int(number)) for number in consumers) or "null"
+    result = yield Sql(
+        f"select d.consumer, c.name, d.reason, d.error, d.attempts, d.message_id, d.topic, d.record_log, d.record_partition,"
+        f" d.record_offset, d.record_key, d.body, d.headers, d.timestamp_ms, d.history"
+        f" from {table(store, 'dead_letters')} d"
+        f" join {table(store, 'consumers')} c on c.id = d.consumer"
+        f" where d.state = 'open' and d.consumer in ({consumer_ids}) order by d.id"
+    )
+    letters = []
+    for (
+        number,
+        name,
+        reason,
+        error,
+        attempts,
+        id,
+        topic,
+        log,
+        partition,
+        offset,
+        key,
+        body,
+        headers,
+        timestamp_ms,
+        history,
+    ) in result.rows:
+        if (consumer := consumers.get(number)) is None or consumer.name != name:
+            continue
+        record = Record(
+            RecordPosition(topic, partition, offset),
+            _bytes(key),
+            _bytes(body),
+            unpack_headers(bytes(headers)),
+            timestamp_ms,
+            log,
+        )
+        letters.append(Dead(name, reason, error, attempts, id, read(consumer, record).event, _describe_on_dead(history)))
+    return letters
+
+
+def _describe_on_dead(history: str) -> str:
+    if (report := last_report(json.loads(history))) is None:
+        return ""
+    return f"{report['state']}: {report['error']}" if "error" in report else report["state"]
+
+
+def _bytes(value: Any) -> bytes | None:
+    return None if value is None else bytes(value)

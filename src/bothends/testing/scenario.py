@@ -23,8 +23,7 @@ from bothends.service import Handler, Service
 from bothends.testing.clock import retry_now
 from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import memory_url
-from bothends.testing.dead_letters import Dead
-from bothends.testing.environment import HarnessEnvironment
+from bothends.testing.environment import Dead, HarnessEnvironment
 from bothends.testing.http import FakeHttpServer
 from bothends.testing.relay_driver import added_ids, records_of
 

@@ -1,4 +1,4 @@
-"""Formats values for the dashboard: pages, numbers, times, sparklines, tracebacks and CSV.
+"""Formats values for the dashboard: pages, numbers, times, sparklines, sagas' diagrams, tracebacks and CSV.
 
 Bodies, keys and errors are untrusted. The functions here return plain text or parts of it, never markup, so the templates
 escape all of it.
@@ -15,6 +15,7 @@ from datetime import UTC, datetime, timedelta
 from functools import cache
 from importlib.resources import files
 from itertools import groupby
+from textwrap import wrap
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
@@ -25,7 +26,6 @@ from bothends.core.command_texts import argument, code_apart
 from bothends.core.display import size
 from bothends.core.terminal import escape_for_terminal
 from bothends.errors import hint
-from bothends.web.sagas.diagram import diagram
 
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}
 _FRAME = re.compile(r'^[ |]* File "(.*)", line (\d+), in (.*)(?:\n[ |]* {4}(?!File ")(\S.*))?', re.MULTILINE)
@@ -46,6 +46,7 @@ _CSV = (
     "error",
     "name",
 )
+_LEFT, _RIGHT, _GAP, _LINE = 60, 280, 28, 17
 
 
 class StaticFile(NamedTuple):
@@ -232,3 +233,40 @@ def as_csv(letters: Sequence[Mapping[str, Any]]) -> bytes:
         [_CSV, *([re.sub(r"(^|[;\t\n])(?=[ \"]*[-=+@])", r"\1'", cell) for cell in row] for row in cells)]
     )
     return out.getvalue().encode()
+
+
+class SagaDiagramBox(NamedTuple):
+    top: int
+    height: int
+    lines: list[str]
+
+
+class SagaDiagram(NamedTuple):
+    height: int
+    boxes: list[SagaDiagramBox]
+    arrows: list[str]
+
+
+def diagram(phases: Sequence[Mapping[str, Any]], edges: Sequence[Mapping[str, Any]]) -> SagaDiagram:
+    """Returns a box for each phase and an SVG path for each edge, 360 wide. The start is a dot above the first box.
+
+    Lays out a saga's phases in one column, which fits a phone. Arrows that skip ahead pass on the right, and arrows that go
+    back on the left.
+    """
+    boxes = [SagaDiagramBox(2, 12, [])]
+    for phase in phases:
+        lines = wrap(phase["phase"], 26, max_lines=4, placeholder="…")
+        boxes.append(SagaDiagramBox(boxes[-1].top + boxes[-1].height + _GAP, 29 + _LINE * len(lines), lines))
+    places = {None: 0} | {phase["phase"]: place for place, phase in enumerate(phases, 1)}
+    arrows = [_arrow(boxes, places[edge["source"]], places[edge["target"]]) for edge in edges]
+    return SagaDiagram(boxes[-1].top + boxes[-1].height + 2, boxes[1:], arrows)
+
+
+def _arrow(boxes: Sequence[SagaDiagramBox], start: int, end: int) -> str:
+    source, target, middle = boxes[start], boxes[end], (_LEFT + _RIGHT) // 2
+    if end == start + 1:
+        return f"M{middle},{source.top + source.height} V{target.top}"
+    reach = 1 - 0.7 ** abs(end - start)
+    side, bend = (_RIGHT, _RIGHT + 100 * reach) if end > start else (_LEFT, _LEFT - 20 - 55 * reach)
+    leaves, enters = source.top + source.height * 2 // 3, target.top + target.height // 3
+    return f"M{side if start else middle},{leaves} H{side} C{bend:.0f},{leaves} {bend:.0f},{enters} {side},{enters}"

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from bothends import ConfigError, InvalidEvent, RequestFailed, Retry, Service, command, event
-from bothends.base.codecs.sizes import SMALL
+from bothends.base.codecs.outbox_rows import SMALL
 from bothends.base.config.schemes import SCHEMES
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.mqtt import messages as mqtt

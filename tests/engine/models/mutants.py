@@ -19,9 +19,9 @@ from bothends.features.lost_events.later_events import ResendHeaderCompleter
 from bothends.features.lost_events.manifest_writer import ManifestWriter
 from bothends.stores.lost_events.resend_plan import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
+from bothends.stores.sqlite.hosts import SqliteSessionTerminator
 from bothends.stores.sqlite.inbox import SqliteInbox
 from bothends.stores.sqlite.relay import SqliteHeldEvents, SqliteRelayLeases
-from bothends.stores.sqlite.sessions import SqliteSessionTerminator
 from tests.engine.models.grounds import Ground
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 

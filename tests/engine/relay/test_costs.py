@@ -13,7 +13,7 @@ from bothends.core.relay_rules import PAGE_BYTES
 from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
 from bothends.engine.relay.page_fetcher import OutboxPageFetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
-from bothends.stores.postgresql.relay_connection import RelaySqlExecutor
+from bothends.stores.postgresql.relay import RelaySqlExecutor
 from bothends.stores.steps import Sql, SqlResult
 from tests.engine.relay.conftest import NEVER_S, Rig
 from tests.wired import write_manifests_every

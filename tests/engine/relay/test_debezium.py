@@ -14,10 +14,10 @@ from bothends import ConfigError, DuplicateEventId, InvalidEvent, Service, event
 from bothends.admin.forecasting import totals
 from bothends.admin.health import of_outbox
 from bothends.admin.status import outbox_status
-from bothends.base.codecs.debezium import PACKED, unpack_debezium_record
+from bothends.base.codecs.outbox_rows import PACKED, unpack_debezium_record
 from bothends.message import Record, RecordPosition
 from bothends.stores import open_store
-from bothends.stores.common.debezium import LATE_S
+from bothends.stores.operations.outbox_counts import LATE_S
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
 from tests.engine.relay.debezium_page import follow, slot_of, sql, waiting

@@ -16,7 +16,7 @@ import pytest
 
 from bench.peers import fetching
 from bothends import Context, Permanent, Service, Tombstone, command, event
-from bothends.base.codecs.debezium import PACKED, unpack_debezium_record
+from bothends.base.codecs.outbox_rows import PACKED, unpack_debezium_record
 from bothends.brokers import open_broker
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings

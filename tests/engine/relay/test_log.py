@@ -25,7 +25,7 @@ from bothends.engine.relay.events import (
 from bothends.engine.relay.wal.source import WalSource, WalSourcePhase
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.stores.postgresql.relay_connection import RelaySqlExecutor
+from bothends.stores.postgresql.relay import RelaySqlExecutor
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run

@@ -276,7 +276,7 @@ def test_an_expired_request_takes_no_slot(desk, effects):
 @pytest.fixture
 def sharing(desk, monkeypatch):
     """Returns a function that gives two consumers one limit, with the gates of a worker."""
-    monkeypatch.setattr("bothends.stores.limits.turns.WAIT_LAPSES_S", 1e6)
+    monkeypatch.setattr("bothends.stores.limits.counter_rows.WAIT_LAPSES_S", 1e6)
     other = Desk(desk.store)
 
     def share(shared, handler=None, **options):
@@ -314,7 +314,7 @@ def test_a_slot_of_running_is_left_for_a_consumer_that_was_refused_but_not_for_l
     if comes:
         assert after(other, 0) == ["o1"]
     else:
-        monkeypatch.setattr("bothends.stores.limits.turns.WAIT_LAPSES_S", 0)
+        monkeypatch.setattr("bothends.stores.limits.counter_rows.WAIT_LAPSES_S", 0)
     assert after(greedy, 0) == ["g2"]
 
 

@@ -10,7 +10,7 @@ import pytest
 from bothends.core.limits import AppliedLimit, Limit, RateLimit, text_of_value
 from bothends.errors import ConfigError
 from bothends.features.limits.slots import LimitCounterState, LimitSlotRequest, RateSlotLatenessTracker, allot
-from bothends.stores.limits.turns import SharedLimitTurns
+from bothends.stores.limits.counter_rows import SharedLimitTurns
 
 NOW = 1_800_000_000.0
 API, ANNA, BEN = AppliedLimit("api"), AppliedLimit("tenant", "a"), AppliedLimit("tenant", "b")

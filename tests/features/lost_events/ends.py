@@ -15,7 +15,7 @@ from types import ModuleType
 from bothends import Service, cli, event, running
 from bothends.base.codecs import manifests, resent
 from bothends.brokers import open_broker
-from bothends.demo.lossy import LossyPublisher
+from bothends.demo.lossy_relay import LossyPublisher
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.stores import open_store, schema

@@ -3,7 +3,7 @@
 from contextlib import closing
 
 from bothends.stores import open_store
-from bothends.stores.operations import owed
+from bothends.stores.operations import consumer_rows
 from bothends.stores.steps import run
 from tests.features.sagas.trips import Book, Booked, Full, Wanted
 
@@ -11,7 +11,7 @@ from tests.features.sagas.trips import Book, Booked, Full, Wanted
 def find(world, *, whole=True):
     store = open_store(world.url)
     with closing(store.connect()) as connection:
-        found = run(owed.find_owed(store.admin, whole=whole), connection)
+        found = run(consumer_rows.find_owed(store.admin, whole=whole), connection)
     return {(one.kind, one.type): count for one, count in found.items()}
 
 
@@ -25,7 +25,7 @@ def test_an_undo_is_owed_until_its_step_can_no_longer_be_undone(world):
 
 
 def test_only_a_whole_search_reads_every_page(world, monkeypatch):
-    monkeypatch.setattr(owed, "SAMPLE", 2)
+    monkeypatch.setattr(consumer_rows, "SAMPLE", 2)
     world.deploy()
     world.add(*(Wanted(key, key) for key in "abcde"))
     assert [find(world, whole=whole)["undo", "part.free"] for whole in (True, False)] == [5, 2]

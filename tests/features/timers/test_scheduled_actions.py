@@ -22,7 +22,7 @@ from bothends.features.timers.scheduled import ScheduledEventFilter
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
-from bothends.stores.timers import scheduled_changes, scheduled_rows
+from bothends.stores.timers import scheduled_rows
 from bothends.stores.timers.scheduled_rows import ScheduledEventRow
 from tests.engine.relay.conftest import NEVER_S, Rig
 
@@ -155,7 +155,7 @@ def test_a_commit_that_ends_after_the_due_time_is_too_late_and_loses_nothing(
         answer = commit(make)
         monkeypatch.setattr(scheduled_rows, "now_s", later)
         polling.rig.start()
-        run(scheduled_changes.delete_withdrawn(polling.admin, 10), polling.rig.connection)
+        run(scheduled_rows.delete_withdrawn(polling.admin, 10), polling.rig.connection)
         return answer
 
     monkeypatch.setattr(polling.database, "transact", slow_commit)
@@ -182,7 +182,7 @@ def test_a_relay_that_reads_it_again_does_not_bring_it_back(pg: Rig, again: str,
     pg.until(lambda: anna.listed() == [("e", "waiting")])
     getattr(anna, act)()
     pg.until(lambda: pg.bodies("t") == bodies and not anna.listed())
-    assert run(scheduled_changes.delete_withdrawn(anna.admin, 10), pg.connection) == 0
+    assert run(scheduled_rows.delete_withdrawn(anna.admin, 10), pg.connection) == 0
     if again == "log":
         [(me,)] = anna.sql("select id from {s}.relays")
         assert run(pg.store.relay.log(messages=False).keep(me, [], [in_log]), pg.connection)
@@ -200,7 +200,7 @@ def test_nothing_of_it_is_left_once_the_outbox_has_lost_its_row(polling: Operato
     polling.cancel()
     polling.sql("insert into {s}.delayed (seq, lane, id, source, type, topic, time, version, deliver_at) "
                 "values (-1, 0, 'waits', 'test', 't', 't', '', 1, {in:due}) returning seq", due=NEVER_S)  # fmt: skip
-    sweep = scheduled_changes.delete_withdrawn
+    sweep = scheduled_rows.delete_withdrawn
     assert run(sweep(polling.admin, 10), polling.rig.connection) == 0
     assert [one["where"] for one in polling.database.ask(trace(polling.admin, "e"))] == ["outbox", "scheduled"]
     polling.sql("delete from {s}.outbox returning seq")

@@ -5,7 +5,7 @@ import time
 
 from bothends.brokers import time_limit
 from bothends.brokers.log import groups
-from bothends.stores.postgresql.log_connection import BrokerDatabaseConnection
+from bothends.stores.postgresql.log_tables import BrokerDatabaseConnection
 from tests.acceptance.aged import AgedServer
 from tests.acceptance.servers import servers
 from tests.histories.grounds.ground import Ground

@@ -23,7 +23,7 @@ import msgspec
 import psycopg
 
 import bothends
-from bothends.demo import result
+from bothends.demo import report
 from tests.releases.surface import shop
 from tests.releases.surface.documents import Documents
 from tests.releases.surface.lines import Surface
@@ -106,7 +106,7 @@ def _before_the_start(found: Documents) -> None:
         "contracts check",
     ):
         found.command(line)
-    demo = getattr(result, "DemoResult", None) or result.Result  # a run takes too long; this is what it prints
+    demo = getattr(report, "DemoResult", None) or report.Result  # a run takes too long; this is what it prints
     found.note("bothends demo", demo().to_json())
     for line in ("status", "schema status", "doctor"):
         found.command(line, "without tables")

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import psycopg
 
-from bothends.stores.executors import SqliteExecutor
+from bothends.stores.caller_transaction import SqliteExecutor
 
 _EXPLAINING = {
     "session_preload_libraries": "auto_explain",

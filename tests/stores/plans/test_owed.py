@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from bothends.stores import open_store, schema
-from bothends.stores.operations.owed import SAMPLE, FutureWorkKind, find_owed
+from bothends.stores.operations.consumer_rows import SAMPLE, FutureWorkKind, find_owed
 from bothends.stores.steps import Sql, run
 from tests.stores.plans import filling, meter
 from tests.stores.plans.test_recurring import BLOCKS_MAX, ROWS_MAX, STEPS_MAX

@@ -17,8 +17,7 @@ import msgspec
 from fastavro.read import LOGICAL_READERS
 from fastavro.schema import fingerprint, to_parsing_canonical_form
 
-from bothends.base.codecs.binary import ParsedBody
-from bothends.base.codecs.decoded import Need, UnreadableValue, as_parsed, encode_exactly
+from bothends.base.codecs.binary import Need, ParsedBody, UnreadableValue, as_parsed, encode_exactly
 from bothends.base.codecs.schemas import json_schema
 from bothends.base.events import EventType
 from bothends.core.compatibility import Schema, alternatives

@@ -1,4 +1,5 @@
-"""Converts ``bytes`` fields between event classes that encode them differently.
+"""Converts values between an event's JSON and Avro or Protobuf: passes those of a body on to the event's JSON codec unchanged,
+and converts ``bytes`` fields between event classes that encode them differently.
 
 Dataclasses and Structs write base64. Pydantic models write text, or on request base64 with the URL alphabet. A header says how
 the writer encoded each field, and a reader that expects another encoding converts it. A body without the header is never
@@ -8,11 +9,12 @@ converted.
 from __future__ import annotations
 
 import base64
+import math
 from codecs import BOM_UTF8
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -36,6 +38,8 @@ _EVERY = None
 """The step of a path that stands for every item of a list or dict."""
 _Path = tuple[str | None, ...]
 _marks = msgspec.json.Decoder(dict[str, str]).decode
+Need = Literal["no", "optional", "yes"]
+"""Whether decoding a body requires the schema that it was written with."""
 
 
 class ParsedBody(NamedTuple):
@@ -159,3 +163,41 @@ def _texts(schema: Schema, path: _Path) -> Iterator[tuple[_Path, str | None]]:
         for step, part in inner:
             if isinstance(part, dict):
                 yield from _texts(part, (*path, step))
+
+
+class UnreadableValue:
+    """Stands for a value that Python cannot hold, such as a date after the year 9999. No field's type accepts it, so it stops
+    only a consumer that reads that field, with the field's name."""
+
+
+def encode_exactly(values: Any, *, floats: bool) -> bytes | ParsedBody:
+    """Encodes decoded values as JSON, or returns them as a ``ParsedBody`` if JSON would turn NaN or infinity into null.
+    ``floats`` says whether the schema has any floats."""
+    body = msgspec.json.encode(values)
+    return as_parsed(values) if floats and b"null" in body and not _finite(values) else body
+
+
+def as_parsed(values: Any) -> ParsedBody:
+    return ParsedBody(_plain(values))
+
+
+def _finite(value: Any) -> bool:
+    if isinstance(value, (dict, list)):
+        return all(map(_finite, value.values() if isinstance(value, dict) else value))
+    return not isinstance(value, float) or math.isfinite(value)
+
+
+def _plain(value: Any) -> Any:
+    """Returns ``value`` as it would be after writing and parsing JSON, but keeps floats such as NaN, which JSON cannot
+    write."""
+    if isinstance(value, dict):
+        plain = {_plain(str(name)): _plain(item) for name, item in value.items()}
+        return plain if all(isinstance(name, str) for name in plain) else UnreadableValue()
+    if isinstance(value, list):
+        return [_plain(item) for item in value]
+    if isinstance(value, (float, UnreadableValue)):
+        return value
+    try:
+        return msgspec.json.decode(msgspec.json.encode(value))
+    except UnicodeError:
+        return UnreadableValue()

@@ -16,8 +16,7 @@ from uuid import UUID
 
 import msgspec
 
-from bothends.base.codecs.binary import ParsedBody
-from bothends.base.codecs.decoded import Need
+from bothends.base.codecs.binary import Need, ParsedBody
 from bothends.base.codecs.json import codec_for
 from bothends.base.codecs.schemas import json_schema
 from bothends.base.events import EventType

@@ -1,22 +1,30 @@
-"""Checks and encodes an event for the outbox, before any SQL: a refused event leaves the transaction as it was."""
+"""Checks and encodes an event for the outbox, before any SQL: a refused event leaves the transaction as it was.
+
+It also refuses an event that is too large for the service's broker, by the limits in ``base/config/schemes.py``, or that
+Debezium cannot publish, and reads the records that Debezium's outbox router makes from outbox rows (docs/how-to/debezium.md).
+"""
 
 from __future__ import annotations
 
 import re
 import time
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from enum import Enum
 from functools import lru_cache
 from typing import Any, Final, NamedTuple, Protocol
+from urllib.parse import parse_qsl
 from uuid import UUID
 
 import msgspec
 
 from bothends.base.codecs.binary import mark_of, marked
 from bothends.base.codecs.casts import encode_all_versions
-from bothends.base.codecs.cloudevents import ATTRIBUTE_MAX, is_text
-from bothends.base.codecs.confluent import framed
+from bothends.base.codecs.cloudevents import ATTRIBUTE_MAX, is_text, unpack_headers
+from bothends.base.codecs.confluent import SCHEMA, SUBJECT, framed
 from bothends.base.codecs.json import encode
+from bothends.base.config.schemes import SCHEMES, BrokerSizeLimit
+from bothends.base.config.urls import parts_of
 from bothends.base.events import (
     SEQUENCE_MAX,
     TOPIC_MAX,
@@ -32,8 +40,18 @@ from bothends.base.events import (
     is_topic,
 )
 from bothends.base.ids import uuid7
-from bothends.errors import InvalidEvent, MissingKey
-from bothends.message import Headers
+from bothends.errors import ConfigError, InvalidEvent, MissingKey
+from bothends.message import Headers, Record
+
+SMALL = 8_000
+"""An event with at most so many bytes of body and own headers fits every broker, whatever its key and attributes."""
+REPLY_BYTES = 8_000
+"""Bytes that are reserved for the headers and the source that a reply gets after its handler has ended."""
+_LATER_BYTES = 1_000
+"""Bytes that are reserved for the envelope's fixed headers, and for what is added after the check: a trace's parent and a
+request's reply address."""
+_CONTROLS = bytes(set(range(32)) - set(b"\t\n\r"))
+PACKED = "bothends-packed-headers"
 
 
 class EventSizeLimits(NamedTuple):
@@ -405,3 +423,100 @@ def check_text(field: str, value: object, limit: int) -> None:
         raise InvalidEvent(f"{field} has {len(value)} characters; 1 to {limit} are allowed")
     if not is_text(value):
         raise InvalidEvent(f"{field} holds a control character (NUL for one) or a lone surrogate, which is no text")
+
+
+class BrokerSizeLimitChecker:
+    """Checks events against the message size limit of a service's broker. ``url`` is called once, for the first event that is
+    not small."""
+
+    def __init__(self, url: Callable[[], str | None]) -> None:
+        self._url = url
+        self._known = False
+        self._limit: BrokerSizeLimit | None = None
+
+    def check(self, row: OutboxRow, more: int = 0) -> None:
+        """Raises InvalidEvent if the broker would refuse this event with ``more`` bytes of headers."""
+        if len(row.body or b"") + sum([4 * len(name) + len(value) for name, value in row.headers]) <= SMALL:
+            return
+        if not self._known:
+            self._limit = _limit_of(self._url())
+            self._known = True
+        if (limit := self._limit) is None:
+            return
+        head = _head_bytes(row, limit) + more
+        if limit.head_bytes is not None and head > limit.head_bytes:
+            raise InvalidEvent(
+                f"{row.type}: key and headers need {head} bytes on {limit.name}, whose limit for them is {limit.head_bytes}; "
+                f"move the content of large headers into the body"
+            )
+        body = row.body or b""
+        encoded = limit.text_only and not _is_text(body)
+        if (size := head + ((len(body) + 2) // 3 * 4 if encoded else len(body))) > limit.bytes:
+            how = " (the body as base64, since it is no text)" if encoded else ""
+            higher = f", or set {limit.option} in the broker's URL if it takes more" if limit.option else ""
+            raise InvalidEvent(
+                f"{row.type}: body, key and headers need {size} bytes{how} on {limit.name}, whose limit is {limit.bytes}; keep "
+                f"the content elsewhere and add a reference to it{higher}"
+            )
+
+
+def _limit_of(url: str | None) -> BrokerSizeLimit | None:
+    if url is None or (limit := SCHEMES[url.partition("://")[0]].size) is None:
+        return None
+    option_value = dict(parse_qsl(parts_of(url)[3])).get(limit.option)
+    if option_value is None:
+        return limit
+    if not (option_value.isascii() and option_value.isdigit() and len(option_value) < 10):
+        raise ConfigError(f"the broker URL's option {limit.option} is a number of bytes, not {option_value!r:.40}")
+    return limit._replace(bytes=int(option_value))
+
+
+def _head_bytes(row: OutboxRow, limit: BrokerSizeLimit) -> int:
+    """Returns an upper estimate of the bytes that an event needs besides its body. A relay sends the key twice and no schema,
+    and these brokers may need base64 for a header."""
+    texts = [row.id, row.source, row.type, row.content_type or "", *row.attributes.values()]
+    event_headers = [(name, value) for name, value in row.headers if name not in (SCHEMA, SUBJECT)]
+    size = _LATER_BYTES + 2 * len(row.key or b"") + sum(len(text.encode()) for text in texts)
+    headers_size = sum(len(name.encode()) + len(value) + 16 for name, value in event_headers)
+    return 2 * (size + headers_size) if limit.text_only else size + headers_size * 4 // 3
+
+
+def _is_text(body: bytes) -> bool:
+    """Returns whether ``body`` is UTF-8 of the characters that XML allows, and more than white space."""
+    try:
+        text = body.decode()
+    except UnicodeDecodeError:
+        return False
+    return len(body.translate(None, _CONTROLS)) == len(body) and not ("\ufffe" in text or "\uffff" in text or text.isspace())
+
+
+def unpack_debezium_record(record: Record) -> Record:
+    """Returns a record from Debezium as a relay would have sent it, and any other record as it is.
+
+    The router makes a header from each column, even from a null. So the envelope has empty headers for attributes that are not
+    set, and the event's own headers are packed into the last header.
+    """
+    headers = record.headers
+    if not headers or headers[-1][0] != PACKED:
+        return record
+    try:
+        event_headers = unpack_headers(headers[-1][1])
+    except (msgspec.DecodeError, UnicodeDecodeError):  # another program's header of that name
+        return record
+    return msgspec.structs.replace(record, headers=[*(header for header in headers[:-1] if header[1]), *event_headers])
+
+
+def check_for_debezium(row: OutboxRow) -> None:
+    """Raises InvalidEvent for an event that Debezium cannot publish: a delayed event, or one whose schema must be
+    registered."""
+    if row.deliver_at is not None or row.delay_s is not None:
+        name = "delay" if row.deliver_at is None else "deliver_at"
+        raise InvalidEvent(
+            f"{name}: Debezium publishes each event at its commit, so none can wait for its time; leave {name}= out, or add "
+            f"the event from a job when it is due"
+        )
+    if row.headers and row.headers[-1][0] == SUBJECT:
+        raise InvalidEvent(
+            f"{row.type} has codec=, but Debezium does not register its schema as a relay does; leave codec= out, or publish "
+            f"with a relay"
+        )

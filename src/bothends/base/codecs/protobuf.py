@@ -13,8 +13,7 @@ import msgspec
 from google.protobuf import json_format
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
-from bothends.base.codecs.binary import ParsedBody
-from bothends.base.codecs.decoded import Need, encode_exactly
+from bothends.base.codecs.binary import Need, ParsedBody, encode_exactly
 from bothends.base.codecs.schemas import json_schema
 from bothends.base.events import EventType
 from bothends.core.compatibility import Schema, alternatives

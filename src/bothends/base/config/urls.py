@@ -6,7 +6,6 @@ import os
 import re
 from urllib.parse import parse_qsl, unquote, urlencode
 
-from bothends.base.config.libpq import for_libpq
 from bothends.base.config.schemes import SCHEMES, STORES
 from bothends.errors import ConfigError
 
@@ -15,6 +14,23 @@ BROKERS = tuple(SCHEMES)
 _ALIASES = {alias: name for name, store in STORES.items() for alias in store.aliases}
 _SCHEME = re.compile(r"([a-z][a-z0-9]*)(?:\+[a-z0-9_]+)?://", re.IGNORECASE)
 _SECRET = re.compile(r"pass|secret|token|credential|api_?key|sasl\.jaas|private", re.IGNORECASE)
+_RENAMED = {"ssl": "sslmode", "timeout": "connect_timeout", "database": "dbname"}
+_OF_THE_CLIENT = frozenset(
+    {
+        "prepared_statement_cache_size",
+        "statement_cache_size",
+        "max_cached_statement_lifetime",
+        "max_cacheable_statement_size",
+        "command_timeout",
+        "async_fallback",
+        "prepare_threshold",
+        "pgbouncer",
+        "connection_limit",
+        "pool_timeout",
+    }
+)
+"""Parameters of asyncpg, SQLAlchemy, psycopg and Prisma that only tune the application's own client."""
+_SSL_MODES = {"true": "require", "false": "disable", "verify_ca": "verify-ca", "verify_full": "verify-full"}
 
 
 def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[str, str]:
@@ -115,3 +131,20 @@ def mask(url: str) -> str:
         pairs = [(k, "***" if _SECRET.search(k) else v) for k, v in parse_qsl(query, keep_blank_values=True)]
         query = "?" + urlencode(pairs, safe="*/:,")
     return f"{url.partition('://')[0].lower()}://{shown}{hosts}{path}{query}"
+
+
+def for_libpq(query: str) -> str:
+    """Returns the query of a URL with libpq's names, and without the parameters that mean nothing to other connections. Leaves
+    a parameter as it is if it is unknown, or if libpq's name for it is given too.
+
+    Other drivers have other parameters in a PostgreSQL URL. Rewriting them lets an application and bothends share one URL.
+    """
+    pairs = [pair.partition("=") for pair in query.split("&")]
+    names = {name for name, _, _ in pairs}
+    kept = []
+    for name, equals, value in pairs:
+        if name in _RENAMED and _RENAMED[name] not in names:
+            kept.append(f"{_RENAMED[name]}={_SSL_MODES.get(value.lower(), value) if name == 'ssl' else value}")
+        elif name not in _OF_THE_CLIENT:
+            kept.append(name + equals + value)
+    return "&".join(kept)

@@ -1,4 +1,5 @@
-"""Names processes in the database, finds out whether a named process still runs, and reads its memory and the boot clock.
+"""Names processes in the database, finds out whether a named process still runs, reads its memory and the boot clock, and reaps
+orphans.
 
 A name is ``host:pid:started``. ``host`` includes the number of the process-id namespace, since containers may share a host
 name. ``started`` is the time when the process began, since process ids are reused.
@@ -10,16 +11,22 @@ There ``host`` must stay the same after a reboot, or the processes from before i
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import os
 import socket
 import sys
+import threading
 import time
-from functools import lru_cache
+from collections.abc import Collection, Iterable
+from functools import cache, lru_cache
 from pathlib import Path
+from subprocess import Popen
 
 _HOST_MAX = 40
 _ASK_S = 5.0
+_PR_GET_CHILD_SUBREAPER = 37
+_AT_ONCE_MAX = 1_000
 
 
 def this_process(has_server: bool) -> str:
@@ -140,3 +147,73 @@ def _ask(*command: str) -> str:
         return completed.stdout.strip()
     except (OSError, subprocess.TimeoutExpired):
         return ""
+
+
+def reap_orphans(started: Iterable[Popen[bytes]], earlier: Collection[int]) -> None:
+    """Reaps the orphaned processes that have ended. Never blocks.
+
+    It never takes an exit status that other code waits for. The processes in ``started`` are polled through their ``Popen``.
+    The application's children are left alone: those in ``earlier``, which existed before any worker, those of other threads,
+    and those in this process's own session. Orphans come from workers, which have other sessions.
+
+    An orphan is a process that the kernel hands to process 1, or to a subreaper, when its parent ends.
+    """
+    if sys.platform != "linux":
+        return
+    known = {process.pid: process for process in started}
+    for _ in range(_AT_ONCE_MAX):
+        if (pid := _first_ended()) is None:
+            return
+        if pid in known:
+            known.pop(pid).poll()
+        elif not _adopts():
+            return
+        elif not _reap(pid, earlier):
+            # This process belongs to the application, and waitid() returns it until its owner reaps it. So try the other
+            # children one by one.
+            for other in children() - known.keys():
+                _reap(other, earlier)
+            return
+
+
+def _first_ended() -> int | None:
+    """Returns the pid of a child process that has ended, without reaping it. None if there is none."""
+    try:
+        status = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+    except ChildProcessError:
+        return None
+    return None if status is None else status.si_pid
+
+
+def _reap(pid: int, earlier: Collection[int]) -> bool:
+    """Reaps a child if it is an orphan and has ended. Returns False if it is the application's."""
+    with contextlib.suppress(ChildProcessError, ProcessLookupError):  # its owner has reaped it already
+        if pid in earlier or os.getsid(pid) == os.getsid(0) or _is_of_a_thread(pid):
+            return False
+        os.waitpid(pid, os.WNOHANG)
+    return True
+
+
+def _is_of_a_thread(pid: int) -> bool:
+    others = (thread for thread in threading.enumerate() if thread is not threading.main_thread())
+    return any(pid in children(thread.native_id) for thread in others if thread.native_id)
+
+
+def children(thread: int | None = None) -> set[int]:
+    """Returns the pids of a thread's child processes, by default those of the main thread, which inherits orphans. Empty if the
+    kernel does not list them."""
+    try:
+        return set(map(int, Path(f"/proc/self/task/{thread or os.getpid()}/children").read_text().split()))
+    except OSError:
+        return set()
+
+
+@cache
+def _adopts() -> bool:
+    if os.getpid() == 1:
+        return True
+    import ctypes  # imported late, so that a restarted supervisor starts faster
+
+    is_subreaper = ctypes.c_int()
+    ctypes.CDLL(None).prctl(_PR_GET_CHILD_SUBREAPER, ctypes.byref(is_subreaper), 0, 0, 0)
+    return bool(is_subreaper.value)

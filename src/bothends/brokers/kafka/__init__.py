@@ -5,9 +5,10 @@ from __future__ import annotations
 import math
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
@@ -24,8 +25,6 @@ from confluent_kafka.cimpl import NewTopic
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Features, Lag, Partition, StartAt, TopicState
 from bothends.brokers.kafka import event_hubs
-from bothends.brokers.kafka.batch_size import AdaptiveBatchSize
-from bothends.brokers.kafka.by_topic import PerTopicKafkaSubscription
 from bothends.brokers.kafka.client import (
     CONSUMER,
     LOG,
@@ -35,21 +34,31 @@ from bothends.brokers.kafka.client import (
     common_settings,
     error_of,
     free,
+    logged_in,
     open_owners,
     publish_error,
     refusals_of,
     refuse_settings,
     retry_on,
+    token_of,
+    with_token,
 )
 from bothends.brokers.kafka.group_deletion import delete_group
-from bothends.brokers.kafka.lag import READER, ConsumerLagReader
-from bothends.brokers.kafka.login import logged_in, token_of, with_token
-from bothends.brokers.kafka.positions import TopicRecreationDetector, committed, decode, encode, first_offsets, ids_of
-from bothends.brokers.kafka.publisher import KafkaPublisher
+from bothends.brokers.kafka.positions import (
+    READER,
+    ConsumerLagReader,
+    TopicRecreationDetector,
+    committed,
+    decode,
+    encode,
+    first_offsets,
+    ids_of,
+)
+from bothends.brokers.kafka.publisher import AdaptiveBatchSize, KafkaPublisher
 from bothends.brokers.kafka.records import record_of
 from bothends.brokers.kafka.risks import topic_risks, window_of
 from bothends.brokers.kafka.subscription import KafkaSubscription
-from bothends.brokers.log.refusing import check_claim
+from bothends.brokers.log.log import check_claim
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.core.thread_context import empty_context
@@ -486,3 +495,51 @@ class KafkaBroker:
         if doomed != [None]:
             free(doomed, _FREE_S)
             open_owners.discard(self)
+
+
+class PerTopicKafkaSubscription:
+    """A ``contract.Subscription`` with one Kafka group member for each topic. An empty poll waits only on the topic ``usual``,
+    so new records of the other topics are noticed by the next poll.
+
+    Kafka balances the number of partitions per member regardless of their topics. So one worker could get all partitions of one
+    topic, and the others none. Members that each read a single topic share that topic evenly.
+    """
+
+    def __init__(self, subscribe: Callable[[Sequence[str]], KafkaSubscription], topics: Sequence[str], usual: str) -> None:
+        self._members: dict[str, KafkaSubscription] = {}
+        with ExitStack() as opened:
+            for topic in topics:
+                self._members[topic] = subscribe([topic])
+                opened.callback(self._members[topic].close)
+            opened.pop_all()
+        self._usual, self._turns = usual, deque(topics)
+
+    def poll(self, max_records: int, timeout_s: float) -> list[Record]:
+        for _ in self._members:
+            topic = self._turns[0]
+            self._turns.rotate(-1)
+            if records := self._members[topic].poll(max_records, 0.0):
+                return records
+        return self._members[self._usual].poll(max_records, timeout_s) if timeout_s else []
+
+    def ack(self, positions: Sequence[RecordPosition]) -> None:
+        for topic, member in self._members.items():
+            member.ack([position for position in positions if position.topic == topic])
+
+    def pause(self, partitions: Sequence[Partition]) -> None:
+        for partition in partitions:
+            self._members[partition.topic].pause([partition])
+
+    def resume(self, partitions: Sequence[Partition]) -> None:
+        for partition in partitions:
+            self._members[partition.topic].resume([partition])
+
+    def rewind(self, position: RecordPosition) -> None:
+        self._members[position.topic].rewind(position)
+
+    def topic_ids(self) -> dict[str, str]:
+        return {topic: id for member in self._members.values() for topic, id in member.topic_ids().items()}
+
+    def close(self) -> None:
+        first, *others = self._members.values()
+        first.close(*others)

@@ -1,4 +1,5 @@
-"""Commits the positions of a consumer group, each with metadata that names the topic and the database that it belongs to.
+"""Commits the positions of a consumer group, each with metadata that names the topic and the database that it belongs to, and
+reads the lag of groups.
 
 Kafka stores a metadata string with every committed offset. An offset alone does not say which topic it was read from: a topic
 that is deleted and created again has the same name, and its offsets begin at 0 again. So the metadata has the topic's id. It is
@@ -13,6 +14,7 @@ deleted and created again is read from its first record, whatever was stored or 
 from __future__ import annotations
 
 import json
+import threading
 import time
 import uuid
 from collections import defaultdict
@@ -22,9 +24,9 @@ from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, KafkaError, KafkaException, TopicPartition
 
-from bothends.brokers.contract import DatabaseId, Partition, StartAt
-from bothends.brokers.kafka.client import LOG, NO_COORDINATOR, NO_LEADER, error_of, retry_on
-from bothends.brokers.log.refusing import check_claim
+from bothends.brokers.contract import DatabaseId, Lag, Partition, StartAt
+from bothends.brokers.kafka.client import LOG, NO_COORDINATOR, NO_LEADER, error_of, refusals_of, retry_on
+from bothends.brokers.log.log import check_claim
 from bothends.brokers.time_limit import time_left
 from bothends.errors import ConfigError
 
@@ -37,6 +39,10 @@ _BUSY_S, _IDLE_S = 0.05, 1.0
 """Seconds between two requests for the topics' ids: while records are waiting, and otherwise."""
 _NO_ID = "A" * 22
 """The id of every topic at a broker that gives none, such as Event Hubs or Kafka before 2.8. An upgrade may change that."""
+READER = "bothends-reader"
+"""A name for clients that need a group's name and belong to none. They need no right on that group."""
+GROUPS_MAX = 32
+"""Most clients that are kept. Each has a few threads and connections."""
 
 
 def _differ(topic_id: str, other_id: str) -> bool:
@@ -279,3 +285,60 @@ class GroupOffsetStore:
             self.commit(positions, wait=True)
         # A topic that was created again may have fewer partitions. The group takes the others back at its next rebalance.
         return {partition: (stored | positions).get(partition, 0) for partition in missing}
+
+
+class _CachedLagClient(NamedTuple):
+    client: Consumer
+    partitions: frozenset[Partition]
+    """The partitions whose metadata this client is known to have."""
+    used: bool = False
+
+
+class ConsumerLagReader:
+    """Reads the lag of Kafka consumer groups. Any thread may use it. A group's client is cached only from the second read on,
+    because commands and workers read just once.
+
+    Connecting a client takes far longer than asking it, so dashboards keep their clients.
+    """
+
+    def __init__(self, connect: Callable[[str], Consumer]) -> None:
+        self._connect, self._lock = connect, threading.Lock()
+        self._asked: set[str] = set()
+        self._idle: dict[str, _CachedLagClient] = {}
+
+    def read(self, group: str, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
+        """Raises KafkaException if the broker does not answer."""
+        with self._lock:
+            cached = self._idle.pop(group, None)
+        if cached is not None and cached.partitions.issuperset(partitions):
+            try:
+                return self._ask(group, cached._replace(used=True), partitions, timeout_s)
+            except KafkaException as error:  # its metadata may be out of date
+                LOG.debug("kafka_error", group=group, error=error)
+        elif cached is not None:
+            cached.client.close()
+        return self._ask(group, _CachedLagClient(self._connect(group), frozenset(partitions)), partitions, timeout_s)
+
+    def _ask(self, group: str, cached: _CachedLagClient, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
+        client, keep_open = cached.client, False
+        try:
+            if cached.used:
+                client.poll(0)  # empties its queue of connection errors
+            lows, highs = offsets_at(client, partitions, OFFSET_BEGINNING), offsets_at(client, partitions, OFFSET_END)
+            with refusals_of(client):
+                stored = [] if group == READER else committed(client, partitions, timeout_s)
+            with self._lock:
+                keep_open = group in self._asked and self._idle.setdefault(group, cached) is cached
+                if len(self._asked) < GROUPS_MAX:
+                    self._asked.add(group)
+        finally:
+            if not keep_open:
+                client.close()
+        positions = {Partition(position.topic, position.partition): max(-1, position.offset) for position in stored}
+        return [Lag(*partition, positions.get(partition, -1), lows[partition], highs[partition]) for partition in partitions]
+
+    def close(self) -> None:
+        with self._lock:
+            idle, self._idle, self._asked = self._idle, {}, set()
+        for cached in idle.values():
+            cached.client.close()

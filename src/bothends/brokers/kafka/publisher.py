@@ -16,7 +16,6 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import BatchReport, Checked, Outgoing
-from bothends.brokers.kafka.batch_size import AdaptiveBatchSize
 from bothends.brokers.kafka.client import (
     COLLATERAL,
     LOG,
@@ -28,13 +27,15 @@ from bothends.brokers.kafka.client import (
     refuse_settings,
 )
 from bothends.brokers.kafka.event_hubs import throttled
-from bothends.brokers.log.refusing import not_sent
+from bothends.brokers.log.log import not_sent
 from bothends.errors import Blame, PublishError
 
 PUSH_S, PUSH_MAX = 0.001, 256
 """The longest flush in seconds, and the number of unreported records above which ``poll`` does not flush."""
 _ABANDON_S = 0.9
 """Seconds that ``abandon`` may take. Must be shorter than a relay may wait before it renews its lease."""
+_DEFAULT_BYTES, _LEAST_BYTES = 1_000_000, 500
+"""librdkafka's default ``batch.size``, and the lowest value that it is reduced to."""
 
 
 class _InFlightKafkaBatch:
@@ -295,3 +296,27 @@ class KafkaPublisher:
                 f"{self._url}: this publisher is closed; ask the broker for a new one", blame=Blame.BROKER, reason="closed"
             )
         return self._producer
+
+
+class AdaptiveBatchSize:
+    """The ``batch.size`` that the publishers of one Kafka broker share. When the broker refuses a batch as too large, that
+    publisher ends, and the next one uses a smaller size.
+
+    The size must be learned: a topic's ``max.message.bytes`` limits whole batches, and the relay may lack the right to read
+    that setting.
+    """
+
+    def __init__(self, given: object = None) -> None:
+        self.bytes = int(str(given)) if str(given).isdecimal() else _DEFAULT_BYTES
+        self.is_lowered = False
+
+    def refused(self, records: Sequence[Outgoing], batch_bytes: int) -> None:
+        """Lowers the batch size after the broker has refused ``records`` as too large, singly or together, from a publisher
+        whose ``batch.size`` was ``batch_bytes``. The new size is half of the refused batch. The broker's limit is below that
+        batch, so the half is more than half of the limit."""
+        sizes = [
+            len(key or b"") + len(value or b"") + sum(len(name) + len(data) for name, data in headers)
+            for _, key, value, headers in records
+        ]
+        if sizes and (half := min(sum(sizes), max(batch_bytes, *sizes)) // 2) < self.bytes:
+            self.bytes, self.is_lowered = max(_LEAST_BYTES, half), True

@@ -16,8 +16,7 @@ from typing import Any
 from confluent_kafka import Message, cimpl
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.kafka.client import LOG
-from bothends.brokers.kafka.login import token_of
+from bothends.brokers.kafka.client import LOG, token_of
 from bothends.brokers.time_limit import time_left
 from bothends.message import Record, RecordPosition, position_of
 

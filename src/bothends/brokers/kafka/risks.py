@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from bothends.brokers.log.refusing import size_risk
+from bothends.brokers.log.log import size_risk
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 

@@ -14,8 +14,8 @@ from typing import Any, cast
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import Broker, DatabaseId, Features, Lag, Partition, Publisher, StartAt, Subscription, TopicState
+from bothends.brokers.log.group_membership import IdlePollWaker
 from bothends.brokers.log.groups import ConsumerDatabaseGroupStore
-from bothends.brokers.log.idle_waker import IdlePollWaker
 from bothends.brokers.log.log import (
     LEASE_S,
     PARTITIONS_MAX,

@@ -1,4 +1,5 @@
-"""Holds the state that a group member's poll thread shares with the heartbeat and topic lookup threads.
+"""Holds the state that a group member's poll thread shares with the heartbeat and topic lookup threads, and wakes idle poll
+threads when they are needed.
 
 ``poll`` never waits for the database: while a poll hangs, the worker replaces no stuck handler and cannot stop. So it uses the
 result of the last heartbeat. If that is older than the member's lease, the partitions may belong to other members by now, and
@@ -10,7 +11,8 @@ from __future__ import annotations
 import math
 import threading
 import time
-from collections.abc import Container, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Protocol
 
@@ -18,12 +20,14 @@ from bothends.brokers.contract import Partition, StartAt
 from bothends.brokers.log import groups
 from bothends.brokers.log.log import ConsumerGroupMember, PartitionAssignment, PartitionClaim, Records
 from bothends.brokers.time_limit import time_left
+from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupStateDigest
 
 _STORED_S = 1.0
 """Seconds that a poll waits at most until a position is stored, for consumers that must never handle a message twice."""
 _LEAVE_S = 4.0
+_ASK_EVERY_S = 0.1
 
 
 class _MembershipRegistry(Protocol):
@@ -192,3 +196,42 @@ class GroupMembership:
 
 def _without_positions(answer: PartitionAssignment) -> PartitionAssignment:
     return replace(answer, held={partition: claim._replace(position=0) for partition, claim in answer.held.items()})
+
+
+class IdlePollWaker:
+    """Checks the wake-up conditions of idle poll threads ten times a second. Its thread runs only while a poll thread is idle.
+
+    One thread checks for all, which is cheaper than each poll thread waking up to check.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._resting: dict[Callable[[], bool], Callable[[], None]] = {}
+        self._runs = False
+
+    @contextmanager
+    def set(self, is_needed: Callable[[], bool], wake: Callable[[], None]) -> Iterator[None]:
+        """While the block runs, calls ``wake`` whenever a periodic check finds ``is_needed()`` true. Neither callback may
+        block."""
+        with self._lock:
+            if not self._runs:
+                threading.Thread(target=self._run, name="bothends-idle-waker", daemon=True, **empty_context()).start()
+                self._runs = True
+            self._resting[is_needed] = wake
+        try:
+            yield
+        finally:
+            with self._lock:
+                del self._resting[is_needed]
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(_ASK_EVERY_S)
+            with self._lock:
+                resting = list(self._resting.items())
+                if not resting:
+                    self._runs = False
+                    return
+            for is_needed, wake in resting:
+                if is_needed():
+                    wake()

@@ -10,8 +10,16 @@ from typing import TypeVar
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Partition, StartAt
-from bothends.brokers.log.log import LEASE_S, ConsumerGroupMember, PartitionAssignment, PartitionClaim, Records, first_offsets
-from bothends.brokers.log.refusing import check_claim, fenced
+from bothends.brokers.log.log import (
+    LEASE_S,
+    ConsumerGroupMember,
+    PartitionAssignment,
+    PartitionClaim,
+    Records,
+    check_claim,
+    fenced,
+    first_offsets,
+)
 from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.message import RecordPosition
 from bothends.stores import Store, schema

@@ -17,8 +17,7 @@ from bothends.brokers.contract import Partition, StartAt
 from bothends.brokers.log import groups, topic_watcher
 from bothends.brokers.log.group_membership import GroupMembership
 from bothends.brokers.log.groups import GroupDatabaseConnection, assignment_of
-from bothends.brokers.log.log import PartitionClaim, Records
-from bothends.brokers.log.refusing import fenced
+from bothends.brokers.log.log import PartitionClaim, Records, fenced
 from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store

@@ -8,8 +8,7 @@ from collections import deque
 from collections.abc import Sequence
 
 from bothends.brokers.contract import BatchReport, Outgoing
-from bothends.brokers.log.log import Records
-from bothends.brokers.log.refusing import PublishFailureLogger, not_sent
+from bothends.brokers.log.log import PublishFailureLogger, Records, not_sent
 from bothends.errors import Blame, PublishError
 
 _QUEUED_MAX = 100_000

@@ -2,6 +2,8 @@
 
 The shared poller handles only the ordinary case. A subscription that meets an error, or whose partitions change, is left out
 until its own ``poll`` has dealt with that.
+
+Each subscription remembers which partitions it has read to their end, so that it reads only those that may have records.
 """
 
 from __future__ import annotations
@@ -14,7 +16,6 @@ from operator import attrgetter
 from typing import NamedTuple, Protocol, TypeVar, runtime_checkable
 
 from bothends.brokers.contract import Partition
-from bothends.brokers.log.caught_up import CaughtUpPartitions
 from bothends.brokers.time_limit import poll_limit
 from bothends.message import Record
 
@@ -27,6 +28,36 @@ _STORE_APART_S = 0.4
 
 ReadPosition = tuple[Partition, int, str]
 """A partition, the offset from which it is read, and the id that its topic must have."""
+
+
+class CaughtUpPartitions:
+    """Tracks which partitions one subscription has read to their end. A thread that learns of an append removes the partition
+    from ``ends`` while holding ``lock``, and then calls ``wake``."""
+
+    def __init__(self, lock: threading.Lock) -> None:
+        self._lock = lock
+        self.ends: dict[Partition, tuple[str, int] | None] = {}
+        """For each partition, the topic's id and the end offset. The value is None from the start of a read, so that an append
+        during the read is not missed."""
+        self.news = threading.Event()
+        self.on_news: Callable[[], None] | None = None
+
+    def reading(self, partition: Partition) -> None:
+        with self._lock:
+            self.ends[partition] = None
+
+    def read_to_end(self, partition: Partition, log: str, end: int) -> None:
+        with self._lock:
+            # If the entry is gone, the partition has changed since ``reading``. The read may have missed that record, so the
+            # partition must be read again.
+            if partition in self.ends:
+                self.ends[partition] = (log, end)
+
+    def wake(self) -> None:
+        if not self.news.is_set():
+            self.news.set()
+        if (on_news := self.on_news) is not None:
+            on_news()
 
 
 class RecordPage(NamedTuple):

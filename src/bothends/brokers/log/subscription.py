@@ -13,12 +13,17 @@ from typing import cast
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import Partition
-from bothends.brokers.log.caught_up import CaughtUpPartitions
-from bothends.brokers.log.group_membership import GroupMembership
-from bothends.brokers.log.idle_waker import IdlePollWaker
-from bothends.brokers.log.log import ConsumerGroupMember, GroupCoordinator, PartitionAssignment, PartitionClaim, Records, Wakes
-from bothends.brokers.log.refusing import is_fatal_for_member
-from bothends.brokers.log.shared_poller import ReadPosition, RecordPage, SharedPoller, SupportsSharedPolling
+from bothends.brokers.log.group_membership import GroupMembership, IdlePollWaker
+from bothends.brokers.log.log import (
+    ConsumerGroupMember,
+    GroupCoordinator,
+    PartitionAssignment,
+    PartitionClaim,
+    Records,
+    Wakes,
+    is_fatal_for_member,
+)
+from bothends.brokers.log.shared_poller import CaughtUpPartitions, ReadPosition, RecordPage, SharedPoller, SupportsSharedPolling
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.core.positions import OffsetTracker
 from bothends.errors import Blame, PositionLost, PublishError, StoreUnavailable

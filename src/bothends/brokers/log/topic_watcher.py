@@ -15,8 +15,7 @@ from collections.abc import Callable, Collection, Sequence
 from bothends.brokers.contract import StartAt
 from bothends.brokers.log import groups
 from bothends.brokers.log.group_membership import GroupMembership
-from bothends.brokers.log.log import LooksUpMany, Records, TopicMetadata, first_offsets
-from bothends.brokers.log.refusing import check_claim, is_fatal_for_member
+from bothends.brokers.log.log import LooksUpMany, Records, TopicMetadata, check_claim, first_offsets, is_fatal_for_member
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.stores.groups import BrokerTopicInfo
 from bothends.telemetry import outages

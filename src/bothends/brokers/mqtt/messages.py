@@ -14,9 +14,8 @@ from paho.mqtt.properties import Properties
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Outgoing, Partition
-from bothends.brokers.log.refusing import RECORD_BYTES_MAX
-from bothends.brokers.mqtt.arrival import IncomingMqttMessage
-from bothends.brokers.mqtt.connection import properties_of
+from bothends.brokers.log.log import RECORD_BYTES_MAX
+from bothends.brokers.mqtt.connection import IncomingMqttMessage, properties_of
 from bothends.brokers.queue.contract import EncodedMessage, digest_of, offset_of
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition

@@ -19,8 +19,13 @@ from paho.mqtt.client import topic_matches_sub
 from paho.mqtt.packettypes import PacketTypes
 
 from bothends.brokers.contract import DatabaseId
-from bothends.brokers.mqtt.arrival import IncomingMqttMessage
-from bothends.brokers.mqtt.connection import MqttConnection, MqttConnectionSettings, OutgoingMqttMessage, properties_of
+from bothends.brokers.mqtt.connection import (
+    IncomingMqttMessage,
+    MqttConnection,
+    MqttConnectionSettings,
+    OutgoingMqttMessage,
+    properties_of,
+)
 from bothends.brokers.notes import NoteId, read_note
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.errors import PublishError

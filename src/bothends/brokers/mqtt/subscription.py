@@ -13,12 +13,10 @@ from typing import Any, cast
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Partition, QueueState, StartAt
-from bothends.brokers.log.log import ConsumerGroupMember, Records, TopicMetadata
+from bothends.brokers.log.log import ConsumerGroupMember, Records, TopicMetadata, check_claim
 from bothends.brokers.log.memberships import GroupMembershipManager
-from bothends.brokers.log.refusing import check_claim
 from bothends.brokers.mqtt.connection import wait_for_any
-from bothends.brokers.mqtt.reader import MqttSessionReader
-from bothends.brokers.mqtt.server import MqttAdmin
+from bothends.brokers.mqtt.server import MqttAdmin, MqttSessionReader
 from bothends.brokers.queue.contract import ConsumerQueueId, Reader
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.brokers.time_limit import may_begin

@@ -6,8 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from bothends.brokers.pubsub.client import PubSubClient, PubSubSettings
-from bothends.brokers.pubsub.messages import REQUEST_BYTES, encode
-from bothends.brokers.pubsub.sender import PubSubSender
+from bothends.brokers.pubsub.messages import REQUEST_BYTES, PubSubSender, encode
 from bothends.brokers.pubsub.server import KEEP_S, PubSubAdmin
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.contract import SendBatchSettings

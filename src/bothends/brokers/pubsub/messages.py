@@ -1,4 +1,4 @@
-"""Turns records into Pub/Sub messages and back.
+"""Turns records into Pub/Sub messages and back, and publishes them.
 
 The body is the data, and headers are attributes, with ``ce-`` for ``ce_`` as in CloudEvents' binding for Pub/Sub. Attributes
 are short texts without order. So the attribute ``bothends`` lists the headers, with the values of those that cannot be
@@ -10,15 +10,17 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import takewhile
 from typing import Any
 
 import msgspec
-from google.pubsub_v1 import PubsubMessage
+from google.pubsub_v1 import PublishRequest, PubsubMessage
 
 from bothends.base.codecs.cloudevents import STRUCTURED
 from bothends.brokers.contract import Outgoing, Partition
+from bothends.brokers.log.log import not_sent
+from bothends.brokers.pubsub.client import CALL_S, PubSubClient
 from bothends.brokers.queue.contract import EncodedMessage, offset_of
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
@@ -33,6 +35,8 @@ _PLAIN_MAX = 100 - len(_PARTS)
 _PLAIN_NAME = re.compile(r"(?!(?i:goog)|ce-|bothends(-\d+)?$)[!-~]{1,256}")
 _HASHED = "bothends-sha256-"
 _Message = PubsubMessage.pb()
+_SLOWEST_BYTES_S = 500_000
+"""The upload rate that a request's timeout allows for: half of what Pub/Sub accepts for one ordering key."""
 
 
 class _PubSubHeaderLayout(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):
@@ -136,3 +140,43 @@ def _foreign(attributes: Mapping[str, str], message_id: str, topic: str) -> list
         for name, value in (("ce_id", message_id), ("ce_source", topic), ("ce_type", event_type)):
             headers.setdefault(name, value.encode())
     return list(headers.items())
+
+
+class PubSubSender:
+    """Publishes messages to Pub/Sub topics. Implements ``Sender``.
+
+    It uses plain requests. Only the SDK's batching client pauses a key after a failure, so no key has to be resumed.
+    """
+
+    def __init__(self, client: PubSubClient) -> None:
+        self._client = client
+
+    def send(self, topic: str, messages: Sequence[Any]) -> Mapping[int, PublishError]:
+        """Publishes the messages, and returns the errors of the unconfirmed ones by index. One message that breaks the topic's
+        schema fails the whole request, so the request is halved until that message is found."""
+        path, start, count = self._client.target.topic(topic), 0, len(messages)
+        while chunk := messages[start : start + count]:
+            try:
+                self._publish(path, chunk)
+                start += len(chunk)
+            except PublishError as error:
+                if error.blame is not Blame.MESSAGE:
+                    return dict.fromkeys(range(start, len(messages)), error)
+                if len(chunk) == 1:
+                    return {start: error} | dict.fromkeys(range(start + 1, len(messages)), not_sent(error))
+                count = len(chunk) // 2
+        return {}
+
+    def _publish(self, path: str, messages: Sequence[Any]) -> None:
+        request = PublishRequest.pb()(topic=path, messages=messages)
+        timeout_s = CALL_S + request.ByteSize() / _SLOWEST_BYTES_S
+        answer = self._client.call("publish", path, PublishRequest.wrap(request), timeout_s)
+        if len(answer.message_ids) != len(messages):
+            raise PublishError(
+                f"{path} has confirmed {len(answer.message_ids)} of {len(messages)} messages",
+                blame=Blame.BROKER,
+                reason="unavailable",
+            )
+
+    def close(self) -> None:
+        self._client.close()

@@ -1,18 +1,22 @@
-"""Manages the topics and subscriptions of one project."""
+"""Manages the topics and subscriptions of one project, finds their settings by which events do not arrive or arrive changed,
+and pulls from a subscription, with one request at a time."""
 
 from __future__ import annotations
 
 import base64
+import re
 import uuid
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
+
+from google.protobuf.unknown_fields import UnknownFieldSet
+from google.pubsub_v1 import PullResponse
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.pubsub.client import CALL_S, GLOBAL, PubSubClient, PubSubSettings
-from bothends.brokers.pubsub.pulling import ID, PubSubQueue
-from bothends.brokers.pubsub.risks import exports, subscription_risks, topic_risks
-from bothends.brokers.queue.contract import ConsumerQueueId, QueueReceiveSettings, Reader
+from bothends.brokers.pubsub.messages import record_of
+from bothends.brokers.queue.contract import ConsumerQueueId, QueueDelivery, QueueReceiveSettings, Reader, Ticket
 from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
@@ -25,6 +29,14 @@ _OWNER = tuple(f"bothends-owner-{number}" for number in range(8))
 _CHANGE_S = 30.0
 """The timeout in seconds for creating or deleting a resource, which takes Pub/Sub several seconds."""
 _log = logs.get("brokers")
+ID = "bothends-id"
+"""The label that tells a subscription from an earlier one of its name."""
+_SHORT_WAIT_S = 2.0
+"""Seconds that a pull waits when the caller wants no wait, because ``return_immediately`` is deprecated."""
+_BIGTABLE_CONFIG = 27
+"""The protobuf field number of a subscription's ``bigtable_config``, which older SDKs do not know."""
+_REGIONAL = re.compile(r"([a-z0-9-]+)-pubsub\.googleapis\.com:\d+|pubsub\.([a-z0-9-]+)\.rep\.googleapis\.com:\d+")
+_TRANSFORM = ConfigurationRisk("warning", "transform", "a message transform can change or drop events", "remove it")
 
 
 class PubSubAdmin:
@@ -240,3 +252,134 @@ def _owner_of(labels: Mapping[str, str]) -> DatabaseId | None:
     except ValueError:
         return DatabaseId(text, "whose labels were edited")
     return DatabaseId(*decoded.partition("\n")[::2])
+
+
+class PubSubQueue:
+    """Pulls and acknowledges the messages of one Pub/Sub subscription. Implements ``Queue``. ``subscription`` has
+    the settings that were found when the reader was opened."""
+
+    def __init__(self, client: PubSubClient, subscription: Any, partition: Partition) -> None:
+        self._client, self._partition, self._lease_s = client, partition, client.target.lease_s
+        self._path, self._id = subscription.name, subscription.labels.get(ID, "")
+        self._first_lease_s = subscription.ack_deadline_seconds
+
+    def take(self, most: int, wait_s: float) -> list[QueueDelivery]:
+        wait_s = wait_s or min(_SHORT_WAIT_S, self._client.target.wait_s)
+        request = {"subscription": self._path, "max_messages": most}
+        try:
+            received = PullResponse.pb(self._client.call("pull", self._path, request, wait_s)).received_messages
+        except PublishError as error:
+            if error.reason != "timeout":
+                raise
+            self._check()
+            return []
+        if received and self._first_lease_s != self._lease_s:
+            try:
+                self.extend([delivery.ack_id for delivery in received])
+            except PublishError as error:
+                _log.debug("lease_not_set", error=error, effect="the subscription's deadline holds until the next renewal")
+        return [
+            QueueDelivery(
+                record_of(delivery.message, self._partition, self._id), delivery.ack_id, delivery.delivery_attempt != 1
+            )
+            for delivery in received
+        ]
+
+    def _check(self) -> None:
+        """Raises PublishError if the connection is dead or the subscription was recreated. A pull that times out looks the same
+        in those cases as on an empty subscription."""
+        if self._client.call("get_subscription", self._path, {"subscription": self._path}).labels.get(ID, "") != self._id:
+            raise PublishError(f"{self._path} was deleted and created again", blame=Blame.TOPIC, reason="unknown_topic")
+
+    def extend(self, tickets: Sequence[Ticket]) -> Sequence[Ticket]:
+        failed = self._tell("modify_ack_deadline", tickets, ack_deadline_seconds=self._lease_s)
+        if any(why.startswith("TRANSIENT") for why in failed.values()):
+            raise PublishError(f"{self._path} has not renewed all leases", blame=Blame.BROKER, reason="unavailable")
+        return list(failed)
+
+    def settle(self, tickets: Sequence[Ticket]) -> Sequence[Ticket]:
+        return [ticket for ticket, why in self._tell("acknowledge", tickets).items() if why.startswith("TRANSIENT")]
+
+    def release(self, tickets: Sequence[Ticket]) -> None:
+        """Gives messages back by shortening their leases to one second. With a deadline of 0, Google's emulator would deliver a
+        key's later messages first."""
+        self._tell("modify_ack_deadline", tickets, ack_deadline_seconds=1)
+
+    def _tell(self, method: str, tickets: Sequence[Ticket], **more: int) -> Mapping[Ticket, str]:
+        """Calls the API ``method`` for these ack ids, and returns the reason for each that failed. Only a subscription with
+        exactly-once delivery reports such reasons."""
+        try:
+            self._client.call(method, self._path, {"subscription": self._path, "ack_ids": tickets, **more})
+        except PublishError as error:
+            reasons = getattr(error.__cause__, "metadata", None) or {}
+            if not (failed := {ticket: reasons[ticket] for ticket in tickets if ticket in reasons}):
+                raise
+            return failed
+        return {}
+
+    def close(self) -> None:
+        self._client.close()
+
+
+def exports(subscription: Any) -> bool:
+    """Returns whether a subscription, as a plain protocol buffer, sends its messages somewhere and cannot be pulled. Each kind
+    has a field ``*_config``, whose first field is the destination."""
+    return any(
+        field.name.endswith("_config") and any(inner.number == 1 for inner, _ in config.ListFields())
+        for field, config in subscription.ListFields()
+    ) or any(field.field_number == _BIGTABLE_CONFIG and field.data for field in UnknownFieldSet(subscription))
+
+
+def _transforms(resource: Any) -> bool:
+    return any(not transform.disabled for transform in resource.message_transforms)
+
+
+def topic_risks(topic: Any, endpoint: str) -> Iterator[ConfigurationRisk]:
+    if _transforms(topic):
+        yield _TRANSFORM
+    if topic.schema_settings.schema:
+        yield ConfigurationRisk(
+            "warning",
+            "topic-schema",
+            f"it refuses events that do not fit {topic.schema_settings.schema}, and those hold their keys in the outbox",
+            "see that the schema fits every type of this topic",
+        )
+    if topic.kms_key_name:
+        yield ConfigurationRisk(
+            "unknown",
+            "kms-key",
+            f"while Pub/Sub cannot use {topic.kms_key_name}, it takes and delivers nothing, and waiting events expire",
+            "keep the key enabled, and give Pub/Sub's service agent the role cloudkms.cryptoKeyEncrypterDecrypter",
+        )
+    allowed = list(topic.message_storage_policy.allowed_persistence_regions)
+    region = (match[1] or match[2]) if (match := _REGIONAL.fullmatch(endpoint)) else None
+    if topic.message_storage_policy.enforce_in_transit and allowed and region not in allowed:
+        yield ConfigurationRisk(
+            "warning" if region is None else "error",
+            "storage-region",
+            f"it takes and delivers events only in {', '.join(allowed)}, and the URL leads to {region or 'an unknown region'}",
+            f"write {allowed[0]}-pubsub.googleapis.com as the URL's host",
+        )
+
+
+def subscription_risks(subscription: Any) -> Iterator[ConfigurationRisk]:
+    if subscription.dead_letter_policy.dead_letter_topic:
+        yield ConfigurationRisk(
+            "warning",
+            "dead-letter-policy",
+            "Pub/Sub takes a message out, and later ones of its key overtake it",
+            "remove the policy: bothends keeps dead letters in your database",
+        )
+    if "expiration_policy" not in subscription or subscription.expiration_policy.ttl:
+        yield ConfigurationRisk(
+            "warning",
+            "expiration",
+            "Pub/Sub deletes the subscription with its messages when it is not used",
+            "set its expiration period to never",
+        )
+    if subscription.filter:
+        yield ConfigurationRisk(
+            "warning", "filter", f"it drops events that do not match {subscription.filter}", "see that all handled types match"
+        )
+    if _transforms(subscription):
+        yield _TRANSFORM

@@ -16,7 +16,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition, QueueState, Resource, TopicState
-from bothends.brokers.log.refusing import refusals
+from bothends.brokers.log.log import refusals
 from bothends.brokers.memory import RECORDS_MAX
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.contract import (

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from bothends.brokers.client_thread import ClientThreadPool
 from bothends.brokers.contract import BatchReport, Outgoing
-from bothends.brokers.log.refusing import PublishFailureLogger, not_sent
+from bothends.brokers.log.log import PublishFailureLogger, not_sent
 from bothends.brokers.queue.contract import SendBatchSettings, Sender
 from bothends.core.backoff import Backoff
 from bothends.errors import Blame, PublishError

@@ -1,4 +1,5 @@
-"""Reads queues as one of a consumer's workers. A message is settled when the database has it: handled, parked or dead."""
+"""Reads queues as one of a consumer's workers, and refuses consumers that a queue cannot serve. A message is settled when the
+database has it: handled, parked or dead."""
 
 from __future__ import annotations
 
@@ -6,17 +7,19 @@ import threading
 import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from itertools import groupby
 from operator import itemgetter
 from typing import Protocol
 
 from msgspec.structs import replace
 
+from bothends.base.codecs.foreign import ForeignJson
+from bothends.base.config.urls import mask
 from bothends.base.events import QUEUE_DELETED, queue_of
-from bothends.brokers.contract import DatabaseId, Partition, QueueState
-from bothends.brokers.log.refusing import check_claim
+from bothends.brokers.contract import Broker, DatabaseId, Partition, QueueState
+from bothends.brokers.log.log import check_claim
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost, Reader, StoppableQueueReader, SupportsMessageRelease
-from bothends.brokers.queue.refusing import check_order, has_low_limit
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
@@ -28,6 +31,8 @@ _TICK_S = 0.05
 """Seconds between two calls of a reader while a poll waits."""
 _CLOSE_S = 3.0
 _log = logs.get("brokers")
+DELIVERIES_MIN = 100
+"""The lowest delivery limit for an ordered consumer: each kill of a worker counts for all messages that it had taken."""
 
 
 class QueueReaderFactory(Protocol):
@@ -260,3 +265,64 @@ class QueueSubscription:
                 self._drop(list(self._readers), lost=False)
         finally:
             self._server.close()
+
+
+class _ConsumerRequirements(Protocol):
+    @property
+    def name(self) -> str: ...
+    @property
+    def topics(self) -> Sequence[str]: ...
+    @property
+    def start(self) -> str | datetime: ...
+    @property
+    def format(self) -> ForeignJson | None: ...
+
+    ordered: bool
+    at_most_once: bool
+    built_in: bool
+
+
+def check_consumer(consumer: _ConsumerRequirements, broker: Broker) -> None:
+    """Raises ConfigError if the consumer needs a feature that this broker lacks. Makes no request to the broker."""
+    name, url, format = consumer.name, mask(broker.url), consumer.format
+    foreign = [topic for topic in consumer.topics if queue_of(topic) is not None]
+    if foreign and not broker.features.queues:
+        raise ConfigError(
+            f"consumer {name} reads {', '.join(foreign)}, and bothends reads no queues at {url}; give it a "
+            f"topic, or use a broker with queues, such as RabbitMQ (amqp://)"
+        )
+    if broker.features.positions:
+        if foreign and consumer.ordered:
+            raise _no_order(name, foreign[0])
+    elif consumer.topics and (consumer.start != "earliest" or consumer.at_most_once):
+        raise ConfigError(
+            f"consumer {name}: {url} has no positions, and a queue gets the events since it was made; remove "
+            f"start= and at_most_once="
+        )
+    elif format is not None and not consumer.built_in and (format.key is not None or format.id is ForeignJson.POSITION):
+        raise ConfigError(
+            f"consumer {name}: {url} has no positions, and keeps order only by its own keys; give the format no "
+            f"key=, and as its id= a field or ForeignJson.BODY_HASH"
+        )
+
+
+def check_order(group: str, state: QueueState) -> None:
+    """Raises ConfigError if a later message of a key can overtake an earlier one in this queue."""
+    if not state.ordered:
+        raise _no_order(group, state.name)
+    if has_low_limit(state):
+        raise ConfigError(
+            f"consumer {group}: {state.name!r} takes a message out after {state.deliveries_max} deliveries, and each kill of "
+            f"a worker counts for all that it had taken; raise that limit to {DELIVERIES_MIN} or more, or remove it"
+        )
+
+
+def has_low_limit(state: QueueState) -> bool:
+    return state.deliveries_max is not None and state.deliveries_max < DELIVERIES_MIN
+
+
+def _no_order(consumer: str, queue: str) -> ConfigError:
+    return ConfigError(
+        f"consumer {consumer}: workers that share {queue!r} keep no order, not even of one key; if its handlers "
+        f"need none, say ordered=False"
+    )

@@ -21,9 +21,8 @@ from bothends.base.events import queue_of
 from bothends.brokers.contract import Features, Lag, Partition, StartAt, Subscription, TopicState
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector
-from bothends.brokers.rabbitmq.identity import has_had
 from bothends.brokers.rabbitmq.queues import RabbitQueues
-from bothends.brokers.rabbitmq.records import RabbitRecordLog
+from bothends.brokers.rabbitmq.records import RabbitRecordLog, has_had
 from bothends.brokers.rabbitmq.topics import StreamRetentionSettings
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk

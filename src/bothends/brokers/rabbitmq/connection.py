@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import re
+import struct
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, InvalidStateError
@@ -16,6 +17,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 import pika
+from pika import data
 from pika.channel import Channel
 from pika.exceptions import (
     AMQPError,
@@ -25,13 +27,15 @@ from pika.exceptions import (
     ProbableAccessDeniedError,
     ProbableAuthenticationError,
 )
+from pika.spec import BasicProperties
 
-from bothends.brokers.rabbitmq.shortcuts import FastDeliveryPikaConnection, Shortcut
 from bothends.brokers.time_limit import may_begin, time_left
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
 from bothends.telemetry import logs
 
+_PROPERTIES_AT = 19
+"""Bytes of a header frame before the properties: type, channel, size, class, weight and the size of the body."""
 T = TypeVar("T")
 
 ANSWER_S = 3.0
@@ -42,6 +46,57 @@ _REFUSED = re.compile(r"ACCESS_REFUSED|NOT_ALLOWED - access to vhost '.*' refuse
 temporary."""
 _THREAD = "bothends-rabbitmq"
 _numbers = itertools.count(1)
+Shortcut = Callable[[int, bytes, bytes], bool]
+"""A callback that gets a delivery's tag, its encoded properties and its body. It returns False to leave that delivery to
+pika."""
+
+_METHOD = struct.Struct(">BHIIB")
+"""Begins a method frame: type, channel, size, class with method, and in a delivery the length of the consumer's tag."""
+_HEADER = struct.Struct(">BBHI4xQ")
+"""The end of a frame, and the begin of a header frame: type, channel, size, and the size of the body."""
+_BODY = struct.Struct(">BBHI")
+"""The end of a frame, and the begin of a body frame: type, channel and size."""
+_DELIVER, _END, _HEAD = 0x003C003C, 0xCE, 7
+
+
+class DeepHeaderTolerantConnection(pika.SelectConnection):
+    """A pika connection that also delivers messages whose headers nest too deeply for pika. Their tables and arrays arrive as
+    bytes. It relies on how pika walks through its buffer.
+
+    pika would reject such messages, and a queue would then drop them.
+    """
+
+    _buffer_at = _frame_at = 0
+    """Numbers of received bytes before the buffer, and before the present frame."""
+
+    def _on_data_available(self, data_in: bytes) -> None:
+        self._buffer_at = self._frame_at = self.bytes_received
+        super()._on_data_available(data_in)
+
+    def _process_frame(self, frame_value: Any) -> None:
+        if getattr(frame_value, "decode_error", None) is not None:
+            frame = self._frame_buffer[self._frame_at - self._buffer_at : self.bytes_received - self._buffer_at]
+            frame_value.properties, frame_value.decode_error = _flattened(bytes(frame[_PROPERTIES_AT:-1])), None
+        self._frame_at = self.bytes_received
+        super()._process_frame(frame_value)
+
+
+def _flattened(encoded: bytes) -> BasicProperties:
+    """Decodes AMQP properties, and leaves the headers that are tables or arrays as raw bytes. All three types begin with their
+    length, so only the type tag has to change."""
+    flat, flags, at = bytearray(encoded), int.from_bytes(encoded[:2], "big"), 2
+    for flag in (BasicProperties.FLAG_CONTENT_TYPE, BasicProperties.FLAG_CONTENT_ENCODING):
+        if flags & flag:
+            at += 1 + encoded[at]
+    at, end = at + 4, at + 4 + int.from_bytes(encoded[at : at + 4], "big")
+    while at < end:
+        at += 1 + encoded[at]  # the header's name
+        if encoded[at] in b"FA":
+            flat[at] = ord("x")
+            at += 5 + int.from_bytes(encoded[at + 1 : at + 5], "big")
+        else:
+            _, at = data.decode_value(encoded, at)
+    return BasicProperties().decode(bytes(flat))
 
 
 def unavailable(error: object) -> PublishError:
@@ -261,3 +316,67 @@ def _settle(future: Future[Any], answer: object) -> None:
     """Completes a request's future with its answer or its error. Does nothing if the future is done already."""
     with contextlib.suppress(InvalidStateError):
         future.set_result(answer)
+
+
+class FastDeliveryPikaConnection(DeepHeaderTolerantConnection):
+    """A pika connection that passes complete deliveries straight to a callback, without pika's slower frame decoding. It relies
+    on pika's buffer holding only the start of an incomplete frame.
+
+    pika gets all other bytes, in order.
+    """
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        self._shortcuts: dict[int, tuple[Channel, Shortcut]] = {}
+        super().__init__(*arguments, **options)
+
+    def add_shortcut(self, channel: Channel, take: Shortcut) -> None:
+        """Offers each delivery of the channel to ``take`` before pika decodes it, until the channel closes. The channel must
+        have only one consumer."""
+        self._shortcuts[channel.channel_number] = channel, take
+        channel.add_on_close_callback(self._remove_shortcut)
+
+    def _remove_shortcut(self, channel: Channel, _: Exception) -> None:
+        self._shortcuts.pop(channel.channel_number, None)
+
+    def write(self, frames: bytes) -> None:
+        self._output_marshaled_frames([frames])
+
+    def _on_data_available(self, data_in: bytes) -> None:
+        if not self._shortcuts:
+            super()._on_data_available(data_in)
+            return
+        at, begun = 0, self._frame_buffer
+        while at < len(data_in) and self._frame_buffer is begun:  # pika replaces its buffer when the connection ends
+            if not begun and (end := self._deliver(data_in, at)) > at:
+                self.bytes_received += end - at  # pika's heartbeat check counts these bytes
+            else:
+                head = bytes(begun[:_HEAD]) + data_in[at : at + _HEAD]
+                missing = _HEAD + int.from_bytes(head[3:_HEAD]) + 1 - len(begun)
+                end = at + missing if len(head) >= _HEAD and missing > 0 else len(data_in)
+                super()._on_data_available(data_in[at:end])
+            at = end
+
+    def _deliver(self, data: bytes, at: int) -> int:
+        """Passes the complete deliveries with one body frame, from index ``at`` on, to their channels' callbacks. Returns the
+        index after the last one that was taken."""
+        size = len(data)
+        while at + _METHOD.size <= size:
+            frame_type, number, length, method, name_length = _METHOD.unpack_from(data, at)
+            header_at = at + _HEAD + length
+            if frame_type != 1 or method != _DELIVER or number not in self._shortcuts or header_at + _HEADER.size > size:
+                break
+            first_end, frame_type, header_of, length, body_size = _HEADER.unpack_from(data, header_at)
+            body_at = header_at + 1 + _HEAD + length
+            end = body_at + _BODY.size + body_size
+            if (first_end, frame_type, header_of) != (_END, 2, number) or end >= size:
+                break
+            if _BODY.unpack_from(data, body_at) != (_END, 3, number, body_size) or data[end] != _END:
+                break
+            channel, take = self._shortcuts[number]
+            tag_at = at + _METHOD.size + name_length
+            if not channel.is_open or not take(
+                int.from_bytes(data[tag_at : tag_at + 8]), data[header_at + _HEADER.size : body_at], data[end - body_size : end]
+            ):
+                break
+            at = end + 1
+        return at

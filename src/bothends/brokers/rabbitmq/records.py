@@ -1,11 +1,12 @@
-"""Reads and writes the log of a topic in RabbitMQ."""
+"""Reads and writes the log of a topic in RabbitMQ, and stores the id of its vhost."""
 
 from __future__ import annotations
 
+import hashlib
 import re
 import time
-from collections.abc import Sequence
-from contextlib import closing
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, closing
 from dataclasses import dataclass, field
 
 import msgspec
@@ -13,13 +14,11 @@ from pika.exceptions import ChannelClosedByBroker
 
 from bothends.base.codecs.requests import TO_QUEUES
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.log.log import TopicMetadata
-from bothends.brokers.log.refusing import not_sent, refusals, refused_topics
+from bothends.brokers.log.log import TopicMetadata, not_sent, refusals, refused_topics
+from bothends.brokers.notes import identity_in
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection, unavailable
-from bothends.brokers.rabbitmq.identity import GROUP, identity_of
-from bothends.brokers.rabbitmq.publishing import PublisherConfirmChannel
+from bothends.brokers.rabbitmq.publishing import ExchangeDeletionDetector, PublisherConfirmChannel
 from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
-from bothends.brokers.rabbitmq.seals import ExchangeDeletionDetector
 from bothends.brokers.rabbitmq.topics import (
     RabbitMetadataStore,
     RabbitTopicManager,
@@ -32,6 +31,8 @@ from bothends.brokers.time_limit import is_polling
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record
 
+GROUP = "bothends-group."
+_NOTE = f"{GROUP}.broker"
 _DECLARE_S = 30.0
 _PING = f"{GROUP}.ping"
 """An exchange that leads to no queue."""
@@ -39,6 +40,45 @@ _UNUSED_S = 10.0
 """Seconds after which a partition that is not read may lose its reader, and the messages that were fetched ahead. A busy
 consumer needs longer for one round of its partitions, so polls close readers only when the connection has no channel left."""
 _TOO_LARGE = re.compile(r"message size \d+ is larger than (?:configured )?max size (\d+)")
+
+
+def identity_of(
+    connection: RabbitConnection, virtual_host: str, patiently: Callable[[], AbstractContextManager[RabbitConnection]]
+) -> str:
+    """Returns the vhost's stored id, and stores it first if there is none. Also declares a marker for the connected node's
+    name, if that differs. ``patiently`` opens a connection with a long timeout for writing the id.
+
+    Stores the id of a vhost at the server, since each node of a cluster reports its own name unless ``cluster_name`` is set.
+
+    The id is the name that the first node reported, which is what earlier releases have recorded in the databases. They may
+    have reached other nodes too, so a marker exchange is declared for each other node's name. All these objects' names begin
+    with the prefix of the consumer groups, on which a user that only publishes may lack permissions. For such a user the id is
+    the name of the node.
+    """
+    identity = node_identity = f"{connection.cluster_name}/{virtual_host}"
+    with unless_denied():
+        if (note := RabbitMetadataStore(connection).read(_NOTE)) is None:
+            with patiently() as other:
+                note = RabbitMetadataStore(other).settle(_NOTE, node_identity.encode())
+        identity = identity_in(note)
+        if node_identity != identity:
+            with RabbitMetadataStore(connection).asking(_NOTE) as ask:
+                ask("exchange_declare", _mark(identity, node_identity), "fanout", durable=True, internal=True)
+    return identity
+
+
+def has_had(connection: RabbitConnection, identity: str, earlier: str) -> bool:
+    """Returns whether ``earlier`` is the name of a node through which ``identity`` was read."""
+    marked = False
+    with unless_denied():
+        marked = RabbitMetadataStore(connection).exists(_mark(identity, earlier), "exchange_declare")
+    return marked
+
+
+def _mark(identity: str, name: str) -> str:
+    """Returns the name of the exchange that marks the node ``name`` as part of the broker ``identity``. It depends on the id,
+    so that another cluster that imports these definitions does not pass for this one."""
+    return f"{_NOTE}.{hashlib.sha256(repr((identity, name)).encode()).hexdigest()[:32]}"
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ partition's number to the streams ``shop.events-0``, ``shop.events-1`` ..., whic
 topic's id and its number of partitions.
 
 Each stream begins with a message that describes it. So a stream is never empty, and its end can always be found. Each stream
-has a sentinel exchange, its seal (see ``seals.py``), so that a stream that another program has declared again counts as
+has a sentinel exchange, its seal (see ``publishing.py``), so that a stream that another program has declared again counts as
 missing. The note has a seal only if all streams were given theirs, which earlier releases did not do.
 """
 
@@ -27,7 +27,7 @@ from pika.exceptions import ChannelClosedByBroker
 from bothends.brokers.log.log import TopicMetadata
 from bothends.brokers.rabbitmq.connection import RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.messages import PARTITION, stream
-from bothends.brokers.rabbitmq.seals import seal_of
+from bothends.brokers.rabbitmq.publishing import seal_of
 from bothends.brokers.time_limit import is_polling, time_left
 from bothends.errors import Blame, ConfigError, PublishError
 

@@ -15,9 +15,8 @@ from urllib.parse import parse_qsl, urlencode
 
 from bothends.base.config.urls import mask
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
-from bothends.brokers.redis.client import connect, errors
+from bothends.brokers.redis.client import connect, errors, errors_of, info_of, warnings_of
 from bothends.brokers.redis.records import RedisRecordLog
-from bothends.brokers.redis.risks import errors_of, info_of, warnings_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 

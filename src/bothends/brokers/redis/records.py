@@ -14,15 +14,22 @@ from redis.exceptions import NoPermissionError
 
 from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
-from bothends.brokers.log.log import Partitions, Seconds, TopicMetadata
-from bothends.brokers.log.refusing import refusals, refused_topics
+from bothends.brokers.log.log import Partitions, Seconds, TopicMetadata, refusals, refused_topics
 from bothends.brokers.notes import NoteId, identity_in, read_note
-from bothends.brokers.redis.blocking import InterruptibleBlockingCommand
-from bothends.brokers.redis.client import connect, errors
-from bothends.brokers.redis.entries import FOREIGN, added_ms, entry_of, has_offset, id_of, own_records, record_of, stream_of
-from bothends.brokers.redis.removals import RedisStreamInfo, RedisStreamTrimmer
-from bothends.brokers.redis.risks import errors_of, info_of, server_ms
-from bothends.brokers.redis.tails import StreamChangeDetector
+from bothends.brokers.redis.client import InterruptibleBlockingCommand, connect, errors, errors_of, info_of, server_ms
+from bothends.brokers.redis.entries import (
+    FOREIGN,
+    RedisStreamInfo,
+    RedisStreamTrimmer,
+    StreamChangeDetector,
+    added_ms,
+    entry_of,
+    has_offset,
+    id_of,
+    own_records,
+    record_of,
+    stream_of,
+)
 from bothends.brokers.time_limit import may_begin, poll_limit
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import Record

@@ -1,28 +1,47 @@
-"""Manages topics and subscriptions through the management API."""
+"""Manages topics and subscriptions through the management API, and verifies the outcome of each change. Also finds the settings
+of a topic, subscription or queue that can break a promise, since another tool may have made the entity.
+
+The service makes one change of a topic at a time, and answers others with 409 or 429. So a 409 does not mean that the entity
+exists, and a request without an answer may have succeeded. Only reading the entity shows its state.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+import random
+import time
+from collections.abc import Callable, Iterator, Sequence
 from datetime import timedelta
 from functools import partial
+from itertools import count
 from typing import Any, TypeVar
+
+from azure.core.exceptions import HttpResponseError, ResourceNotFoundError, ServiceResponseError
+from azure.servicebus.management import TrueRuleFilter
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.queue.contract import ConsumerQueueId, Reader
-from bothends.brokers.servicebus import changes
 from bothends.brokers.servicebus.namespace import Namespace, ServiceBusEntityPath, address_of, topic_name, translated
 from bothends.brokers.servicebus.reader import ServiceBusQueueInfo, ServiceBusSessionReader
-from bothends.brokers.servicebus.risks import DUPLICATE_WINDOW, FOREVER, disorder_of, queue_risks, topic_risks
+from bothends.core.backoff import Backoff
 from bothends.core.risks import ConfigurationRisk
-from bothends.errors import Blame, PublishError
+from bothends.errors import Blame, ConfigError, PublishError
 
 T = TypeVar("T")
 
 _DELIVERIES_MAX = 2**31 - 1
 _TOPIC_MEGABYTES = 5_120
 """The most that the Standard tier allows."""
+CHANGE_S = 60.0
+"""Seconds for the answer to a change, as in Microsoft's own clients. No further try begins after this time."""
+_TRIES_MAX = 10
+_AGAIN = Backoff(0.5, 8.0)
+_BUSY = (409, 429)
+_OUTCOME_UNKNOWN = (408, 500, 502, 503, 504)
+FOREVER = timedelta(days=10_000_000)
+"""The service writes "never" as 10,675,199 days."""
+DUPLICATE_WINDOW = timedelta(minutes=10)
 
 
 def _unless(reason: str, what: object, call: Callable[[], T]) -> T | None:
@@ -68,7 +87,7 @@ class ServiceBusAdmin:
 
     def __init__(self, namespace: Namespace) -> None:
         self._namespace, self._admin = namespace, namespace.management()
-        self._changer = namespace.management(changes.CHANGE_S)
+        self._changer = namespace.management(CHANGE_S)
         self._sources: dict[ConsumerQueueId, ServiceBusQueueInfo] = {}
         """Each queue's details from the latest call of ``state``."""
 
@@ -114,12 +133,10 @@ class ServiceBusAdmin:
             duplicate_detection_history_time_window=DUPLICATE_WINDOW,
             user_metadata=json.dumps({"topic": name}),
         )
-        return changes.create_entity(name, partial(self._get_topic, topic_name(name)), make)
+        return create_entity(name, partial(self._get_topic, topic_name(name)), make)
 
     def delete_topic(self, name: str) -> None:
-        changes.delete_entity(
-            name, partial(self._get_topic, topic_name(name)), partial(self._changer.delete_topic, topic_name(name))
-        )
+        delete_entity(name, partial(self._get_topic, topic_name(name)), partial(self._changer.delete_topic, topic_name(name)))
 
     def _read(self, address: ServiceBusEntityPath) -> tuple[Any, Any, list[Any]]:
         """Returns settings and counts of a queue or subscription, and the settings of its topic if it has one."""
@@ -170,7 +187,7 @@ class ServiceBusAdmin:
             lock_duration=timedelta(seconds=self._namespace.lease_s),
             user_metadata=json.dumps({"consumer": place.group}),
         )
-        return changes.create_entity(address, partial(self._admin.get_subscription, *address), make)
+        return create_entity(address, partial(self._admin.get_subscription, *address), make)
 
     def places(self, group: str) -> list[ConsumerQueueId]:
         with translated(self._namespace.host):
@@ -186,7 +203,7 @@ class ServiceBusAdmin:
     def delete(self, place: ConsumerQueueId) -> None:
         address = address_of(place)
         look = partial(self._admin.get_subscription, *address)
-        changes.delete_entity(address, look, partial(self._changer.delete_subscription, *address))
+        delete_entity(address, look, partial(self._changer.delete_subscription, *address))
 
     def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
         address = address_of(place)
@@ -241,3 +258,154 @@ class ServiceBusAdmin:
     def close(self) -> None:
         self._admin.close()
         self._changer.close()
+
+
+def create_entity(what: object, look: Callable[[], Any], make: Callable[[], object]) -> bool:
+    """Creates a Service Bus entity with ``make``, and retries while the service is busy. Returns False if ``look`` finds the
+    entity and this call has not created it. ``what`` names it in errors."""
+    return _bring_about(what, look, make, exists=True)
+
+
+def delete_entity(what: object, look: Callable[[], Any], remove: Callable[[], object]) -> None:
+    """Deletes a Service Bus entity with ``remove``, and retries while the service is busy. ``look`` reads the entity, and
+    ``what`` names it in errors. A missing entity is not an error."""
+    try:
+        _bring_about(what, look, remove, exists=False)
+    except PublishError as error:
+        if error.reason != "unknown_topic":
+            raise
+
+
+def _status(look: Callable[[], Any]) -> str | None:
+    try:
+        status: str = look().status or "Active"
+    except HttpResponseError as error:
+        if not isinstance(error, ResourceNotFoundError) and error.status_code != 404:
+            raise
+        return None
+    return status
+
+
+def _bring_about(what: object, look: Callable[[], Any], change: Callable[[], object], *, exists: bool) -> bool:
+    deadline, sent, maybe_done = time.monotonic() + CHANGE_S, False, False
+    with translated(what):
+        for tries in count(1):
+            try:
+                if (status := _status(look)) in ("Creating", "Deleting"):
+                    why = f"its status is {status}"
+                elif (status is not None) == exists:
+                    return maybe_done
+                else:
+                    sent = True
+                    change()
+                    return True
+            except ServiceResponseError as error:
+                if not sent:  # the service is away, not busy
+                    raise
+                why, maybe_done = str(error), True
+            except HttpResponseError as error:
+                if error.status_code == 400:
+                    raise ConfigError(
+                        f"Service Bus refuses {what}: {str(error)[:400]}; check the namespace's tier, and lease_s in the URL"
+                    ) from error
+                if error.status_code not in _BUSY + _OUTCOME_UNKNOWN:
+                    raise
+                why, maybe_done = str(error), maybe_done or (sent and error.status_code in _OUTCOME_UNKNOWN)
+            if tries >= _TRIES_MAX or time.monotonic() >= deadline:
+                break
+            time.sleep(_AGAIN.after(tries, random.random()))
+    raise PublishError(
+        f"Service Bus has not {'created' if exists else 'deleted'} {what}: {' '.join(why.split())[:400]}; run it again later",
+        blame=Blame.BROKER,
+        reason="unavailable",
+    )
+
+
+def disorder_of(name: str, topic: Any) -> ConfigurationRisk | None:
+    """Returns the risk of a topic that may pass its messages on in any order, even to sessions."""
+    if topic.support_ordering is not False:
+        return None
+    fix = "set SupportOrdering to true on the topic"
+    return ConfigurationRisk("warning", "servicebus-ordering", f"{name} can change the order of a key's events", fix)
+
+
+def topic_risks(name: str, settings: Any, message_bytes: int) -> Iterator[ConfigurationRisk]:
+    yield from _idle_deletion(name, settings)
+    if settings.enable_partitioning:
+        yield ConfigurationRisk(
+            "error",
+            "servicebus-partitioned",
+            f"{name} is partitioned, and refuses batches of several keys",
+            "create it without partitioning",
+        )
+    if settings.enable_express:
+        yield ConfigurationRisk(
+            "error", "servicebus-express", f"{name} confirms messages before it has stored them", "set EnableExpress to false"
+        )
+    if disorder := disorder_of(name, settings):
+        yield disorder
+    window = settings.duplicate_detection_history_time_window
+    if settings.requires_duplicate_detection and window and window > DUPLICATE_WINDOW:
+        yield ConfigurationRisk(
+            "warning",
+            "servicebus-duplicate-window",
+            f"for {window}, {name} confirms and drops an exact copy of an event, also one that you publish again on purpose",
+            "set DuplicateDetectionHistoryTimeWindow to ten minutes",
+        )
+    if (kilobytes := settings.max_message_size_in_kilobytes) and kilobytes * 1024 < message_bytes:
+        yield ConfigurationRisk(
+            "warning",
+            "servicebus-message-size",
+            f"{name} takes {kilobytes} KB, and the URL allows {message_bytes} bytes, so `add` accepts events that it refuses",
+            "lower message_bytes in the URL, or raise MaxMessageSizeInKilobytes",
+        )
+
+
+def queue_risks(name: str, settings: Any, counts: Any, rules: Sequence[Any]) -> Iterator[ConfigurationRisk]:
+    """Yields the risks in the settings of a Service Bus queue or subscription. ``rules`` are the filter rules, if it is a
+    consumer's own subscription."""
+    yield from _idle_deletion(name, settings)
+    if counts.dead_letter_message_count:
+        yield ConfigurationRisk(
+            "warning",
+            "servicebus-dead-letters",
+            f"the service has moved {counts.dead_letter_message_count} messages of "
+            f"{name} to its own dead-letter queue, which bothends does not read",
+            "send them again, with a session id",
+        )
+    if settings.forward_dead_lettered_messages_to:
+        yield ConfigurationRisk(
+            "warning",
+            "servicebus-forwarded-dead-letters",
+            f"what the service takes out of {name} goes to {settings.forward_dead_lettered_messages_to}, "
+            "where bothends does not count it",
+            "watch that queue, or remove ForwardDeadLetteredMessagesTo",
+        )
+    filters = [rule.filter for rule in rules]
+    if filters and not any(
+        isinstance(rule_filter, TrueRuleFilter) or getattr(rule_filter, "sql_expression", "") == "1=1"
+        for rule_filter in filters
+    ):
+        yield ConfigurationRisk(
+            "warning",
+            "servicebus-filter",
+            f"{name} gets only the events that its rules select",
+            "add a rule with the filter 1=1, unless the consumer needs no others",
+        )
+    if any(rule.action for rule in rules):
+        yield ConfigurationRisk(
+            "warning",
+            "servicebus-action",
+            f"a rule of {name} has an action, which can change an event's key and headers",
+            "remove the action, unless it only adds properties",
+        )
+
+
+def _idle_deletion(name: str, settings: Any) -> Iterator[ConfigurationRisk]:
+    if (settings.auto_delete_on_idle or FOREVER) < FOREVER:
+        yield ConfigurationRisk(
+            "error",
+            "servicebus-auto-delete",
+            f"the service deletes {name} with its messages after {settings.auto_delete_on_idle} without use",
+            "remove AutoDeleteOnIdle",
+        )

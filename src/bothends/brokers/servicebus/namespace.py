@@ -1,15 +1,19 @@
-"""Reads the URL, makes the SDK's clients, maps names, and translates the SDK's errors."""
+"""Reads the URL, makes the SDK's clients with one shared token of Microsoft Entra, maps names, and translates the SDK's
+errors."""
 
 from __future__ import annotations
 
 import hashlib
+import math
 import re
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
+from azure.core.credentials import AccessToken, TokenCredential
 from azure.core.exceptions import AzureError, ClientAuthenticationError, HttpResponseError, ResourceNotFoundError
 from azure.core.pipeline.transport import RequestsTransport
 from azure.identity import DefaultAzureCredential
@@ -20,7 +24,6 @@ from bothends.base.config.urls import addresses, mask, parts_of
 from bothends.base.events import queue_of
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.brokers.servicebus.sdk import tls_context
-from bothends.brokers.servicebus.tokens import CachingTokenCredential
 from bothends.errors import Blame, ConfigError, PublishError
 
 __all__ = ["ServiceBusEntityPath", "Namespace", "address_of", "topic_name", "translated"]
@@ -37,6 +40,12 @@ _NUMBERS = {
 _PLAIN_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 _MAPPED_NAME = re.compile(r".*--[0-9a-f]{16}")
 _WRONG_KEY = re.compile(r"InvalidSignature|invalid signature|InvalidIssuer|InvalidAudience|ExpiredToken|MalformedToken", re.I)
+_BEFORE_S = 300.0
+"""Seconds before a token's end from which a new one is asked for. Until then, credentials that keep one return the same."""
+_AGAIN_S, _AFTER_FAILURE_S = 30.0, 5.0
+"""Least seconds between two requests: after a token, and after a failure."""
+_WAIT_S = 30.0
+"""Seconds for which a connection without a token waits for the request of another one."""
 
 
 class ServiceBusEntityPath(NamedTuple):
@@ -181,3 +190,45 @@ def _number(error_prefix: str, name: str, options: dict[str, str]) -> float:
     if not re.fullmatch(r"[0-9]+(\.[0-9]+)?", text) or not low <= float(text) <= high:
         raise ConfigError(f"{error_prefix}{name} is a number from {low} to {high}, not {text!r}")
     return float(text)
+
+
+class CachingTokenCredential:
+    """An Azure credential that caches one access token for all threads and connections. The SDK asks it for only one scope.
+
+    The SDK asks for a token for each connection, and so for each key. Some credentials keep none: that of ``az login`` starts a
+    process each time.
+    """
+
+    def __init__(self, credential: TokenCredential) -> None:
+        self._credential = credential
+        self._asking = threading.Lock()
+        self._token: AccessToken | None = None
+        self._failure = ""
+        self._not_before_s = -math.inf
+
+    def get_token(self, *scopes: str, **options: Any) -> AccessToken:
+        """Returns the cached token, and renews it shortly before it expires. While it is valid, only the renewing thread waits.
+        Raises ClientAuthenticationError if there is no token."""
+        if options.get("claims"):  # the service has refused the token, and says what a new one needs
+            self._token = self._credential.get_token(*scopes, **options)
+            return self._token
+        if self._asking.acquire(timeout=0 if self._lasts(0) else _WAIT_S):
+            try:
+                if not self._lasts(_BEFORE_S) and time.monotonic() >= self._not_before_s:
+                    self._ask(scopes)
+            finally:
+                self._asking.release()
+        if self._token is None or (self._failure and not self._lasts(0)):
+            raise ClientAuthenticationError(self._failure or f"Microsoft Entra has given no token within {_WAIT_S:g} s")
+        return self._token
+
+    def _lasts(self, seconds: float) -> bool:
+        return self._token is not None and self._token.expires_on > time.time() + seconds
+
+    def _ask(self, scopes: tuple[str, ...]) -> None:
+        try:
+            self._token = self._credential.get_token(*scopes)
+            self._failure = ""
+        except (AzureError, OSError) as error:
+            self._failure = str(error) or type(error).__name__
+        self._not_before_s = time.monotonic() + (_AFTER_FAILURE_S if self._failure else _AGAIN_S)

@@ -10,10 +10,9 @@ from typing import Any
 
 from bothends.brokers.queue.broker import QueueBroker
 from bothends.brokers.queue.contract import SendBatchSettings
-from bothends.brokers.sqs.client import AwsClientCache, AwsClientFactory
+from bothends.brokers.sqs.client import AwsClientCache, AwsClientFactory, options_of
 from bothends.brokers.sqs.layout import KEEP_S
 from bothends.brokers.sqs.messages import BYTES_MAX, encode
-from bothends.brokers.sqs.options import options_of
 from bothends.brokers.sqs.server import SqsAdmin
 from bothends.brokers.sqs.traffic import BATCH_MAX, SnsSender
 

@@ -11,14 +11,13 @@ from urllib.parse import quote, unquote
 
 from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
-from bothends.brokers.log.refusing import size_risk
+from bothends.brokers.log.log import size_risk
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueReceiveSettings, Reader
 from bothends.brokers.queue.leased import LeasedQueueReader
 from bothends.brokers.sqs import layout
 from bothends.brokers.sqs.client import PATIENT_S, AwsClientCache, unavailable
-from bothends.brokers.sqs.layout import queue_name, topic_name
+from bothends.brokers.sqs.layout import judge_policy, queue_name, topic_name, with_statement
 from bothends.brokers.sqs.messages import BYTES_MAX
-from bothends.brokers.sqs.policy import judge_policy, with_statement
 from bothends.brokers.sqs.traffic import BATCH_MAX, SqsQueue
 from bothends.brokers.time_limit import is_polling
 from bothends.core.risks import ConfigurationRisk

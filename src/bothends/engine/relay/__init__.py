@@ -26,10 +26,9 @@ from bothends.stores.connection import Connection
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import fault_of
 from bothends.stores.meta import BROKER, IDENTITY
-from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor, run
-from bothends.stores.troubles import OUTBOX, clear_stops, note_stop
+from bothends.stores.troubles import OUTBOX, PermanentErrorReporter, clear_stops, note_stop
 from bothends.telemetry import logs, outages
 
 _log = logs.get("relay")

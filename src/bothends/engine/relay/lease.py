@@ -39,9 +39,9 @@ from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import is_pooled
 from bothends.stores.contract import RelaySteps
 from bothends.stores.receipts import BrokerWithPublishReceipts
-from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor
+from bothends.stores.troubles import PermanentErrorReporter
 from bothends.telemetry import logs, outages
 
 if TYPE_CHECKING:

@@ -12,8 +12,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTarge
 from bothends.errors import ConfigError
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
-from bothends.stores.operations.dead_letter_rows import DeadLetter
-from bothends.stores.operations.letter_selection import DeadLetterCutoff, DeadLetterSelection
+from bothends.stores.operations.dead_letter_rows import DeadLetter, DeadLetterCutoff, DeadLetterSelection
 from bothends.stores.steps import Steps
 
 

@@ -22,8 +22,7 @@ from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot_permit import SlotRunPermit
 from bothends.errors import StoreUnavailable
 from bothends.service import Consumer
-from bothends.stores.connection import is_pooled
-from bothends.stores.connection_limit import ConnectionLimit
+from bothends.stores.connection import ConnectionLimit, is_pooled
 from bothends.stores.steps import Steps
 
 _FRESH_S = 0.05

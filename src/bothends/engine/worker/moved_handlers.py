@@ -8,8 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from bothends.base.events import queue_of
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Handler, Service, name_of
-from bothends.stores.consumer_history import reading_history, reset_ages_s
-from bothends.stores.consumers import StoredConsumer, applications, functions_of, seen
+from bothends.stores.consumers import StoredConsumer, applications, functions_of, reading_history, reset_ages_s, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 

@@ -14,7 +14,7 @@ from functools import partial
 from bothends.base.config.urls import address_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers.contract import Broker, DatabaseId, Lag, StartAt
-from bothends.brokers.queue.refusing import check_consumer
+from bothends.brokers.queue.subscription import check_consumer
 from bothends.compat.retry_mode import asks_to_block
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
@@ -32,8 +32,7 @@ from bothends.stores import Store, schema
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
-from bothends.stores.consumer_history import has_inbox_rows
-from bothends.stores.consumers import recorded
+from bothends.stores.consumers import has_inbox_rows, recorded
 from bothends.stores.coverage import LostPositionRecovery, has_unverified_events, note_no_inbox, note_recovery, recoveries
 from bothends.stores.inbox_types import RegisteredConsumer
 from bothends.stores.steps import run

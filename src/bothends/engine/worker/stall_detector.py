@@ -13,8 +13,7 @@ from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.errors import StoreUnavailable
 from bothends.message import Record
 from bothends.stores import Store, troubles, warnings
-from bothends.stores.consumer_history import clear_starts
-from bothends.stores.consumers import STALLED_S, seen
+from bothends.stores.consumers import STALLED_S, clear_starts, seen
 from bothends.stores.faults import StoreFault, fault_of, is_refusal
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem

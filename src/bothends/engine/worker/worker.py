@@ -55,9 +55,8 @@ from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
-from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.rows import queue_key
-from bothends.stores.troubles import note_stop
+from bothends.stores.troubles import PermanentErrorReporter, note_stop
 from bothends.telemetry import logs, outages
 
 T = TypeVar("T")

@@ -1,27 +1,29 @@
 """Saves the final state of a run as tables of text, and compares two of them.
 
 The users' tables, published events, outside calls, dead letters and waiting keys are all such tables. Values that differ
-between two undisturbed runs are masked. So a row with a random id counts, but its id does not. Constants in such a column
-are compared all the same (``constants.py``).
+between two undisturbed runs are masked. So a row with a random id counts, but its id does not. Constants in such a column are
+compared all the same (``ColumnConstantFinder``).
+
+In values that differ from run to run, it compares what stays the same: how far ahead a date is, how long lists are, and
+constants, such as an old value, a default, or a count within JSON.
 """
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
-from datetime import date
+from datetime import date, timedelta
 from decimal import Decimal
 from functools import cache
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from bothends.base.codecs.cloudevents import from_record
 from bothends.base.codecs.requests import is_reply_topic
 from bothends.errors import Undecodable
-from bothends.explorer.databases.constants import MASKED, ColumnConstantFinder, ColumnValuePart, with_constants
-from bothends.explorer.databases.unstable_values import ColumnValuesAfterRun, change, is_steady
 from bothends.explorer.world.boundaries import Plan
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
@@ -30,7 +32,6 @@ from bothends.testing.stand_ins import RecordedExternalCall, RepeatedCallEffect
 
 if TYPE_CHECKING:
     from bothends.explorer.world.brokers import FaultInjectingBroker
-
 
 ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""
@@ -43,6 +44,13 @@ _TOUCHED = re.compile(
 """Matches the names of columns that only say when a row was last touched. Code may rightly go on if it cannot write one."""
 
 Row = tuple[str, ...]
+MASKED = "‹varies›"
+_FRACTION = re.compile(r"-?\d+\.\d{3,}(e[-+]\d+)?")
+_KEYS = "keys"
+T = TypeVar("T", date, int)
+_DATE = re.compile(r"(?:'|datetime\.date(?:time)?\()(\d{4})(?:-|, )(\d\d?)(?:-|, )(\d\d?)(?!\d)")
+_CALENDAR = timedelta(days=3)
+"""How far a weekend or the length of a month moves a date."""
 
 
 @dataclass(slots=True)
@@ -339,3 +347,160 @@ def outside_calls(saved_state: SavedRunState, calls: Iterable[RecordedExternalCa
     for name, call_rows in rows.items():
         columns = list(dict.fromkeys(column for fields in call_rows for column in fields))
         saved_state.put(name, columns, (tuple(fields.get(c, "") for c in columns) for fields in call_rows))
+
+
+class ColumnValuePart(NamedTuple):
+    """A column value, or one element of a JSON value, as text. ``path`` locates it in the JSON, and is empty for the whole
+    value."""
+
+    path: str
+    text: str
+
+    @property
+    def shape(self) -> tuple[str, int, int]:
+        day = date_in(self.text)
+        return self.path, 0 if _FRACTION.fullmatch(self.text) else len(self.text), day.year if day else 0
+
+
+class ColumnConstantFinder:
+    """Finds the constant values in one column whose values otherwise differ from run to run. It is built from the column's
+    values at the start and after two undisturbed runs.
+
+    A constant depends on neither the clock nor chance. So it is there again if the same faults strike at another time and with
+    other random numbers. That costs a run, which is only done for a value that is old, or unlike those that are known to vary.
+    """
+
+    def __init__(self, start: Counter[str], first: Counter[str], second: Counter[str]) -> None:
+        self._replaced = set(_added(first, start))
+        self._varying = set(_added(first, second)) | set(_added(second, first))
+        self._shapes = {part.shape for part in self._varying}
+        self._paths = {part.path for part in _parts_of(first)} & {part.path for part in _parts_of(second)} | {"", _KEYS}
+        """The JSON paths that both undisturbed runs have. Other paths may contain keys that vary."""
+        self._constant: set[ColumnValuePart] = set()
+
+    def find(self, reference: Counter[str], disturbed: Counter[str], again: Callable[[], Counter[str]]) -> Set[ColumnValuePart]:
+        """Returns the constant values that only the ``disturbed`` run has in this column, and the values of the ``reference``
+        run that they replace. ``again`` repeats the disturbed run at another time."""
+        added = {part for part in _added(reference, disturbed) if part.path in self._paths} - self._varying
+        doubtful = {part for part in added - self._constant if part in self._replaced or part.shape not in self._shapes}
+        if doubtful:
+            repeated = again()
+            self._constant |= doubtful & set(_added(reference, repeated))
+            self._constant |= {ColumnValuePart("", text) for text in (disturbed & repeated) - reference}
+            self._shapes |= {part.shape for part in doubtful - self._constant - self._replaced}
+        if not (constants := added & self._constant):
+            return constants
+        paths = {part.path for part in constants}
+        constants |= {part for part in _added(disturbed, reference) if part.path in paths} - self._varying
+        return constants | {ColumnValuePart("", text) for text in disturbed - reference} & self._constant
+
+
+def with_constants(text: str, constants: Set[ColumnValuePart]) -> str:
+    """Returns the masked form of a value in a varying column. Parts of the value that are among ``constants`` stay visible."""
+    if ColumnValuePart("", text) in constants:
+        return text
+    inside = [f"{part.path}={part.text}" for part in _split(text) if part in constants]
+    return f"{MASKED} with {', '.join(inside)}" if inside else MASKED
+
+
+def _added(before: Counter[str], after: Counter[str]) -> Counter[ColumnValuePart]:
+    return _parts_of(after - before) - _parts_of(before - after)
+
+
+def _parts_of(values: Counter[str]) -> Counter[ColumnValuePart]:
+    return Counter(part for text in values.elements() for part in _split(text))
+
+
+def _split(text: str) -> Iterator[ColumnValuePart]:
+    waiting: list[tuple[tuple[str, ...], object]] = [((), value)] if (value := json_in(text)) is not None else []
+    if not waiting:
+        yield ColumnValuePart("", text)
+    while waiting:
+        path, node = waiting.pop()
+        if isinstance(node, dict):
+            yield ColumnValuePart(".".join((*path, _KEYS)), repr(sorted(map(str, node))))
+            waiting += (((*path, str(key)), part) for key, part in node.items())
+        elif isinstance(node, list) and node:
+            waiting += ((path or ("item",), part) for part in node)
+        else:
+            yield ColumnValuePart(".".join(path), repr(node))
+
+
+class ColumnValuesAfterRun(NamedTuple):
+    """The values of a column after one run, with the days on which that run began and ended."""
+
+    values: Counter[str]
+    began: date
+    ended: date
+
+
+def is_steady(first: ColumnValuesAfterRun, second: ColumnValuesAfterRun) -> bool:
+    """Returns whether a column's values in two undisturbed runs are roughly alike: dates lie equally far ahead, and JSON lists
+    are equally long."""
+    later = second.began - first.began
+    return all(abs(b - a - later) <= _CALENDAR for a, b in _pairs(date_in, first, second)) and all(
+        a == b for a, b in _pairs(_length, first, second)
+    )
+
+
+def change(undisturbed: ColumnValuesAfterRun, disturbed: ColumnValuesAfterRun) -> tuple[str, str] | None:
+    """Compares a varying column roughly between two runs. Returns a date or list length of each run if they differ by more than
+    the duration of the runs explains, else None."""
+    horizon = max(undisturbed.ended, disturbed.ended) + _CALENDAR
+    for a, b in _pairs(date_in, undisturbed, disturbed):
+        if min(a, b) > horizon and abs(b - a) > horizon - undisturbed.began:
+            return str(a), str(b)
+    return next(((_items(a), _items(b)) for a, b in _pairs(_length, undisturbed, disturbed) if a != b), None)
+
+
+def _pairs(
+    measure: Callable[[str], T | None], first: ColumnValuesAfterRun, second: ColumnValuesAfterRun
+) -> Iterator[tuple[T, T]]:
+    """Applies ``measure`` to the values that only one of the two runs has, and pairs the results in sorted order. Yields
+    nothing if their numbers differ."""
+    a, b = (
+        sorted(size for size in map(measure, unmatched.elements()) if size is not None)
+        for unmatched in (first.values - second.values, second.values - first.values)
+    )
+    if len(a) == len(b):
+        yield from zip(a, b, strict=True)
+
+
+def date_in(text: str) -> date | None:
+    """Returns the day in the text form of a date or datetime value, or None if ``text`` is neither."""
+    try:
+        return date(*map(int, match.groups())) if (match := _DATE.match(text)) else None
+    except ValueError:  # The text only looks like a date.
+        return None
+
+
+def json_in(text: str) -> object:
+    """Returns the list or object in a JSON value, which the driver may have decoded. Returns None for any other value."""
+    if not text.startswith(("[", "{", "'[", "'{")):
+        return None
+    try:
+        value = ast.literal_eval(text)
+        return json.loads(value) if isinstance(value, str) else value
+    except (ValueError, SyntaxError, RecursionError, MemoryError):  # it is no JSON, or nested too deeply for the parser
+        return None
+
+
+def _length(text: str) -> int | None:
+    """Counts the items of all lists in a JSON value."""
+    return None if (value := json_in(text)) is None else _count(value)
+
+
+def _count(value: object) -> int:
+    count = 0
+    waiting = [value]
+    while waiting:
+        if isinstance(node := waiting.pop(), dict):
+            waiting += node.values()
+        elif isinstance(node, list):
+            count += len(node)
+            waiting += node
+    return count
+
+
+def _items(count: int) -> str:
+    return "‹1 item›" if count == 1 else f"‹{count} items›"

@@ -12,12 +12,11 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from types import FrameType
 
-from bothends.explorer.databases.constants import MASKED
-from bothends.explorer.databases.saved_states import Row, SavedRunState, TableDifference
+from bothends.explorer.databases.saved_states import MASKED, Row, SavedRunState, TableDifference
 from bothends.explorer.files.overlay import FileSystemOverlay
 from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import RunRecording
-from bothends.explorer.world.report_values import shown
 from bothends.testing.guard import SideEffectGuard, is_logging, is_user_file
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
 

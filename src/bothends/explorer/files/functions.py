@@ -1,6 +1,8 @@
 """Replaces Python's file functions, in every module that holds one, by functions that use the overlay during a run.
 
 ``pathlib``, ``shutil``, ``tempfile`` and libraries are built on these few. Whatever gets past them still meets the guard.
+
+File objects that were open for writing before the check are redirected to copies, since their writes bypass the overlay.
 """
 
 from __future__ import annotations
@@ -9,6 +11,8 @@ import builtins
 import functools
 import gc
 import glob
+import io
+import logging
 import os
 import shutil
 import sys
@@ -20,11 +24,11 @@ from types import FunctionType
 from typing import Any
 
 from bothends.explorer.files.changes import FileChangeTracker
-from bothends.explorer.files.open_files import diverted
 from bothends.explorer.files.operations import OverlayFileOperations, Plain
-from bothends.explorer.files.overlay import FileSystemOverlay
+from bothends.explorer.files.overlay import BYTES_MAX, FileSystemOverlay
 from bothends.explorer.world.recorder import RunRecording
 from bothends.testing.guard import SideEffectGuard
+from bothends.testing.open_descriptors import path_of
 from bothends.testing.patches import Put, replacing
 
 _READING: dict[Plain, str] = {
@@ -47,6 +51,7 @@ _CHANGING: dict[Plain, str] = {
 """The functions of ``os`` that each operation carries out."""
 _BUILT_IN = ("posix", "_io")
 """The modules that are never patched. Python imports through them, and so always from the real files."""
+_BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 class _CurrentFileOperations:
@@ -274,3 +279,66 @@ class SimulatedFileSystem:
             finally:
                 _CURRENT.operations = None
                 overlay.clear()
+
+
+def flush_open_files() -> None:
+    """Flushes the buffers of all open, seekable file objects that were opened by name."""
+    for file in [instance for instance in gc.get_objects() if type(instance) in _BUFFERED]:
+        with suppress(ValueError, OSError, AttributeError):  # it is closed, detached or full, or no file
+            if not isinstance(file.name, int) and file.seekable():
+                file.flush()
+
+
+@contextmanager
+def diverted(paths: Sequence[str]) -> Iterator[None]:
+    """Within the block, the open files among ``paths`` write to copies."""
+    with ExitStack() as undo:
+        if files := _find_open_files(paths):
+            flush_open_files()
+            for file in files:
+                undo.enter_context(_writing_to_copy(file))
+            undo.callback(flush_open_files)
+        yield
+
+
+def _find_open_files(paths: Sequence[str]) -> list[io.FileIO]:
+    """Returns the raw file objects that are open for writing at one of ``paths``. Leaves out logs, and files that were made
+    from a descriptor, such as pytest's copies of the standard streams."""
+    objects = gc.get_objects() if any(map(os.path.isabs, paths)) else []
+    logs = [getattr(handler, "stream", None) for handler in objects if issubclass(type(handler), logging.StreamHandler)]
+    raw_logs = [log.buffer.raw for log in logs if type(log) is io.TextIOWrapper and type(log.buffer) is io.BufferedWriter]
+    files = [
+        file for file in objects if type(file) is io.FileIO and not file.closed and file.writable() and file not in raw_logs
+    ]
+    return [file for file in files if not isinstance(file.name, int) and path_of(file.fileno()) in paths]
+
+
+@contextmanager
+def _writing_to_copy(file: io.FileIO) -> Iterator[None]:
+    descriptor = file.fileno()
+    is_inheritable = os.get_inheritable(descriptor)
+    real = os.dup(descriptor)
+    try:
+        with _open_copy(file) as copy:
+            copy.seek(file.tell())
+            os.dup2(copy.fileno(), descriptor, is_inheritable)
+        yield
+    finally:
+        if not file.closed:  # else its number may be another file's by now
+            os.dup2(real, descriptor, is_inheritable)
+        os.close(real)
+
+
+def _open_copy(file: io.FileIO) -> io.FileIO:
+    """Opens a temporary copy of ``file`` for writing. If the file is too large to copy, opens the real one read-only, so that
+    writes fail."""
+    path = path_of(file.fileno())
+    size = os.fstat(file.fileno()).st_size
+    if file.readable() and size > BYTES_MAX:
+        return io.FileIO(path)
+    with tempfile.NamedTemporaryFile(prefix="bothends-files-") as copy:
+        if file.readable():
+            shutil.copyfile(path, copy.name)
+        else:
+            copy.truncate(size)
+        return io.FileIO(copy.name, "a+" if "a" in file.mode else "r+")

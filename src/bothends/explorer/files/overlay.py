@@ -12,9 +12,12 @@ import os
 import shutil
 import stat
 import tempfile
+import threading
 from collections.abc import Iterator
+from tempfile import TemporaryDirectory
+from weakref import WeakSet
 
-from bothends.explorer.files.scratch_folders import scratch_folder
+from bothends.testing.guard import GUARDS
 
 BYTES_MAX = 200_000_000
 ENTRIES_MAX = 10_000
@@ -22,6 +25,8 @@ ENTRIES_MAX = 10_000
 SPECIAL = ("/dev/", "/proc/")
 """Folders whose links lead to open files. The overlay leaves resolving them to the kernel."""
 _LINKS_MAX = 40
+_MADE: WeakSet[TemporaryDirectory[str]] = WeakSet()
+_LOCK = threading.RLock()
 
 
 class OverlayTooLarge(Exception):
@@ -159,3 +164,21 @@ class FileSystemOverlay:
 def _files_below(folder: str) -> Iterator[str]:
     for parent, _, names in os.walk(folder):
         yield from (os.path.join(parent, name) for name in names)
+
+
+def scratch_folder(purpose: str, parent: str | None = None) -> TemporaryDirectory[str]:
+    """Makes a folder for copies of the user's database or files. ``abandon_folders`` removes it if the process ends at once."""
+    with _LOCK:
+        folder = TemporaryDirectory(prefix=f"bothends-{purpose}-", dir=parent)
+        _MADE.add(folder)
+    return folder
+
+
+def abandon_folders() -> None:
+    """Deletes all scratch folders when the process is about to exit without its normal clean-up. It never releases the lock, so
+    that no further folder is created."""
+    _LOCK.acquire()
+    for folder in list(_MADE):
+        if (guard := GUARDS.now) is not None:  # the folder may be older than the guard
+            guard.temporary(folder.name)
+        shutil.rmtree(folder.name, ignore_errors=True)

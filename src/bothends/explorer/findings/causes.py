@@ -7,14 +7,12 @@ import re
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 
-from bothends.explorer.databases.constants import MASKED
-from bothends.explorer.databases.saved_states import DEAD, KEY, NO_KEY, TableDifference, VaryingColumnMasks
-from bothends.explorer.databases.unstable_values import date_in
+from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, TableDifference, VaryingColumnMasks, date_in
 from bothends.explorer.files.changes import only_files_are_doubled
 from bothends.explorer.findings.attempts import RecordedMessageAttempts, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
+from bothends.explorer.findings.references import RunVerdict, processed
 from bothends.explorer.findings.trials import DiagnosticRuns
-from bothends.explorer.findings.verdict import RunVerdict, processed
 from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
 from bothends.explorer.world.meetings import MessageRacePlan

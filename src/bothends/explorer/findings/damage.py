@@ -16,9 +16,8 @@ from typing import NamedTuple
 from bothends.explorer.databases.saved_states import SavedRunState, VaryingColumnMasks
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
 from bothends.explorer.findings.harms import INVARIANT, WORK, HarmClassifier, HarmKind, HarmTrigger, ObservedHarm
-from bothends.explorer.findings.references import ReferenceRunComparer
+from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge
 from bothends.explorer.findings.refusals import RunRefusedByGuard
-from bothends.explorer.findings.verdict import RunVerdict, judge
 from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import BoundaryKind, Fault, Plan
 from bothends.explorer.world.meetings import COPY, MessageRacePlan

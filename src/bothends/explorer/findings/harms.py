@@ -12,17 +12,17 @@ from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
-from bothends.explorer.databases.constants import MASKED
 from bothends.explorer.databases.saved_states import (
     DEAD,
     ERRORS,
+    MASKED,
     WAITING,
     Row,
     SavedRunState,
     TableDifference,
     VaryingColumnMasks,
 )
-from bothends.explorer.world.report_values import shown
+from bothends.explorer.world.outside import shown
 from bothends.telemetry.logs import one_line
 
 WORK, INVARIANT = "the work", "the invariant"

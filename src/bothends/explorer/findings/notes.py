@@ -13,8 +13,8 @@ from bothends.explorer.simulations import SimulatedRunResult, Simulation
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
 from bothends.explorer.world.boundaries import BoundaryKind
 from bothends.explorer.world.meetings import AFTERWARDS, kind_of_message
+from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
-from bothends.explorer.world.report_values import shown
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
 from bothends.testing.stand_ins import RepeatedCallEffect

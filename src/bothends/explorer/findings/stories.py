@@ -7,14 +7,12 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from pathlib import Path
 
-from bothends.explorer.databases.constants import MASKED
-from bothends.explorer.databases.saved_states import Row, TableDifference
-from bothends.explorer.findings.folding import folded_reads
+from bothends.explorer.databases.saved_states import MASKED, Row, TableDifference
 from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
 from bothends.explorer.world.meetings import AFTERWARDS, MessageRacePlan
+from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
-from bothends.explorer.world.report_values import shown
-from bothends.explorer.world.statements import describe_statement, is_housekeeping
+from bothends.explorer.world.statements import describe_statement, is_housekeeping, may_write, tables_in
 from bothends.testing.guard import SourceLocation
 
 LINES_MAX = 60
@@ -23,6 +21,8 @@ _NEIGHBOURS_MAX = 3
 """Largest number of messages of one consumer that are shown completely."""
 _GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
 _BROKER, _CLOCK = "broker", "clock"
+_FOLD_FROM = 4
+_TABLES_MAX = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -323,3 +323,42 @@ def relative(where: SourceLocation) -> str:
     except ValueError:
         path = Path(path.name)
     return f"{path}:{where.line}"
+
+
+def folded_reads(boundaries: Sequence[FaultBoundary], plan: Plan) -> dict[int, str | None]:
+    """Returns the boundary numbers of the SELECT statements that a finding's timeline leaves out. The first of each folded
+    sequence maps to a summary, the others to None.
+
+    The last read of a sequence stays, and so does the last read of each table that the run writes, since the code's decisions
+    rest on these.
+
+    Folding long sequences of reads, such as those of a login or of an ORM's lazy loading, shortens the timeline.
+    """
+    visible = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
+    written = {
+        name for b in visible if b.users and b.kind is BoundaryKind.SQL and may_write(b.text) for name in tables_in(b.text)
+    }
+    folded: dict[int, str | None] = {}
+    for (is_read, _), group in groupby(visible, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
+        reads = list(group) if is_read else []
+        kept = {name: b.number for b in reads for name in tables_in(b.text) & written}
+        hidden = [b for b in reads[:-1] if b.number not in kept.values()]
+        if len(hidden) >= _FOLD_FROM:
+            folded |= dict.fromkeys(b.number for b in hidden)
+            folded[hidden[0].number] = _describe_reads(hidden)
+    return folded
+
+
+def _is_read(b: FaultBoundary) -> bool:
+    return (
+        b.users
+        and b.kind is BoundaryKind.SQL
+        and describe_statement(b.text, users=True).lower().startswith("select")
+        and not may_write(b.text)
+    )
+
+
+def _describe_reads(reads: Sequence[FaultBoundary]) -> str:
+    tables = list(dict.fromkeys(name for b in reads for name in sorted(tables_in(b.text))))
+    names = ", ".join([*tables[:_TABLES_MAX], *(["…"] if len(tables) > _TABLES_MAX else [])])
+    return f"... {len(reads)} reads{' of ' + names if names else ''} ..."

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import copy
 import gc
+import inspect
 import sqlite3
 import sys
 import threading
@@ -21,9 +22,7 @@ from typing import Any, NoReturn
 from unittest import mock
 
 from bothends.explorer.databases.connections import SETTING_UP
-from bothends.explorer.functions.connection_proxy import ScratchConnectionProxy
 from bothends.explorer.functions.django_requests import has_django
-from bothends.explorer.functions.drivers import with_psycopg
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
 from bothends.testing.patches import Put, replacing
 
@@ -295,3 +294,68 @@ def _without_pools(pools: Any, put: Put) -> None:
         put(pool_class, "_open", lambda pool: None)
         for name in ("open", "wait", "close"):
             put(pool_class, name, idle)
+
+
+class ScratchConnectionProxy:
+    """Replaces a connection or session of the user's, and forwards everything to ``twin()``: its counterpart on the scratch
+    database in the current simulated process.
+
+    The original was open before the check, and so leads to the user's own database.
+    """
+
+    __slots__ = ("_bothends_kind", "_bothends_twin")
+
+    def __init__(self, kind: type[Any], twin: Callable[[], Any]) -> None:
+        object.__setattr__(self, "_bothends_kind", kind)
+        object.__setattr__(self, "_bothends_twin", twin)
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        return self._bothends_kind
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._bothends_twin(), name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        setattr(self._bothends_twin(), name, value)
+
+    def __enter__(self) -> Any:
+        return self._bothends_twin().__enter__()
+
+    def __exit__(self, *reason: Any) -> Any:
+        return self._bothends_twin().__exit__(*reason)
+
+    def __iter__(self) -> Any:
+        return iter(self._bothends_twin())
+
+
+def with_psycopg(engine: Any) -> Any:
+    """Returns a SQLAlchemy engine like ``engine`` that uses psycopg. It keeps the engine's JSON functions, and those of its
+    ``connect_args`` that libpq knows.
+
+    The result replaces an engine whose driver the check cannot intercept.
+    """
+    from psycopg.pq import Conninfo
+    from sqlalchemy import create_engine
+    from sqlalchemy.pool import NullPool
+
+    from bothends.explorer.databases.postgresql.snapshots import as_option
+
+    dialect = engine.dialect
+    creator = engine.pool._creator
+    connect_args = inspect.getclosurevars(creator).nonlocals.get("cparams", {}) if inspect.isfunction(creator) else {}
+    known = {option.keyword.decode() for option in Conninfo.get_defaults()}
+    arguments = {name: value for name, value in connect_args.items() if name in known and isinstance(value, str | int)}
+    if "database" in connect_args:
+        arguments["dbname"] = connect_args["database"]
+    if settings := connect_args.get("server_settings"):  # of asyncpg
+        arguments["options"] = " ".join(as_option(f"{name}={value}") for name, value in settings.items())
+    return create_engine(
+        engine.url.set(drivername="postgresql+psycopg_async" if dialect.is_async else "postgresql+psycopg"),
+        poolclass=NullPool,
+        isolation_level=dialect._on_connect_isolation_level,
+        _is_async=dialect.is_async,
+        connect_args=arguments,
+        json_serializer=dialect._json_serializer,
+        json_deserializer=dialect._json_deserializer,
+    )

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import copy
 import inspect
-from collections.abc import Callable
+import sys
+import threading
+from collections.abc import Callable, Iterator
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -12,15 +14,16 @@ from contextlib import (
     ExitStack,
     aclosing,
     closing,
+    contextmanager,
     nullcontext,
 )
 from functools import cached_property, update_wrapper
 from itertools import islice
+from types import FrameType
 from typing import Any
 
 from bothends.explorer.functions.callables import is_users_function
-from bothends.explorer.functions.connection_proxy import ScratchConnectionProxy
-from bothends.explorer.functions.entry_watcher import FunctionEntryWatcher
+from bothends.explorer.functions.connection_holders import ScratchConnectionProxy
 from bothends.explorer.functions.expressions import CallArgumentExpression
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.loops.code import Rejected, StandaloneUserCode, UnreachedCodeReason
@@ -253,3 +256,42 @@ def _accepted(result: Any) -> Any:
     if isinstance(status, int) and status >= 400:
         raise Rejected(status, "")
     return result
+
+
+class FunctionEntryWatcher:
+    """Detects with a profile hook whether a function, or any method that a class defines, is ever called. It costs nothing once
+    one of them has run.
+
+    It sees the call below whatever decorators, routers and middleware lead to it.
+    """
+
+    def __init__(self, written: object) -> None:
+        members = vars(written).values() if isinstance(written, type) else [written]
+        functions = [inspect.unwrap(member) for member in members if inspect.isroutine(member)]
+        self._codes = {function.__code__ for function in functions if hasattr(function, "__code__")}
+        self.is_awaited = bool(self._codes)
+        """Whether there is a function to watch, and it has not been called yet."""
+
+    @contextmanager
+    def watched(self) -> Iterator[None]:
+        """Watches for a call of the function within the block, in this thread and in threads that start meanwhile."""
+        # Another profiler is active and could not be restored afterwards, so stop watching.
+        if self.is_awaited and sys.getprofile() not in (None, self._notice):
+            self.is_awaited = False
+        if not self.is_awaited:
+            yield
+            return
+        former = threading.getprofile()
+        threading.setprofile(self._notice)
+        sys.setprofile(self._notice)
+        try:
+            yield
+        finally:
+            sys.setprofile(None)
+            threading.setprofile(former)
+
+    def _notice(self, frame: FrameType, event: str, value: object) -> None:
+        if event == "call" and frame.f_code in self._codes:
+            self.is_awaited = False
+        if not self.is_awaited:
+            sys.setprofile(None)

@@ -1,22 +1,25 @@
-"""The base class for calling WSGI and ASGI applications: it finds the view that a request reaches, and interprets the
-response."""
+"""Calls web applications: recognises WSGI and ASGI applications by their parameters, finds the one that has a view and the view
+that a request reaches, and interprets the response. ``asgi.py`` has the caller for ASGI."""
 
 from __future__ import annotations
 
+import gc
 import inspect
+import io
+import logging
 import sys
-from collections.abc import Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Any
-from urllib.parse import parse_qs, unquote, urlsplit
+from types import FrameType, FunctionType, MethodType, ModuleType
+from typing import Any, Literal
+from urllib.parse import parse_qs, unquote, unquote_to_bytes, urlsplit
 
-from bothends.explorer.functions.applications import parts_of
 from bothends.explorer.functions.callables import class_of, functions_in, is_users_function
-from bothends.explorer.functions.django_requests import admitting, django_application
-from bothends.explorer.functions.entry_watcher import FunctionEntryWatcher
-from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.django_requests import admitting, django_application, has_django
+from bothends.explorer.functions.plain_caller import FunctionCaller, FunctionEntryWatcher
 from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.sources import has_class
 from bothends.explorer.loops.code import Rejected, UnreachedCodeReason
@@ -27,6 +30,11 @@ _SHOWN_MAX = 200
 _ANNOUNCERS = ("django.core.signals", "flask.signals")
 """Modules of frameworks that answer an error with status 500, and send it as ``got_request_exception``."""
 _CREDENTIALS = "add a header with credentials to the request, such as Cookie:session=... or Authorization:Bearer ..."
+_PARTS_MAX = 200_000
+"""Largest number of objects that are looked at behind one application."""
+_CANDIDATES_MAX = 20
+_ENDS = (ModuleType, type, FrameType, logging.Logger)
+"""The types at which the search through an application's objects stops, since they lead to the whole process."""
 
 
 @dataclass(slots=True)
@@ -183,3 +191,142 @@ def _roots_in(part: Any) -> list[object]:
         return [getattr(part, "dependency_overrides", None), vars(part.state)["_state"]]
     is_own = is_users_function(part) or (callable(part) and _is_users_module(type(part).__module__))
     return [part] if is_own or (issubclass(type(part), type) and _is_users_module(part.__module__)) else []
+
+
+class WsgiCaller(WebAppCaller):
+    """Sends sample requests to a WSGI application, as its server would."""
+
+    def __init__(self, code: Any, samples: list[object], app: Any) -> None:
+        super().__init__(code, samples, app)
+        self.late_remedy = (
+            "do the work and commit before `return`: what runs when the response is closed comes after the answer"
+        )
+
+    @property
+    def is_async(self) -> bool:
+        return False
+
+    def send(self, sample: SampleHttpRequest, acknowledge: Callable[[], None]) -> None:
+        with self.answering(sample) as response, ExitStack() as stack:
+
+            def start_response(status: str, headers: list[tuple[str, str]], *_: object, **__: object) -> object:
+                response.begin(int(status[:3]), headers)
+                return response.add
+
+            if self.is_django:  # the next request may come to another thread
+                stack.callback(sys.modules["django.db"].connections.close_all)
+            body = self.app(self._environ(sample), start_response)
+            if hasattr(body, "close"):
+                stack.callback(body.close)
+            for part in body:  # a generator's code runs only now
+                response.add(part)
+            if self.is_success(sample, response):
+                acknowledge()
+
+    def _environ(self, request: SampleHttpRequest) -> dict[str, Any]:
+        path, _, query = request.path.partition("?")
+        headers = {name.upper().replace("-", "_"): _as_latin(value) for name, value in self.headers_of(request).items()}
+        return {
+            "REQUEST_METHOD": request.verb,
+            "SCRIPT_NAME": "",
+            "PATH_INFO": unquote_to_bytes(path).decode("latin-1"),
+            "QUERY_STRING": _as_latin(query),
+            "CONTENT_TYPE": headers.pop("CONTENT_TYPE"),
+            "CONTENT_LENGTH": headers.pop("CONTENT_LENGTH"),
+            "SERVER_NAME": headers["HOST"].partition(":")[0],
+            "SERVER_PORT": "443",
+            "SERVER_PROTOCOL": "HTTP/1.1",
+            "REMOTE_ADDR": "127.0.0.1",
+            **{f"HTTP_{name}": value for name, value in headers.items()},
+            "wsgi.version": (1, 0),
+            "wsgi.url_scheme": "https",
+            "wsgi.input": io.BytesIO(request.body),
+            "wsgi.errors": io.StringIO(),
+            "wsgi.multithread": True,
+            "wsgi.multiprocess": True,
+            "wsgi.run_once": False,
+        }
+
+
+def _as_latin(text: str) -> str:
+    """Returns the UTF-8 bytes of ``text`` as a Latin-1 string, which is how WSGI passes them."""
+    return text.encode().decode("latin-1")
+
+
+def protocol_of(value: object) -> Literal["wsgi", "asgi"] | None:
+    """Returns whether ``value`` is a WSGI or an ASGI application, judged by its parameter names, or None if it is neither."""
+    cls = type(value)
+    function = value if cls in (FunctionType, MethodType) else inspect.getattr_static(cls, "__call__", None)
+    if inspect.ismemberdescriptor(function):  # each instance chooses its own
+        function = getattr(value, "__call__", None)  # noqa: B004
+    if not inspect.isfunction(function) and not inspect.ismethod(function):
+        return None
+    code = getattr(inspect.unwrap(function), "__code__", function.__code__)
+    names = [name.strip("_") for name in code.co_varnames[: code.co_argcount] if name != "self"]
+    if len(names) == 3 and len({"scope", "receive", "send"}.intersection(names)) > 1:  # a view may well have one of them
+        return "asgi"
+    is_wsgi = len(names) == 2 and (names[0] == "environ" or names[1] == "start_response" or names == ["env", "start"])
+    return "wsgi" if is_wsgi else None
+
+
+def parts_of(application: object) -> dict[int, Any]:
+    """Returns the objects that an application holds, such as inner applications and views, by id and the nearest first."""
+    parts = {id(application): application}
+    waiting = deque([application])
+    while waiting and len(parts) < _PARTS_MAX:
+        for part in _held_by(waiting.popleft()):
+            if id(part) not in parts and gc.is_tracked(part):
+                parts[id(part)] = part
+                waiting.append(part)
+    return parts
+
+
+def _held_by(value: Any) -> Iterable[object]:
+    if type(value) is not FunctionType:
+        return () if issubclass(type(value), _ENDS) else gc.get_referents(value)
+    names = value.__code__.co_names if is_users_function(value) and protocol_of(value) else ()
+    return [value.__closure__, value.__defaults__, vars(value), *map(value.__globals__.get, names)]
+
+
+def application_of(views: Sequence[object]) -> Any:
+    """Returns an application that has one of ``views``, with its middleware, or None."""
+    starlette = getattr(sys.modules.get("starlette.applications"), "Starlette", None)
+    if starlette is not None:  # a mounted application takes paths without its prefix
+        applications = (instance for instance in gc.get_objects() if issubclass(type(instance), starlette))
+        if (
+            application := next(
+                (candidate for candidate in applications if any(_has_route(candidate, view) for view in views)), None
+            )
+        ) is not None:
+            return application
+    modules = [vars(module) for module in list(sys.modules.values()) if type(module) is ModuleType]
+    variables = [value for names in modules if is_user_file(names.get("__file__") or "<") for value in names.values()]
+    if (application := _outermost(filter(protocol_of, variables), views)) is not None:
+        return application
+    if has_django():
+        return django_application
+    objects = [
+        instance for instance in gc.get_objects() if callable(instance) and type(instance) not in (FunctionType, MethodType)
+    ]
+    classes = {cls for cls, instance in {type(instance): instance for instance in objects}.items() if protocol_of(instance)}
+    return _outermost((instance for instance in reversed(objects) if type(instance) in classes), views)
+
+
+def is_view(code: object) -> bool:
+    """Returns whether an application is known to have ``code`` as a view. Django's are not known."""
+    return inspect.isfunction(code) and application_of([code]) not in (None, django_application)
+
+
+def _has_route(router: Any, view: object) -> bool:
+    inner = getattr(router, "original_router", router)  # FastAPI's record of include_router
+    return any(getattr(route, "endpoint", None) is view or _has_route(route, view) for route in getattr(inner, "routes", ()))
+
+
+def _outermost(applications: Iterable[object], views: Sequence[object]) -> object:
+    candidates = list({id(application): application for application in applications}.values())[:_CANDIDATES_MAX]
+    sizes = [
+        (len(parts), application)
+        for application in candidates
+        if not (parts := parts_of(application)).keys().isdisjoint(map(id, views))
+    ]
+    return max(sizes, key=lambda pair: pair[0], default=(0, None))[1]

@@ -16,13 +16,14 @@ import random
 import sys
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping, MutableSequence, MutableSet
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, MutableMapping, MutableSequence, MutableSet, Set
 from configparser import RawConfigParser, SectionProxy
 from contextlib import contextmanager
 from pathlib import Path
 from types import (
     BuiltinMethodType,
     CellType,
+    CodeType,
     FunctionType,
     GeneratorType,
     MemberDescriptorType,
@@ -33,7 +34,6 @@ from types import (
 from typing import Any
 
 from bothends.explorer.world.iterators import IteratorRestorer, PerProcessValue, present
-from bothends.explorer.world.stand_in_data import StandInDataFinder
 from bothends.service import Consumer, Handler, Service
 from bothends.testing.guard import is_user_file
 from bothends.testing.stand_ins import CallRecordingProxy
@@ -44,6 +44,8 @@ _PLAIN = (SimpleNamespace, queue.Queue, asyncio.Queue, threading.local, RawConfi
 """Classes of the standard library whose objects hold the user's data."""
 _OUTSIDE = object()
 """Marks a global that a stand-in assigns."""
+_LOADS = frozenset({"LOAD_GLOBAL", "LOAD_NAME"})
+_OBJECTS_MAX = 10_000
 
 
 def modules_of(services: Iterable[Service], named: Iterable[str] = ()) -> list[ModuleType]:
@@ -445,3 +447,69 @@ def _put_members(owner: Any, held: dict[int, Any]) -> None:
             owner.add(present(value))
     else:
         owner.extend(map(present, held.values()))
+
+
+class StandInDataFinder:
+    """Finds the objects and globals that the stand-ins ``ports`` use, as far as they are defined in the modules ``roots``.
+
+    The data that stand-ins keep belongs to the outside world, and survives the death of a simulated process.
+
+    A stand-in keeps data in its object or, if it is a function, in globals and closures. Its code shows where.
+    """
+
+    def __init__(self, ports: Iterable[Any], roots: Collection[str]) -> None:
+        self._roots = roots
+        self.ids: set[int] = set()
+        """The ids of the objects, of their ``__dict__`` and of their closures' cells."""
+        self.assigned: dict[int, set[str]] = {}
+        """Globals that the code assigns, by the id of their module's ``__dict__``."""
+        waiting = deque(ports)
+        while waiting and len(self.ids) < _OBJECTS_MAX:
+            value = waiting.popleft()
+            if id(value) not in self.ids and not isinstance(value, ModuleType | type):
+                self.ids.add(id(value))
+                waiting.extend(self._within(value))
+
+    def _within(self, value: Any) -> Iterator[Any]:
+        if isinstance(value, FunctionType):
+            if value.__module__ in self._roots:
+                yield from self._function(value)
+        elif isinstance(value, MethodType):
+            yield from (value.__self__, value.__func__)
+        elif isinstance(value, functools.partial):
+            yield from (value.func, *value.args, *value.keywords.values())
+        elif isinstance(value, Mapping):
+            yield from value.values()
+        elif isinstance(value, list | tuple | Set | deque):
+            yield from value
+        elif type(value).__module__ in self._roots:
+            attributes = getattr(value, "__dict__", {})
+            self.ids.add(id(attributes))
+            yield from attributes.values()
+            for cls in type(value).__mro__:
+                yield from (part for part in vars(cls).values() if isinstance(part, FunctionType))
+
+    def _function(self, function: FunctionType) -> Iterator[Any]:
+        names = function.__globals__
+        for code in _codes(function.__code__):
+            for step in dis.get_instructions(code):
+                if step.opname in _LOADS and step.argval in names:
+                    yield names[step.argval]
+                elif step.opname == "STORE_GLOBAL":
+                    self.assigned.setdefault(id(names), set()).add(step.argval)
+        for cell in function.__closure__ or ():
+            self.ids.add(id(cell))
+            try:
+                yield cell.cell_contents
+            except ValueError:  # not filled yet
+                continue
+        yield from function.__defaults__ or ()
+        yield from (function.__kwdefaults__ or {}).values()
+
+
+def _codes(code: CodeType) -> Iterator[CodeType]:
+    """Yields a function's code, and that of the functions inside it."""
+    yield code
+    for part in code.co_consts:
+        if isinstance(part, CodeType):
+            yield from _codes(part)

@@ -1,17 +1,26 @@
-"""Records the calls that handlers make to other systems. No crash undoes their effects."""
+"""Records the calls that handlers make to other systems, and shortens and redacts values for reports. No crash undoes a call's
+effects."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
 from bothends.explorer.world.boundaries import BoundaryKind, Fault
 from bothends.explorer.world.recorder import RunRecording
-from bothends.explorer.world.report_values import shown
+from bothends.telemetry.logs import one_line
 from bothends.testing.stand_ins import CallFailed, CallTimedOut, RecordedExternalCall, RepeatedCallEffect
 
 _TOO_LATE = "the answer did not come in time (made by the crash explorer)"
+_HIDDEN = "***"
+_SHOWN_MAX = 200
+_NAMES = r"passw|secret|token|credential|authorization|(?:api|access|private)[_-]?key|card_?number|cv[cv]"
+_SECRET = re.compile(_NAMES, re.IGNORECASE)
+_WITHIN = re.compile(rf"""((?:{_NAMES})\w*["']?(?:: ?|=))("[^"]*"?|'[^']*'?|[^\s,&)}}]+)""", re.IGNORECASE)
+_IN_A_PATH = re.compile(r"[^/]*[A-Za-z0-9]{20}[^/]*")
+"""Matches a path segment that looks like a token, such as the last part of a webhook's URL."""
 
 
 class OutsideCallRecorder:
@@ -81,3 +90,17 @@ class OutsideCallRecorder:
             raise CallTimedOut(_TOO_LATE)
         self.recording.take_turns()
         return (504, b"Gateway Timeout") if fault is Fault.STATUS_504 else result
+
+
+def shown(name: str, value: str) -> str:
+    """Returns the ``value`` of the argument or column ``name`` for a report: shortened, on one line, and with secrets hidden,
+    which are recognised by their names.
+
+    Reports end up in terminals and build logs. Runs are compared on the full values.
+    """
+    if _SECRET.search(name) and value != "None":
+        return _HIDDEN
+    text = _WITHIN.sub(rf"\1{_HIDDEN}", value[:_SHOWN_MAX])
+    if len(value) > _SHOWN_MAX:
+        text += "…"
+    return one_line(_IN_A_PATH.sub(_HIDDEN, text) if name == "path" else text)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.admin.console import AdminSession
-from bothends.base.codecs.debezium import unpack_debezium_record
+from bothends.base.codecs.outbox_rows import unpack_debezium_record
 from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker
 from bothends.engine.repairs.topic_records import pages

@@ -19,8 +19,8 @@ from bothends.service.limits import declared_limits
 from bothends.stores.consumers import is_paused
 from bothends.stores.contract import AdminSteps
 from bothends.stores.limits.counter_rows import read_overrides, read_slots, remove_override, store_override
+from bothends.stores.operations.consumer_counts import LISTED_MAX, WaitQueueSummary, list_lines
 from bothends.stores.operations.queries import COUNT_MAX
-from bothends.stores.operations.wait_queue_counts import LISTED_MAX, WaitQueueSummary, list_lines
 from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 

@@ -12,7 +12,7 @@ from bothends.core.capped_counts import at_least
 from bothends.core.display import amount
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX
-from bothends.stores.requests.operations import RequestRow, count_unanswered, latest_requests
+from bothends.stores.requests.request_rows import RequestRow, count_unanswered, latest_requests
 from bothends.stores.steps import Steps
 
 _OVERDUE_S, _RECENT_S = 60.0, 3_600.0

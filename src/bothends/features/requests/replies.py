@@ -26,7 +26,7 @@ from bothends.engine.handling.transactions.delivery import DecodeResult, Deliver
 from bothends.engine.handling.transactions.hooks import TransactionHook
 from bothends.service import Handler
 from bothends.service.requests.reply_rows import ReplyRow, is_over, reply_row
-from bothends.stores.requests.reply_rows import read_failure, read_state, record_deadline, store_reply
+from bothends.stores.requests.request_rows import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs

@@ -12,9 +12,8 @@ from bothends.features.timers.firing import TimerFiring
 from bothends.stores import Store
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of
-from bothends.stores.refusals import PermanentErrorReporter
 from bothends.stores.steps import run
-from bothends.stores.troubles import OUTBOX
+from bothends.stores.troubles import OUTBOX, PermanentErrorReporter
 
 
 class DebeziumTimers:

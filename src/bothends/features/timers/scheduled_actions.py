@@ -22,9 +22,9 @@ from bothends.stores import Store
 from bothends.stores.common import tasks
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
-from bothends.stores.timers import scheduled_changes, scheduled_rows
-from bothends.stores.timers.scheduled_changes import Withdrawn
-from bothends.stores.timers.scheduled_rows import ScheduledEventRow, ScheduledEventSearchCriteria
+from bothends.stores.timers import scheduled_rows
+from bothends.stores.timers import scheduled_rows as scheduled_changes
+from bothends.stores.timers.scheduled_rows import ScheduledEventRow, ScheduledEventSearchCriteria, Withdrawn
 from bothends.stores.timers.timer_rows import TimerName
 
 READ_S = 1.0

@@ -20,8 +20,7 @@ from bothends.errors import Transient
 from bothends.message import Message
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.machine import SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, Signal, advance
-from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange
-from bothends.service.sagas.step_index import SagaStepIndex
+from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange, SagaStepIndex
 from bothends.service.sagas.values import list_readings
 from bothends.stores.sagas import instance_rows
 from bothends.stores.sagas.instance import SagaInstanceState, SagaTimelineEntry, instance_of, message_id

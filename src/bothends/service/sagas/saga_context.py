@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
+from functools import cached_property
+from operator import attrgetter
 from typing import Any, Generic, Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -13,9 +17,8 @@ from bothends.base.codecs.outbox_rows import LIMITS
 from bothends.base.events import describe
 from bothends.errors import ConfigError, Permanent
 from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedOut
-from bothends.service.sagas.step_index import SagaStepIndex
 from bothends.service.sagas.values import pack_outgoing
-from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState, digest_of
 
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
@@ -220,3 +223,49 @@ class SagaContext(Generic[S]):
             raise ConfigError(f"within={within!r:.60} is no duration above 0 and up to 100 years; write timedelta(hours=2)")
         self._saga.handler_of(TimedOut)
         return self._change.now_s + within.total_seconds()
+
+
+class SagaStepIndex:
+    """An index of one saga instance's steps by name and status. It is built when the instance is read, and serves all its
+    messages in that transaction. A step's place is its position in ``SagaInstanceState.steps``.
+
+    So handling a message does not have to scan all steps.
+    """
+
+    def __init__(self, steps: Sequence[SagaStepState]) -> None:
+        self.places = dict(zip(map(attrgetter("name"), steps), range(len(steps)), strict=True))
+        """The place of each step by its name."""
+        self.sent = Counter[str](map(attrgetter("command.type"), steps))
+        """The number of steps by their command's type."""
+        self.awaited = Counter[str]()
+        """The number of awaited steps by their command's type. Has no zero counts."""
+        self.owing: set[int] = set()
+        """The places of the steps whose undo is still to be sent."""
+        self.undoing: set[int] = set()
+        for place in [place for place, step in enumerate(steps) if step.status != "done" or step.is_given_up]:
+            self._enter(place, steps[place])
+
+    @cached_property
+    def by_digest(self) -> dict[str, int]:
+        """The position of each step, by the digest of its name that appears in its message ids."""
+        return dict(zip(map(digest_of, self.places), self.places.values(), strict=True))
+
+    def add(self, place: int, step: SagaStepState) -> None:
+        self.places[step.name] = self.by_digest[digest_of(step.name)] = place
+        self.sent[step.command.type] += 1
+        self._enter(place, step)
+
+    def replace(self, place: int, old: SagaStepState, new: SagaStepState) -> None:
+        if old.is_awaited:
+            self.awaited -= Counter([old.command.type])
+        self.owing.discard(place)
+        self.undoing.discard(place)
+        self._enter(place, new)
+
+    def _enter(self, place: int, step: SagaStepState) -> None:
+        if step.is_awaited:
+            self.awaited[step.command.type] += 1
+        elif step.owes_undo:
+            self.owing.add(place)
+        elif step.status == "undoing":
+            self.undoing.add(place)

@@ -1,10 +1,14 @@
-"""Stores failed messages for a retry, the ordering keys that they block, and dead letters."""
+"""Stores failed messages for a retry, the ordering keys that they block, and dead letters. Also finds and reopens the dead
+letter of a message that was published again from a dead-letter topic.
+
+``name`` is a message's (source, id). The step functions run in the caller's transaction.
+"""
 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.inbox_types import HEADS_BYTES_MAX, BlockedKeyLease, ParkedMessageTotals
@@ -45,6 +49,7 @@ PARKED = ", ".join(name for name in MESSAGE if name not in ("fingerprint", "posi
 """The columns that are copied to ``parked`` as they are."""
 LETTER = ", ".join(name for name in MESSAGE if name not in ("id", "dead_letter", "position"))
 """The columns that are copied to ``dead_letters`` as they are."""
+_OF_MESSAGE = "where consumer = :consumer and message_id = :id and source = :source"
 
 
 def message_values(message: StoredMessage) -> tuple[Any, ...]:
@@ -294,3 +299,45 @@ class ParkedMessageSteps(ABC):
         yield self._texts.change(
             "update {s}.consumers set parked_full = :full where id = :consumer", consumer=consumer, full=full
         )
+
+
+class RedrivableDeadLetter(NamedTuple):
+    """A dead letter that is open or discarded, with the number of its redrives so far."""
+
+    id: int
+    redrives: int
+
+
+def was_edited_to(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
+    """Returns whether a dead letter of the message was given a body with this hash."""
+    result = yield texts.sql(
+        f"select 1 from {{s}}.dead_letters {_OF_MESSAGE} and edited_hash = :hash limit 1",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        hash=hash,
+    )
+    return bool(result.rows)
+
+
+def lock_dead_letter(
+    texts: SqlBuilder, consumer: int, name: tuple[str, str], *, hash: bytes, inbox_hash: bytes
+) -> Steps[RedrivableDeadLetter | None]:
+    """Locks and returns the open or discarded dead letter of the message ``name``, or None. One id can have dead letters with
+    two different bodies, and an edit must not overwrite the wrong one. So it prefers the one with ``hash``, then the one with
+    ``inbox_hash``, then the latest."""
+    result = yield texts.sql(
+        f"select id, redrives from {{s}}.dead_letters {_OF_MESSAGE} and state in ('open', 'discarded') "
+        "and reason <> 'conflict' "
+        "order by case when hash = :hash then 0 when hash = :held then 1 else 2 end, id desc limit 1 {lock}",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        hash=hash,
+        held=inbox_hash,
+    )
+    return RedrivableDeadLetter(*result.rows[0]) if result.rows else None
+
+
+def reopen_dead_letter(texts: SqlBuilder, dead_letter: int) -> Steps[None]:
+    yield texts.change("update {s}.dead_letters set state = 'open' where id = :id", id=dead_letter)

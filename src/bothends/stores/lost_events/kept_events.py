@@ -16,7 +16,7 @@ from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.ids import uuid7
 from bothends.core.lanes import LANES, lane
 from bothends.core.times import rfc3339
-from bothends.stores import json_rows, meta
+from bothends.stores import meta
 from bothends.stores.common.held import FIELDS, FenceableStatement, HeldEventSteps
 from bothends.stores.common.outbox import columns
 from bothends.stores.dialect import AdminSteps, SqlBuilder
@@ -100,7 +100,7 @@ def keeps(texts: SqlBuilder) -> Steps[dict[str, PublishedEventRetention]]:
         if fields is None
         else PublishedEventRetention(*astuple(fields))
         for name, value, at in result.rows
-        for fields in [json_rows.parsed(value, json_rows.EventRetentionFields)]
+        for fields in [meta.parsed(value, meta.EventRetentionFields)]
     }
 
 

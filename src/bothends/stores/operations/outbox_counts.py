@@ -1,13 +1,21 @@
-"""Reads an outbox's backlog and throughput, and which relays and replication slots serve it."""
+"""Reads an outbox's backlog and throughput, and what serves it: relays, replication slots, or Debezium in place of a relay."""
 
 from __future__ import annotations
 
 from typing import NamedTuple, TypedDict
 
-from bothends.stores.dialect import AdminSteps
-from bothends.stores.operations.queries import counted
+from bothends.core.capped_counts import at_least
+from bothends.core.times import unix_of
+from bothends.stores import meta
+from bothends.stores.dialect import AdminSteps, SqlBuilder
+from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.steps import Steps
 from bothends.stores.timers.scheduled_rows import NOT_WITHDRAWN
+from bothends.stores.troubles import HealthProblem
+
+LATE_S = 120.0
+"""Seconds of lag after which Debezium is reported as late: twice the default interval at which Kafka Connect confirms what it
+has published."""
 
 
 class UnpublishedEventCount(NamedTuple):
@@ -135,4 +143,62 @@ def slots(admin: AdminSteps) -> Steps[list[ReplicationSlotStatus]]:
             "temporary": temporary,
         }
         for slot, messages, position, active, wal_status, retained, temporary in (yield from admin.slots()).rows
+    ]
+
+
+def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
+    """Counts the events in the outbox by topic, each up to 10,000: unpublished, held and delayed ones, and timers.
+
+    Dead events are not counted, since none is published until an operator acts.
+    """
+    result = yield admin.waiting(COUNT_MAX, SCAN_MAX)
+    stopped = sum(row[1] for row in result.rows) >= COUNT_MAX or not all(row[3] for row in result.rows)
+    counts = {str(row[0]): at_least(int(row[1]), stopped) for row in result.rows}
+    for rows in (
+        "{s}.held where state <> 'dead' order by seq",
+        f"{{s}}.delayed where {NOT_WITHDRAWN} order by seq",
+        "{s}.timers order by due_at",
+    ):
+        result = yield admin.sql(
+            f"select topic, count(*) from (select topic from {rows} limit :cap) counted group by topic",
+            cap=COUNT_MAX,
+        )
+        stopped = sum(count for _, count in result.rows) >= COUNT_MAX
+        for topic, count in result.rows:
+            counts[topic] = counts.get(topic, 0) + at_least(count, stopped)
+    return counts
+
+
+def relay_processes(admin: AdminSteps) -> Steps[list[str]]:
+    """Returns the processes of at most 1,000 relays whose lease has not run out."""
+    result = yield admin.sql("select process from {s}.relays where lease_until > {now} limit 1000")
+    return [process for (process,) in result.rows]
+
+
+def debezium_status(texts: SqlBuilder, count_max: int) -> Steps[tuple[dict[str, int | None] | None, list[HealthProblem]]]:
+    """Returns the number of events that Debezium has not confirmed, and a problem report if it lags. ``unconfirmed`` is None if
+    this role cannot read the table.
+
+    The SQL of docs/how-to/debezium.md keeps a mark in ``meta``. The mark begins with the time at which it was set, and is
+    renewed only when Debezium has confirmed the log up to there. An outbox without Debezium has no mark, and the counts are
+    None.
+    """
+    result = yield texts.sql(f"select value, {{unix}} from {{s}}.meta where name = '{meta.DEBEZIUM}'")
+    if not result.rows or (marked_s := unix_of(result.rows[0][0].partition(" ")[0])) is None:
+        return None, []
+    numbers: dict[str, int | None] = {"unconfirmed": None}
+    readable = yield texts.sql("select has_table_privilege(to_regclass(:name), 'select')", name=texts.table("debezium_outbox"))
+    if readable.rows[0][0]:
+        counted = yield texts.sql("select count(*) from (select 1 from {s}.debezium_outbox limit :cap) counted", cap=count_max)
+        numbers["unconfirmed"] = counted.rows[0][0]
+    if (age_s := result.rows[0][1] - marked_s) <= LATE_S:
+        return numbers, []
+    return numbers, [
+        HealthProblem(
+            "debezium_late",
+            f"Debezium is {age_s:.0f} s behind, or does not run",
+            "see the connector's status and log in Kafka Connect, and that its topics exist; events wait in the table "
+            "debezium_outbox, and its slot holds back the write-ahead log. If the slot was lost, run again.sql of the guide to "
+            "Debezium before you start the connector",
+        )
     ]

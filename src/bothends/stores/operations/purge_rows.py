@@ -2,6 +2,8 @@
 
 Each ``delete_`` function deletes up to ``limit`` rows in one statement, and returns their number. ``keep_s`` is the age in
 seconds from which rows are deleted. A ``service`` or ``source`` of None means any.
+
+Rows of ``meta`` say how long each service keeps its history.
 """
 
 from __future__ import annotations
@@ -11,8 +13,11 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple
 
+from msgspec.structs import astuple
+
 from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps
+from bothends.stores.meta import BEGINS, RETENTION, beginning
 from bothends.stores.steps import Steps
 
 _KEYS = {
@@ -35,6 +40,7 @@ _KEYS = {
 }
 """The tables with rows of consumers, each with its primary key."""
 CONSUMER_TABLES = tuple(_KEYS)
+_SERVICES_MAX = 10_000
 
 
 def _limited(table: str, key: str, rows: str) -> str:
@@ -300,3 +306,37 @@ def _delete(admin: AdminSteps, text: str, limit: int = 1, **params: Any) -> Step
     """Executes a DELETE, and returns the number of deleted rows. ``limit`` is written into the SQL: for a parameter, a generic
     plan would assume a tenth of the table, and read all of that."""
     return (yield admin.sql(text.replace(":limit", f"{limit:d}"), **params)).count
+
+
+class ServiceRetentionPeriods(NamedTuple):
+    """The seconds for which one service keeps its history, and the ids that callers gave for its ``source``."""
+
+    service: str
+    source: str
+    history_s: float
+    given_ids_s: float
+
+
+def stored_retentions(admin: AdminSteps) -> Steps[dict[str, ServiceRetentionPeriods]]:
+    """Returns the retention periods that services have stored, by service name. Raises ConfigError for a row that cannot be
+    read."""
+    rows = yield admin.sql(
+        f"select name, value from {{s}}.meta where {BEGINS} limit :most", **beginning(RETENTION), most=_SERVICES_MAX
+    )
+    retentions = {}
+    for name, value in rows.rows:
+        if (fields := meta.parsed(value, meta.ServiceRetentionFields)) is None:
+            raise meta.unreadable(name)
+        retentions[fields.service] = ServiceRetentionPeriods(*astuple(fields))
+    return retentions
+
+
+def save_retentions(admin: AdminSteps, retention: ServiceRetentionPeriods) -> Steps[None]:
+    """Stores the retention periods of one service. Runs in the caller's transaction."""
+    yield from admin.upsert(
+        "insert into {s}.meta (name, value) values (:name, :value)",
+        unique="name",
+        update="value = excluded.value",
+        name=RETENTION + retention.service,
+        value=json.dumps(retention),
+    )

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple
 
 from bothends.stores.dialect import AdminSteps
-from bothends.stores.operations.letter_selection import DeadLetterSelection, conditions
+from bothends.stores.operations.dead_letter_rows import DeadLetterSelection, conditions
 from bothends.stores.steps import Steps
 
 COUNTS = ("waiting", "done", "failed_again", "skipped", "refused")

@@ -11,18 +11,14 @@ from bothends.base.config import passwords
 from bothends.base.config.urls import mask, parts_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
-from bothends.stores.connection import AsyncConnection, Connection, is_pooled
-from bothends.stores.connection_limit import ConnectionLimit
+from bothends.stores.connection import AsyncConnection, Connection, ConnectionLimit, is_pooled
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
-from bothends.stores.postgresql.connection_limit import connection_limit
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.erasure import PostgresqlErasure
-from bothends.stores.postgresql.groups import PostgresqlConsumerGroups
-from bothends.stores.postgresql.hosts import PostgresqlMultiConsumerSteps
+from bothends.stores.postgresql.hosts import PostgresqlConsumerGroups, PostgresqlMultiConsumerSteps, PostgresqlRunningHandlers
 from bothends.stores.postgresql.inbox import PostgresqlInbox
 from bothends.stores.postgresql.outbox import PostgresqlOutbox
-from bothends.stores.postgresql.risks import risks
-from bothends.stores.postgresql.running import PostgresqlRunningHandlers
+from bothends.stores.postgresql.risks import connection_limit, risks
 from bothends.stores.postgresql.sessions import PostgresqlSessionHeartbeats
 from bothends.stores.postgresql.timers import PostgresqlTimers
 from bothends.stores.steps import Steps, run

@@ -1,14 +1,16 @@
-"""Describes how PostgreSQL differs from other databases, and writes its SQL."""
+"""Describes how PostgreSQL differs from other databases, and writes its SQL, including the locks that a migration needs."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
 from bothends.core.sources import SERVER_MIN
 from bothends.errors import ConfigError
-from bothends.stores.dialect import AdminSteps, Dialect, quoted_schema
-from bothends.stores.postgresql import migration_locks, rotation, sequences
+from bothends.stores.dialect import AdminSteps, Dialect, SqlBuilder, quoted_schema
+from bothends.stores.migration_files import with_schema
+from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.risks import objects
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps
 from bothends.stores.steps import Sql, SqlResult, Steps
@@ -30,6 +32,48 @@ POSTGRESQL = Dialect(
 _NOW = "(select clock_timestamp())"
 _UNIX = "(select extract(epoch from clock_timestamp())::float8)"
 _IN = "(select clock_timestamp() + make_interval(secs => cast(:{} as float8)))"
+_ALTERED = re.compile(r"^(?:alter table|drop trigger \w+ on) \{s\}\.(\w+)", re.MULTILINE)
+_INDEXED = re.compile(r"^create (?:unique )?index\b[^;]*?\son \{s\}\.(\w+)", re.MULTILINE)
+_SET_TIMEOUT = "select set_config('statement_timeout', :limit, true)"
+_ROUNDS = """do $$
+declare
+    rounds constant int = 6;
+    patience constant text = current_setting('lock_timeout');
+    altered constant regclass[] = {altered};
+    wanted regclass[] = {wanted};
+    one regclass;
+    began timestamptz;
+begin
+    for round in 1..rounds loop
+        began = clock_timestamp();
+        begin
+            foreach one in array wanted loop
+                execute 'lock table ' || one::text || case when one = any(altered) then '' else ' in share mode' end;
+                perform set_config('lock_timeout', '100ms', true) where round < rounds;
+            end loop;
+            perform set_config('lock_timeout', patience, true);
+            return;
+        exception when lock_not_available or deadlock_detected then
+            if one = wanted[1] or round = rounds then
+                raise;
+            end if;
+        end;
+        wanted = one || array_remove(wanted, one);
+        perform pg_sleep_for(greatest(clock_timestamp() - began, '200 ms'));
+    end loop;
+end $$"""
+_MARGIN = 10_000
+"""A margin for numbers that others may take while a sequence is being set. Without it, setting the sequence could move it
+back."""
+_COLUMNS = """
+    select s.oid::regclass::text, t.oid::regclass::text, quote_ident(a.attname)
+    from pg_class t join pg_attribute a on a.attrelid = t.oid and a.attnum > 0 and not a.attisdropped
+    left join pg_attrdef d on d.adrelid = t.oid and d.adnum = a.attnum
+    join pg_class s on s.relkind = 'S' and s.relnamespace = t.relnamespace and case when a.attidentity <> ''
+        then s.oid = pg_get_serial_sequence(t.oid::regclass::text, a.attname)::regclass
+        else exists (select from pg_depend where classid = 'pg_attrdef'::regclass and objid = d.oid and refobjid = s.oid) end
+    where t.relnamespace = (select relnamespace from pg_class where oid = '{s}.meta'::regclass) and t.relkind in ('r', 'p')
+        and not t.relispartition and s.relname <> 'outbox_seq' order by 1, 2"""
 
 
 class PostgresqlAdminSteps(AdminSteps):
@@ -90,7 +134,7 @@ class PostgresqlAdminSteps(AdminSteps):
         yield Sql("select pg_advisory_xact_lock(hashtextextended(:name, 0))", {"name": f"{self.quoted}.{name}"})
 
     def lock_ahead(self, migrations: str) -> Steps[None]:
-        return migration_locks.lock_tables(migrations, self.quoted)
+        return lock_tables(migrations, self.quoted)
 
     def give_way(self, lock_s: float, silent_s: float) -> Steps[None]:
         yield Sql(
@@ -179,7 +223,7 @@ class PostgresqlAdminSteps(AdminSteps):
         return rotation.free_beside_relays(self)
 
     def repair_sequences(self) -> Steps[None]:
-        return sequences.catch_up_sequences(self)
+        return catch_up_sequences(self)
 
     def slots(self) -> Steps[SqlResult]:
         """Returns the recorded replication slots, and any temporary slot from which a relay reads rows instead: (name, carries
@@ -275,3 +319,44 @@ def byteas(values: Iterable[bytes]) -> str:
 def booleans(values: Iterable[bool]) -> str:
     """Formats booleans as a PostgreSQL array literal, for a parameter such as ``:flags::boolean[]``."""
     return "{" + ",".join(["t" if value else "f" for value in values]) + "}"
+
+
+def lock_tables(migrations: str, schema: str) -> Steps[None]:
+    """Locks the existing tables that the SQL in ``migrations`` alters or indexes, if there are two or more. ``schema`` is
+    quoted. Runs in the caller's transaction, which must have a lock timeout.
+
+    They are locked before the migration begins, so that it does not deadlock with running workers.
+
+    No fixed order would do: a new message uses the inbox before ``blocked_keys``, and the retry of a parked one after it. So a
+    round waits for one table while it has no other, and for the rest only a moment. If one of those is in use, it frees them
+    all, lets workers run for at least as long as it has delayed them, and begins the next round with that table. The last round
+    waits for each table, and leaves a deadlock to the server.
+    """
+    altered = set(_ALTERED.findall(migrations))
+    wanted = altered.union(_INDEXED.findall(migrations))
+    if len(wanted) < 2:
+        return
+    limit = (yield Sql("select current_setting('statement_timeout')")).rows[0][0]
+    yield Sql(_SET_TIMEOUT, {"limit": "0"})  # all rounds are one statement
+    yield Sql(with_schema(_ROUNDS.format(wanted=_array(wanted), altered=_array(altered)), schema), rows=False)
+    yield Sql(_SET_TIMEOUT, {"limit": limit})
+
+
+def _array(tables: set[str]) -> str:
+    in_order = sorted(tables, key=lambda table: (table != "inbox", table))  # most transactions begin there
+    names = ", ".join(f"to_regclass('{{s}}.{table}')" for table in in_order)
+    return f"array_remove(array[{names}]::regclass[], null)"
+
+
+def catch_up_sequences(texts: SqlBuilder) -> Steps[None]:
+    """Advances each sequence of our tables past the highest number in its column. Leaves out the outbox's sequence, whose rows
+    need more: see ``moved_outbox.py``.
+
+    Logical replication and a data-only dump do not advance sequences.
+    """
+    for sequence, table, column in (yield texts.sql(_COLUMNS)).rows:
+        yield Sql(
+            f"select setval(cast(cast(:sequence as text) as regclass), top + {_MARGIN}) "
+            f"from (select max({column}) as top from {table}) t, {sequence} where top > last_value - (not is_called)::int",
+            {"sequence": sequence},
+        )

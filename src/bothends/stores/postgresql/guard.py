@@ -3,13 +3,17 @@
 Every statement passes through the connection's ``wait`` method, whether a cursor, a savepoint block or SQLAlchemy sends it.
 psycopg does not pass the SQL text to that method, so it is read from the local variables of the generator that will send it. If
 a later psycopg hides the text, emitted events are written before each statement, which is slower but just as correct.
+
+The settings that an ORM makes on a new connection are recorded, so that they can be repeated: Django's time zone, for example,
+and those of the project's ``connection_created`` receivers or ``connect`` listeners. Behind a pooler they would otherwise stay
+with one server process and its next clients. Without a pooler, the reset after a handler would undo them.
 """
 
 from __future__ import annotations
 
 import re
 from asyncio import CancelledError
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import contextmanager
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any
@@ -23,13 +27,13 @@ from psycopg.pq import ConnStatus, TransactionStatus
 from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
 from bothends.stores.faults import StoreFault, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
-from bothends.stores.postgresql.connection import limited
-from bothends.stores.postgresql.orm_settings import noting, recording
+from bothends.stores.postgresql.connection import BEGIN, COMMIT, limited
 from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionState, pooler_of
+from bothends.stores.postgresql.round_trips import PipelinedStatementSender
+from bothends.stores.steps import Sql
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.pipeline import HandlerWritePipeline
-
 
 _STATES: dict[int, DriverTransactionState] = {
     TransactionStatus.IDLE: DriverTransactionState.ENDED,
@@ -56,6 +60,9 @@ row, which a retry has not."""
 _LEAVES_SESSION_STATE = re.compile(r"\bpg_(?:try_)?advisory_lock|\b(?:prepare|deallocate)\s|\bwith\s+hold\b|\blisten\s", re.I)
 _OF_THE_TRANSACTION = re.compile(r"(?:^|;)\s*+(?:begin|start|commit|end|rollback|abort|set\s+transaction)\b", re.I)
 _WRITE = re.compile(r"\s*(?:insert|update|delete|merge)\b(?!.*(?:\breturning\b|;\s*\S))", re.I | re.S)
+_OURS = (psycopg.RawCursor, psycopg.AsyncRawCursor)
+_MERGING = (psycopg.ClientCursor, psycopg.AsyncClientCursor)
+"""The cursor classes that merge the parameters into the SQL text."""
 
 
 def _read_statement_text(sending: Any) -> str | None:
@@ -431,3 +438,60 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
             self.refuse("left `async with connection:`")
         if not self.defers_rollback():
             await super().__aexit__(*reason)
+
+
+def recording(driver: Any, pooler: PooledSessionState, sending: Any, *, alters: bool) -> Any:
+    """Wraps ``sending``, a psycopg generator that is about to run an ORM's statement outside a transaction and behind a pooler,
+    so that any setting that it makes is recorded and then undone. ``alters`` says whether the statement may change a setting.
+    Returns ``sending`` itself if no wrapping is needed."""
+    if not (alters or pooler.setup) or (cursor := _foreign_cursor(sending)) is None:
+        return sending
+    return _in_a_transaction(driver, pooler, sending, cursor if alters else None)
+
+
+def noting(setup: list[BoundSqlStatement], sending: Any) -> Generator[Any, Any, Any]:
+    """Runs the psycopg generator ``sending``, which may change a setting on a connection without a pooler, and appends its
+    statement to ``setup`` so that it can be repeated."""
+    cursor = _foreign_cursor(sending)
+    result = yield from sending
+    if cursor is not None:
+        setup.append(_sent_by(cursor))
+    return result
+
+
+def _foreign_cursor(sending: Any) -> Any:
+    """Returns the cursor whose ``execute`` created the psycopg generator ``sending``; None if there is none, or it is one of
+    bothends's own."""
+    frame = getattr(sending, "gi_frame", None)
+    if frame is None or frame.f_code.co_name != "_execute_gen":
+        return None
+    cursor = frame.f_locals["self"]
+    return None if isinstance(cursor, _OURS) else cursor
+
+
+def _in_a_transaction(driver: Any, pooler: PooledSessionState, sending: Any, altering: Any) -> Generator[Any, Any, None]:
+    """Runs the statement of ``sending`` in a transaction with the settings recorded so far, and then resets the session.
+    Records the statement as a new setting if ``altering``, its cursor, is given."""
+    try:
+        yield from _run(driver, BEGIN, *pooler.corrections, *pooler.setup)
+        yield from sending
+        if altering is not None:
+            pooler.add_setup(_sent_by(altering))
+        yield from _run(driver, COMMIT, *pooler.after_commit())
+    except Exception:
+        if driver.pgconn.status == ConnStatus.OK and driver.pgconn.transaction_status != TransactionStatus.ACTIVE:
+            yield from _run(driver, Sql("rollback"))
+        raise
+
+
+def _sent_by(cursor: Any) -> BoundSqlStatement:
+    sent = cursor._query
+    if not sent.params or isinstance(cursor, _MERGING):
+        return BoundSqlStatement(sent.query).as_one()
+    return BoundSqlStatement(
+        sent.query, [None if value is None else bytes(value) for value in sent.params], sent.types, sent.formats
+    )
+
+
+def _run(driver: Any, *statements: Sql | BoundSqlStatement) -> Generator[Any, Any, None]:
+    yield from PipelinedStatementSender(driver).send(statements)

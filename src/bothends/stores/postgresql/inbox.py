@@ -1,4 +1,5 @@
-"""Records on PostgreSQL which messages were handled, and parks messages. One statement serves any number of rows.
+"""Records on PostgreSQL which messages were handled, parks messages, and keeps wait queues and rate limits. One statement
+serves any number of rows.
 
 READ COMMITTED is required: each statement must see everything that was committed before it began. That is why inserting the
 inbox rows and looking up blocked keys are two statements, in this order (also within ``inbox_admit``). If the insert had to
@@ -7,7 +8,8 @@ wait for another transaction, the look-up sees the keys that the other transacti
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter
 from typing import Any
 
@@ -17,6 +19,7 @@ from msgspec.structs import astuple
 from bothends.stores import meta
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import LETTER, MESSAGE, PARKED, Name, message_values
+from bothends.stores.common.wait_queues import ASLEEP_S, WOKEN_MAX, WaitQueueSteps, select_end, turn_of
 from bothends.stores.faults import sqlstate_of
 from bothends.stores.inbox_types import (
     WAITING_MAX,
@@ -26,14 +29,36 @@ from bothends.stores.inbox_types import (
     ProgressReportReply,
     StartMarkerGone,
 )
+from bothends.stores.limits.counter_rows import RateLimitCounters, RateLimitSteps
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, apply_corrections, booleans, byteas, texts, wrong_settings
-from bothends.stores.postgresql.limits import PostgresqlRateLimits
 from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
-from bothends.stores.postgresql.wait_queues import PostgresqlWaitQueues
 from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
 from bothends.stores.steps import Sql, Steps
 
+_JOIN = """
+    insert into {s}.blocked_keys (consumer, topic, keyed, key, state, next_at, line, turn)
+    select :consumer, n.topic, n.keyed, n.key, 'waiting', {in:asleep_s}, n.line, n.band + (
+        select p.position from {s}.parked p
+        where p.consumer = :consumer and p.topic = n.topic and p.key = n.key and p.keyed = n.keyed order by p.position limit 1)
+    from unnest(:topics::text[], :keyed::boolean[], :keys::bytea[], :lines::text[], :bands::bigint[])
+        n (topic, keyed, key, line, band)
+    on conflict do nothing"""
+# The first keys are chosen without locks: with SKIP LOCKED, two workers would together wake twice as many. Without the constant
+# limit the planner expects a tenth of the wait queue, and compiles the statement (JIT) at each execution.
+_WAKE = """
+    update {s}.blocked_keys set next_at = {now} where ctid = any(array(
+        select (select b.ctid from {s}.blocked_keys b where b.ctid = head.place {skip})
+        from {rows:counts name text, most int} cross join lateral (
+            select * from (%s) few order by %s limit counts.most) head
+        where head.next_at > {now}))
+    returning topic, keyed, key"""
+# If a worker freezes in this transaction, the server ends it after five seconds and frees the locks. The commit does not wait
+# for the disk: a server crash may lose the last slots, but they will have expired by the time it is back.
+_SHORT_TRANSACTION_SETTINGS = Sql(
+    "select set_config('idle_in_transaction_session_timeout', '5s', true), set_config('lock_timeout', '10s', true), "
+    "set_config('synchronous_commit', 'off', true)"
+)
 WORKER_LIVES = f"""case when r.by_sessions then r.worker in ({LIVE_WORKERS}) else exists (
     select 1 from pg_stat_activity a where a.pid = r.backend_pid and a.datname = current_database()
     and a.backend_start <= r.opened) end"""
@@ -57,6 +82,38 @@ _GIVEN = (
     f"as g ({', '.join(MESSAGE)}, number))"
 )
 """SQL that defines the table ``given``, with one row for each message in the parameters that ``_columns`` returns."""
+
+
+class PostgresqlWaitQueues(WaitQueueSteps):
+    """Puts any number of keys into wait queues, or wakes them, with one statement on PostgreSQL."""
+
+    def join_lines(self, consumer: int, lines: Mapping[OrderingKey, str], bands: Sequence[str] = ()) -> Steps[None]:
+        yield self._texts.change(
+            _JOIN,
+            consumer=consumer,
+            topics=texts(key.topic for key in lines),
+            keyed=booleans(key.keyed for key in lines),
+            keys=byteas(key.key for key in lines),
+            lines=texts(lines.values()),
+            bands=self._texts.values([turn_of(bands, key.topic, 0) for key in lines]),
+            asleep_s=ASLEEP_S,
+        )
+
+    def wake_lines(self, consumer: int, counts: Mapping[str, int], *, from_end: bool = False) -> Steps[list[OrderingKey]]:
+        result = yield self._texts.sql(
+            _WAKE % select_end("ctid as place, next_at", "counts.name", WOKEN_MAX, from_end=from_end),
+            consumer=consumer,
+            counts=json.dumps([{"name": line, "most": most} for line, most in counts.items()]),
+        )
+        return [OrderingKey(topic, keyed, bytes(key)) for topic, keyed, key in result.rows]
+
+
+class PostgresqlRateLimits(RateLimitSteps):
+    """Keeps the transaction that takes rate limit slots short on PostgreSQL, since all workers wait for its locks."""
+
+    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitCounters]:
+        yield _SHORT_TRANSACTION_SETTINGS
+        return (yield from super().lock_counters(counters))
 
 
 def _columns(messages: Sequence[StoredMessage]) -> dict[str, str]:

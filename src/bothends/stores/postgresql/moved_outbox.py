@@ -14,7 +14,7 @@ from typing import NamedTuple
 from bothends.core.relay_rules import EVERY_LANE, MESSAGE_SEQ, signed
 from bothends.errors import ConfigError
 from bothends.stores.common.held import FIELDS
-from bothends.stores.postgresql import sequences
+from bothends.stores.postgresql import dialect
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
 from bothends.stores.postgresql.rotation import CURSORS
 from bothends.stores.steps import Steps
@@ -63,7 +63,7 @@ class _RestoredOutboxSequenceNumbers(NamedTuple):
 def repair(texts: PostgresqlAdminSteps) -> Steps[int]:
     """Adjusts a restored or copied outbox so that the relays' cursors are valid for it, changing only what is inconsistent.
     Returns the highest number of a copied row. Runs in the caller's transaction, while no relay is registered."""
-    yield from sequences.catch_up_sequences(texts)
+    yield from dialect.catch_up_sequences(texts)
     numbers = yield from _numbers(texts)
     if numbers.reused or numbers.given < max(numbers.copied, numbers.highest):
         yield from _renumber(texts, numbers.copied)

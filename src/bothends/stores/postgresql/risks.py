@@ -1,13 +1,23 @@
-"""Finds settings of a PostgreSQL server that can break a delivery guarantee, and lists the objects of our schema. Needs no
-special privileges."""
+"""Finds settings of a PostgreSQL server that can break a delivery guarantee, reads its limits on connections, and lists the
+objects of our schema. Needs no special privileges."""
 
 from __future__ import annotations
 
+import math
+
 from bothends.core.risks import ConfigurationRisk
+from bothends.stores.connection import ConnectionLimit
 from bothends.stores.faults import StoreFault, fault_of
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
 
+# A superuser is bound by max_connections alone. reserved_connections exists from version 16 on.
+_LIMITS = Sql("""
+    select case when r.rolsuper then -1 else r.rolconnlimit end, case when r.rolsuper then -1 else d.datconnlimit end,
+           current_setting('max_connections')::int - case when r.rolsuper then 0 else
+               current_setting('superuser_reserved_connections')::int
+               + coalesce(current_setting('reserved_connections', true)::int, 0) end
+    from pg_roles r, pg_database d where r.rolname = session_user and d.datname = current_database()""")
 # reset_val is the value before this session changed it.
 _SETTINGS = """select name, reset_val from pg_settings where name in (
     'fsync', 'full_page_writes', 'synchronous_commit', 'synchronous_standby_names', 'default_transaction_isolation',
@@ -46,6 +56,11 @@ _POOLER = ConfigurationRisk(
     "make its pool larger than the handlers' connections of all replicas together, or heartbeats wait behind handlers; if it "
     "is a proxy that does not pool, such as Neon's direct endpoint, add `options=-c%20bothends.pooler%3Doff` to the URL",
 )
+
+
+def connection_limit() -> Steps[ConnectionLimit]:
+    result = yield _LIMITS
+    return ConnectionLimit(*(math.inf if most < 0 else most for row in result.rows for most in row))
 
 
 def objects(schema: str) -> Sql:

@@ -1,15 +1,20 @@
-"""Stores requests and their replies in the requesting service's database. Only that database's clock decides whether a reply is
-late."""
+"""Stores requests and their replies on both sides, and reads the table ``requests`` for operators.
+
+The requesting service's database has the table ``requests``. Only that database's clock decides whether a reply is late. The
+receiver stores its reply, and whether it has met the deadline. There, ``name`` is the request's (source, id).
+"""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from bothends.base.codecs import erased
 from bothends.base.codecs.json import codec_for
 from bothends.base.codecs.requests import FAILED, EncodedReply, FailureReply
 from bothends.errors import PayloadConflict
 from bothends.stores.dialect import SqlBuilder
+from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
@@ -18,6 +23,8 @@ ASK = "(ask) "
 _STATES = {"no_reply": "completed", "expired": "refused", "dropped": "refused", "discarded": "refused"}
 """The state to store in ``effects`` for each failure reason that shows whether the request was carried out."""
 _ONE = "where id = :id and source = :source"
+_ROW = "where consumer = :consumer and source = :source and id = :id"
+_OF_MESSAGE = "where consumer = :consumer and source = :source and message_id = :id"
 
 
 def add_request(
@@ -118,3 +125,116 @@ def record_reply(texts: SqlBuilder, source: str, id: str, reply: EncodedReply) -
             body=reply.body,
         )
     return bool(result.rows)
+
+
+class RequestInboxState(NamedTuple):
+    """The inbox row of a received request. ``state`` is a value of ``InboxState``, and ``result`` the encoded reply."""
+
+    state: str
+    result: bytes | None
+
+
+class RequestFailure(NamedTuple):
+    """The reason and error of a request's dead letter."""
+
+    reason: str
+    error: str
+
+
+def store_reply(texts: SqlBuilder, consumer: int, name: tuple[str, str], result: bytes, key_digest: bytes) -> Steps[None]:
+    """Writes the encoded reply into the inbox row of the request ``name`` (source, id). Runs in the caller's transaction."""
+    yield texts.change(
+        f"update {{s}}.inbox set result = :result, key_digest = :key_digest {_ROW}",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        result=result,
+        key_digest=key_digest,
+    )
+
+
+def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestInboxState | None]:
+    """Returns the inbox state and stored reply of the request ``name`` (source, id), or None if it is not in the inbox. Runs in
+    the caller's transaction."""
+    result = yield texts.sql(
+        f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
+    )
+    return RequestInboxState(*result.rows[0]) if result.rows else None
+
+
+def read_failure(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:
+    """Returns the reason and error of a request's latest dead letter, ignoring conflicts; None if it has none. Runs in the
+    caller's transaction."""
+    result = yield texts.sql(
+        f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+    )
+    return RequestFailure(*result.rows[0]) if result.rows else None
+
+
+def record_deadline(texts: SqlBuilder, consumer: int, name: tuple[str, str], *, is_missed: bool) -> Steps[bool]:
+    """Records in ``effects`` whether a received request has missed its deadline, and returns the stored verdict. The first
+    verdict stands, and a request that has begun an external call has met its deadline. Runs outside a transaction."""
+    stored = yield from texts.upsert(
+        "insert into {s}.effects as e (consumer, source, message_id, name, state, key) "
+        "values (:consumer, :source, :id, '(deadline)', 'completed', "
+        f"case when exists (select 1 from {{s}}.effects {_OF_MESSAGE}) then 'met' else :verdict end)",
+        unique="consumer, message_id, source, name",
+        update="key = e.key",
+        returning="key",
+        consumer=consumer,
+        source=name[0],
+        id=name[1],
+        verdict="missed" if is_missed else "met",
+    )
+    return bool(stored.rows[0][0] == "missed")
+
+
+class RequestRow(NamedTuple):
+    """A request and its reply, as shown to operators. Times are RFC 3339."""
+
+    id: str
+    type: str
+    asked_at: str
+    deadline: str
+    replied_at: str | None
+    past_deadline: bool
+    """Whether the deadline passed before a reply came."""
+    replies: int
+    reply_type: str | None
+    reply: bytes | None
+    """The reply's body. Only read when a single request is looked up by its id."""
+
+
+def latest_requests(texts: SqlBuilder, source: str, *, id: str | None, limit: int) -> Steps[list[RequestRow]]:
+    """Returns the request ``id`` of ``source``, or those with the latest deadlines."""
+    result = yield texts.sql(
+        "select id, type, {at:asked_at}, {at:deadline}, {at:replied_at}, coalesce(replied_at, {now}) > deadline, replies, "
+        f"reply_type, {'null' if id is None else 'reply'} from {{s}}.requests r where source = :source "
+        f"{'' if id is None else 'and id = :id'} order by r.deadline desc limit :limit",
+        source=source,
+        id=id,
+        limit=limit,
+    )
+    return [
+        RequestRow(
+            id, type, asked_at, deadline, replied_at, bool(is_late), replies, reply_type, None if body is None else bytes(body)
+        )
+        for id, type, asked_at, deadline, replied_at, is_late, replies, reply_type, body in result.rows
+    ]
+
+
+def count_unanswered(texts: SqlBuilder, source: str, *, recent_s: float, overdue_s: float) -> Steps[dict[str, int]]:
+    """Counts by type, up to ``COUNT_MAX`` in all, the requests without a reply whose deadline passed between ``recent_s`` and
+    ``overdue_s`` seconds ago."""
+    result = yield texts.sql(
+        "select type, count(*) from (select type from {s}.requests where source = :source and replied_at is null "
+        "and deadline between {ago:recent_s} and {ago:overdue_s} limit :cap) counted group by type order by type",
+        source=source,
+        recent_s=recent_s,
+        overdue_s=overdue_s,
+        cap=COUNT_MAX,
+    )
+    return {row[0]: row[1] for row in result.rows}

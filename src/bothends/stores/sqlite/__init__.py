@@ -10,15 +10,11 @@ from bothends.stores.contract import Store
 from bothends.stores.guard import Guard
 from bothends.stores.sqlite.connection import connect, connect_async, connect_groups
 from bothends.stores.sqlite.dialect import SQLITE, SqliteAdminSteps
-from bothends.stores.sqlite.erasure import SqliteErasure
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
-from bothends.stores.sqlite.hosts import SqliteMultiConsumerSteps
+from bothends.stores.sqlite.hosts import SqliteMultiConsumerSteps, SqliteRunningHandlers, SqliteSessionTerminator
 from bothends.stores.sqlite.inbox import SqliteInbox
-from bothends.stores.sqlite.outbox import SqliteOutbox
+from bothends.stores.sqlite.outbox import SqliteErasure, SqliteOutbox, SqliteTimers
 from bothends.stores.sqlite.relay import SqliteRelaySteps
-from bothends.stores.sqlite.running import SqliteRunningHandlers
-from bothends.stores.sqlite.sessions import SqliteSessionTerminator
-from bothends.stores.sqlite.timers import SqliteTimers
 
 __all__ = ["SqliteStore"]
 

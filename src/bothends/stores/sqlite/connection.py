@@ -11,8 +11,8 @@ from typing import Any
 
 from bothends.base.system import sqlite_wal as wal
 from bothends.errors import MissingExtra, StoreUnavailable
+from bothends.stores.caller_transaction import AiosqliteExecutor, SqliteExecutor
 from bothends.stores.connection import CommitRefused
-from bothends.stores.executors import AiosqliteExecutor, SqliteExecutor
 from bothends.stores.groups import sqlite_tables
 from bothends.stores.sqlite.write_lock_throttle import SqliteWriteLockThrottle, turns_of
 from bothends.stores.steps import Sql, SqlResult

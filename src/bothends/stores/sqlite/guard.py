@@ -11,8 +11,8 @@ from typing import Any
 from weakref import WeakSet
 
 from bothends.errors import StoreUnavailable
+from bothends.stores.caller_transaction import SqliteExecutor
 from bothends.stores.connection import DriverTransactionState
-from bothends.stores.executors import SqliteExecutor
 from bothends.stores.guard import ConnectionGuardPhase, Guard, refusal
 from bothends.stores.steps import run
 

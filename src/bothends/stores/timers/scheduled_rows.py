@@ -1,19 +1,30 @@
-"""Reads what is scheduled: timers, and delayed events, also those that no relay has moved out of the outbox yet.
+"""Reads and counts what is scheduled: timers, and delayed events, also those that no relay has moved out of the outbox yet.
+Also takes a delayed event off the schedule, and puts it back with another time.
 
-Times are Unix seconds of the database's clock. Only the due time has an index, and a timer's key. So a search is
-bounded by ``search_end``.
+Times are Unix seconds of the database's clock. Only the due time has an index, and a timer's key. So a search is bounded by
+``search_end``.
+
+A relay of any release may read an event's row in the outbox again, from an older cursor, or copy it to ``delayed`` again from
+the log, which has its first due time. So while the outbox has the row, a *withdrawn* event stays in both tables, due *never*.
+The outbox row is then not sent, and the row in ``delayed`` makes a second copy fail. The purge removes that row once the outbox
+no longer has the event.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 
+from bothends.core.display import amount
+from bothends.core.lanes import LANES, lane
+from bothends.stores.common.held import FIELDS
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import is_named, name_in, of_task
-from bothends.stores.operations.queries import SCAN_MAX
+from bothends.stores.operations.queries import SCAN_MAX, counted
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
+from bothends.stores.troubles import HealthProblem
 
 Kind = Literal["delayed", "timer"]
 Table = Literal["outbox", "delayed", "timers"]
@@ -21,13 +32,26 @@ Table = Literal["outbox", "delayed", "timers"]
 LAST_S = 221_845_392_000.0
 """The year 9000 in Unix seconds. An event that is due later is never published, and counts as cancelled."""
 NOT_WITHDRAWN = f"deliver_at <= {{epoch:{LAST_S}}}"
-"""The condition for rows of ``delayed`` that will be published (see ``scheduled_changes``)."""
+"""The condition for rows of ``delayed`` that will be published (see the module's docstring)."""
 SEARCH_MAX = 100_000
 """Rows of a table that one search reads, besides those that are due at the same time as the last of them."""
 _DUE: dict[Table, str] = {"outbox": "deliver_at", "delayed": "deliver_at", "timers": "due_at"}
 _TABLES: dict[Kind, tuple[Table, ...]] = {"delayed": ("outbox", "delayed"), "timer": ("timers",)}
 """The tables of each kind. Reading them in this order misses no event that a relay moves meanwhile."""
 _EQUALS_MAX = 10
+_NEVER_S = 253_370_764_800.0
+"""The year 9999. Not infinity, with which the statements of earlier releases cannot compute."""
+_NAMES = FIELDS.split(", ")
+_ONE = "seq = :seq and id = :id"
+_INSERT = (
+    f"insert into {{s}}.delayed (seq, lane, {FIELDS}, deliver_at) "
+    f"values (:seq, :lane, {', '.join(f':{name}' for name in _NAMES)}, {{time:due}})"
+)
+
+Withdrawn = dict[str, Any]
+"""The columns of an event, by name."""
+OVERDUE_S = 60.0
+"""Seconds by which a timer may be late before this is a finding, while a process that could fire it may be alive."""
 
 
 class ScheduledEventRow(NamedTuple):
@@ -218,3 +242,143 @@ def _each_once(entries: Sequence[ScheduledEventRow]) -> list[ScheduledEventRow]:
     timers stay in the database's order of names."""
     unique = {(entry.seq, entry.source, entry.timer): entry for entry in entries}
     return sorted(unique.values(), key=lambda entry: (entry.due_s, entry.seq))
+
+
+class ScheduledEventAuditEntry(NamedTuple):
+    """What an operator has done to a scheduled event."""
+
+    verb: str
+    at: str
+    by: str
+    reason: str
+    source: str
+
+
+def is_in_outbox(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[bool]:
+    """Returns whether the outbox still has the event's row, which ``withdraw`` then updates."""
+    return bool((yield admin.sql(f"select 1 from {{s}}.outbox where {_ONE}", seq=entry.seq, id=entry.id)).rows)
+
+
+def withdraw(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[Withdrawn | None]:
+    """Takes a delayed event off the schedule, so that no relay reads it as due after the commit. Returns its columns, or None
+    if it no longer exists. Runs in the caller's transaction.
+
+    A relay may have read it earlier: only a look at the clock after the commit shows whether that was possible.
+    """
+    params = {"seq": entry.seq, "id": entry.id}
+    in_outbox = (yield admin.sql(f"select {FIELDS} from {{s}}.outbox where {_ONE}", **params)).rows
+    rows = (yield admin.sql(f"select {FIELDS} from {{s}}.delayed where {_ONE}", **params)).rows or in_outbox
+    if not rows:
+        return None
+    event = dict(zip(_NAMES, rows[0], strict=True))
+    if in_outbox:
+        yield admin.change(f"update {{s}}.outbox set deliver_at = {{time:never}} where {_ONE}", never=_NEVER_S, **params)
+        yield from _store(admin, event, entry.seq, _NEVER_S)
+    else:
+        yield admin.change(f"delete from {{s}}.delayed where {_ONE}", **params)
+    return event
+
+
+def put_back(admin: AdminSteps, event: Withdrawn, seq: int, due_s: float) -> Steps[None]:
+    """Schedules a withdrawn event again, for the Unix time ``due_s``. Runs in the caller's transaction.
+
+    On a database whose log relays can read, the event gets a new number. A relay will delete the new row, and the old one must
+    stay to block further copies.
+    """
+    if admin.dialect.has_log:
+        [(seq,)] = (yield admin.sql("select nextval('{s}.outbox_seq')")).rows
+        yield admin.change(_INSERT, **_values(event, seq, due_s))
+    else:
+        yield from _store(admin, event, seq, due_s)
+
+
+def _store(admin: AdminSteps, event: Withdrawn, seq: int, due_s: float) -> Steps[None]:
+    """Inserts an event into ``delayed`` with this due time, or updates its due time. Waits for a relay that is copying the
+    event. Leaves the row of another event alone, which may have the same number for a while in a restored database."""
+    update = "deliver_at = excluded.deliver_at where {s}.delayed.id = excluded.id"
+    yield from admin.upsert(_INSERT, unique="seq", update=update, **_values(event, seq, due_s))
+
+
+def _values(event: Withdrawn, seq: int, due_s: float) -> dict[str, Any]:
+    return event | {"seq": seq, "lane": seq % LANES if event["key"] is None else lane(bytes(event["key"])), "due": due_s}
+
+
+def delete_withdrawn(admin: AdminSteps, limit: int) -> Steps[int]:
+    """Deletes up to ``limit`` withdrawn delayed events that no relay can copy again, and returns their number. Runs in or
+    outside a transaction."""
+    result = yield admin.sql(
+        "delete from {s}.delayed where seq in (with chosen as materialized (select seq from {s}.delayed e "
+        "where deliver_at > {time:last} and deliver_at <= {time:never} "
+        "and (select 1 from {s}.outbox o where o.seq = e.seq limit 1) is null "
+        f"order by deliver_at limit {limit:d} {{skipof:e}}) select seq from chosen)",
+        last=LAST_S,
+        never=_NEVER_S,
+    )
+    return result.count
+
+
+def acts_on(admin: AdminSteps, target: str) -> Steps[list[ScheduledEventAuditEntry]]:
+    """Returns the first 100 audit rows of ``bothends scheduled`` about this target."""
+    result = yield admin.sql(
+        "select verb, {at:at}, by, reason, detail from {s}.audit where target = :target and substr(verb, 1, 10) = 'scheduled ' "
+        "order by id + 0 limit 100",
+        target=target,
+    )
+    return [
+        ScheduledEventAuditEntry(verb, at, by, reason, json.loads(detail)["source"])
+        for verb, at, by, reason, detail in result.rows
+    ]
+
+
+class TimerCounts(NamedTuple):
+    waiting: int
+    due: int
+    overdue_s: float
+    """Seconds since the earliest timer became due, or 0."""
+    refused: int
+    """The number of timers that could not fire because the outbox refused their event."""
+    error: str
+    """The error of one of the refused timers."""
+
+
+def count_timers(admin: AdminSteps) -> Steps[TimerCounts]:
+    """Counts the timers of one outbox, each kind up to ``COUNT_MAX``."""
+    result = yield admin.sql(
+        "select (select {age:due_at} from {s}.timers order by due_at limit 1), "
+        "(select error from {s}.timers where error is not null order by source limit 1)"
+    )
+    age_s, error = result.rows[0]
+    if age_s is None:
+        return TimerCounts(0, 0, 0.0, 0, "")
+    waiting = yield from counted(admin, "{s}.timers order by due_at")
+    due = yield from counted(admin, "{s}.timers where due_at <= {now} order by due_at")
+    refused = 0 if error is None else (yield from counted(admin, "{s}.timers where error is not null order by source"))
+    return TimerCounts(waiting, due, max(0.0, age_s), refused, error or "")
+
+
+def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) -> list[HealthProblem]:
+    problems = []
+    if counts.due and (counts.overdue_s > OVERDUE_S or not (has_relay or has_debezium)):
+        timers_are = amount(counts.due, "timer is", "timers are")
+        what = f"{timers_are} overdue, by up to {counts.overdue_s:.0f} s"
+        if has_relay:
+            fix = (
+                "upgrade the relays, since earlier releases fire no timers; else see `timers_not_fired` in their log, or end "
+                "the open transaction that has set or cancelled the first one"
+            )
+        elif has_debezium:
+            fix = "start `bothends work` of this release for a service with debezium=True, or `bothends relay`"
+        else:
+            what = f"{timers_are} overdue, and no relay is alive"
+            fix = "start `bothends relay`"
+        problems.append(HealthProblem("timers_overdue", what, fix))
+    if counts.refused:
+        problems.append(
+            HealthProblem(
+                "timers_refused",
+                f"the outbox refuses the event of {amount(counts.refused, 'timer')}: {counts.error}",
+                "see `timer_refused` in a relay's log, and the database's log; remove the cause or cancel the timer, "
+                "which is tried again every minute",
+            )
+        )
+    return problems

@@ -18,8 +18,17 @@ import pytest
 from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.testing.conformance.groups import ConsumerGroupConformance
-from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, publish, reports_of
-from bothends.testing.conformance.topics import MakeTopic, in_order, log_of, numbered, values
+from bothends.testing.conformance.members import (
+    WITHIN_S,
+    MakeTopic,
+    RecordingGroupMember,
+    in_order,
+    log_of,
+    numbered,
+    publish,
+    reports_of,
+    values,
+)
 
 __all__ = ["BrokerConformance"]
 

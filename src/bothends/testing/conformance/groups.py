@@ -9,8 +9,16 @@ import pytest
 from bothends.brokers.contract import Broker, DatabaseId, Lag, Partition, StartAt
 from bothends.errors import ConfigError, PositionLost
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish, until
-from bothends.testing.conformance.topics import LogBrokerConformanceBase, MakeTopic, log_of, numbered, values
+from bothends.testing.conformance.members import (
+    LogBrokerConformanceBase,
+    MakeTopic,
+    RecordingGroupMember,
+    log_of,
+    numbered,
+    publish,
+    until,
+    values,
+)
 
 
 class ConsumerGroupConformance(LogBrokerConformanceBase):

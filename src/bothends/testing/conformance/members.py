@@ -1,18 +1,22 @@
-"""Helpers that consume and publish records in the broker conformance suites. Every wait has a timeout."""
+"""Fixtures that the broker conformance suites share, and helpers that consume and publish records. Every wait has a timeout."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+import uuid
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
+
+import pytest
 
 from bothends.brokers.contract import Broker, Outgoing, Partition, Publisher, StartAt
 from bothends.errors import PublishError
-from bothends.message import Record
+from bothends.message import Headers, Record
 
 WITHIN_S = 90.0
 """The suites' only timeout, in seconds. Anything slower is treated as a hang; this is not a performance requirement."""
 _LOOK_AGAIN_S = 0.001
+MakeTopic = Callable[[int], str]
 
 
 def until(condition: Callable[[], object], what: str | Callable[[], str], within_s: float = WITHIN_S) -> None:
@@ -98,3 +102,53 @@ def publish(broker: Broker, records: Sequence[Outgoing]) -> None:
     publisher.send(0, records)
     assert reports_of(publisher, 1) == {0: {}}
     publisher.close(WITHIN_S)
+
+
+def numbered(topic: str, start: int, stop: int, *, keys: int = 5) -> list[Outgoing]:
+    return [Outgoing(topic, b"k%d" % (n % keys), b"%d" % n, []) for n in range(start, stop)]
+
+
+def values(records: Sequence[Record]) -> list[bytes | None]:
+    return [record.value for record in records]
+
+
+def in_order(broker: Broker, headers: Headers) -> list[tuple[str, bytes]]:
+    """Returns headers in a comparable order. A broker may sort them by name, but must keep the order of equal names."""
+    return list(headers) if broker.features.header_order else sorted(headers, key=lambda header: header[0])
+
+
+def log_of(broker: Broker, topic: str) -> list[Record]:
+    """Returns all records of the topic, by partition."""
+    records: list[Record] = []
+    for lag in broker.lag("conformance-unused", [topic]):
+        offset = lag.low
+        while batch := broker.read(topic, partition=lag.partition, offset=offset, max_records=500):
+            records += batch
+            offset = batch[-1].origin.offset + 1
+    return records
+
+
+class LogBrokerConformanceBase:
+    """Base class with the topic and group fixtures of the suites for log-based brokers. A subclass must provide ``broker``."""
+
+    def trim(self, broker: Broker, topic: str, before: int) -> None:
+        """Removes the records of partition 0 below ``before``, as the broker's retention would."""
+        broker.trim(topic, partition=0, before=before)  # type: ignore[attr-defined]
+
+    @pytest.fixture
+    def make_topic(self, broker: Broker) -> Iterator[MakeTopic]:
+        made: list[str] = []
+
+        def make(partitions: int = 1) -> str:
+            name = f"conformance-{uuid.uuid4().hex[:12]}"
+            assert broker.create_topic(name, partitions)
+            made.append(name)
+            return name
+
+        yield make
+        for name in made:
+            broker.delete_topic(name)
+
+    @pytest.fixture
+    def group(self) -> str:
+        return f"conformance-{uuid.uuid4().hex[:12]}"

@@ -15,8 +15,16 @@ import pytest
 
 from bothends.brokers.contract import Broker
 from bothends.errors import PositionLost
-from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, publish, until
-from bothends.testing.conformance.topics import LogBrokerConformanceBase, MakeTopic, numbered, values
+from bothends.testing.conformance.members import (
+    WITHIN_S,
+    LogBrokerConformanceBase,
+    MakeTopic,
+    RecordingGroupMember,
+    numbered,
+    publish,
+    until,
+    values,
+)
 
 __all__ = ["NeighbourConformance"]
 

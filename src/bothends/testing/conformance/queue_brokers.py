@@ -24,8 +24,7 @@ import pytest
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition, Queues, StartAt, queues_for
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, publish, reports_of, until
-from bothends.testing.conformance.topics import in_order, values
+from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, in_order, publish, reports_of, until, values
 
 __all__ = ["QueueConformance", "Taker", "events"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from bothends.stores.operations import purge_rows
-from bothends.stores.sagas import instance_rows, operations, phases
+from bothends.stores.sagas import instance_rows, operations
 from bothends.stores.sagas.instance import SagaEventWait, SagaInstanceState
 from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns, message, waiting
@@ -82,11 +82,11 @@ class SagaConformance(StoreConformanceBase):
         self.forward(work, 2 * _HOUR_S)
         assert work.do(operations.count_open(admin, consumer)) == 2
         assert work.do(operations.count_troubles(admin, consumer)) == {"overdue": 1}
-        assert work.do(phases.count_phases(admin, consumer, closed=False)) == ({"approved": 2}, False)
-        assert len(work.do(phases.sample_paths(admin, consumer))) == 3
+        assert work.do(operations.count_phases(admin, consumer, closed=False)) == ({"approved": 2}, False)
+        assert len(work.do(operations.sample_paths(admin, consumer))) == 3
         expected: dict[operations.Selection, str] = {"all": "abc", "open": "bc", "stuck": "c"}
         for selection, keys in expected.items():
-            listed = work.do(phases.list_instances(admin, consumer, selection, b"", 10))
+            listed = work.do(operations.list_instances(admin, consumer, selection, b"", 10))
             assert [instance.key.decode() for instance in listed] == _keys(work, consumer, selection) == list(keys)
 
     def test_no_running_instance_is_erased_or_purged(self, work: StoreTestConnection, consumer: int) -> None:

@@ -17,7 +17,6 @@ from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.features.sagas.instances import SagaInstanceAdmin
 from bothends.service.sagas.handler import TIMELINE_MAX
 from bothends.stores.sagas import operations
-from bothends.stores.sagas import phases as saga_phases
 from bothends.web import answers, inputs
 from bothends.web.backend import DashboardRequestContext
 from bothends.web.bodies import body_of
@@ -153,10 +152,10 @@ def _find(visit: DashboardRequestContext, name: str | None) -> Iterator[tuple[Ad
 
 def _overview(database: AdminDatabase, name: str, number: int, asked: SagaListQuery) -> SagaOverview:
     admin = database.store.admin
-    opened, more_open = database.ask(saga_phases.count_phases(admin, number, closed=False))
-    closed, more_closed = database.ask(saga_phases.count_phases(admin, number, closed=True))
-    paths = database.ask(saga_phases.sample_paths(admin, number))
-    rows = database.ask(saga_phases.list_instances(admin, number, asked.show, parse(asked.after), asked.limit + 1))
+    opened, more_open = database.ask(operations.count_phases(admin, number, closed=False))
+    closed, more_closed = database.ask(operations.count_phases(admin, number, closed=True))
+    paths = database.ask(operations.sample_paths(admin, number))
+    rows = database.ask(operations.list_instances(admin, number, asked.show, parse(asked.after), asked.limit + 1))
     stuck = sum(database.ask(operations.count_troubles(admin, number)).values())
     open_count = at_least(sum(opened.values()), more_open)
     counts = Counter(opened) + Counter(closed)

@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.commands import flush
 from django.db import connections, transaction
 
-from bothends.django.table_resets import empty_tables
+from bothends.django.tables import empty_tables
 
 
 class Command(flush.Command):

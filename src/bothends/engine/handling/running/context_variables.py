@@ -12,7 +12,7 @@ from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.delivery import Delivery, PendingOnDeadCall, hide_all, log_fields
 from bothends.service import name_of
 from bothends.telemetry import sentry
-from bothends.telemetry.sentry_redaction import SentryEventRedactor
+from bothends.telemetry.sentry import SentryEventRedactor
 
 
 def create_run_context(consumer: str, deliveries: Sequence[Delivery]) -> Context:

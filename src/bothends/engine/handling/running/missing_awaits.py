@@ -21,7 +21,7 @@ from typing import Any, TypeVar
 
 from bothends.base.contexts import PURE_CALL, RUNNING, AsyncBatchContext, AsyncContext, BatchContext, Context
 from bothends.errors import NotAwaited
-from bothends.stores.executors import like_aiosqlite
+from bothends.stores.caller_transaction import like_aiosqlite
 
 T = TypeVar("T")
 

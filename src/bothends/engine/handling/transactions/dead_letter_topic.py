@@ -22,8 +22,8 @@ from bothends.engine.repairs.dead_letters import edit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.redrive import redrive
 from bothends.message import Record
+from bothends.stores.common.parked_messages import lock_dead_letter, reopen_dead_letter, was_edited_to
 from bothends.stores.inbox_types import InboxEntryState
-from bothends.stores.republished import lock_dead_letter, reopen_dead_letter, was_edited_to
 from bothends.stores.rows import KEY_MAX, StoredMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs

@@ -11,8 +11,7 @@ import msgspec
 
 from bothends.base.codecs.casts import DROPPED, event_of, readings
 from bothends.base.codecs.cloudevents import from_record
-from bothends.base.codecs.debezium import unpack_debezium_record
-from bothends.base.codecs.outbox_rows import sequence_of
+from bothends.base.codecs.outbox_rows import sequence_of, unpack_debezium_record
 from bothends.base.codecs.resent import ResentEventHeader, find, hidden
 from bothends.base.events import queue_of
 from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run

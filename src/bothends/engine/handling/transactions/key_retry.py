@@ -31,7 +31,7 @@ from bothends.engine.handling.transactions.transaction import HandlerTransaction
 from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
-from bothends.stores.reused_ids import is_parked, reopen_inbox_row
+from bothends.stores.message_names import is_parked, reopen_inbox_row
 from bothends.stores.rows import StoredMessage
 from bothends.stores.steps import Steps
 

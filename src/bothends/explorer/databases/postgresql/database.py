@@ -1,30 +1,50 @@
 """The scratch database of an exploration on PostgreSQL. It is on the service's own server, and its rows are restored before
-each run."""
+each run.
+
+It also reads the users' own tables, finds the columns whose numbers come from sequences, and gives relay and workers their
+connections, on top of the intercepted psycopg.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence, Set
 from contextlib import contextmanager
+from functools import cached_property
+from itertools import groupby
+from operator import itemgetter
 from typing import Any, TypeVar, cast
 
 import psycopg
 
 from bothends.base.config.resolving import resolve
 from bothends.explorer.databases.base import BaseScratchDatabase
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import (
+    AsyncFaultInjectingConnection,
+    BaseFaultInjectingConnection,
+    FaultInjectingConnection,
+    SimulationContext,
+)
 from bothends.explorer.databases.postgresql import kept, server_clock
-from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor
-from bothends.explorer.databases.postgresql.saved_states import names_of_tables, tables
+from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor, connection_state_of, lost
 from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
-from bothends.explorer.databases.postgresql.stores import FaultInjectingPostgresqlStore
-from bothends.explorer.databases.saved_states import SavedRunState, add_published_events, keys_of_once, letters, outside_calls
+from bothends.explorer.databases.saved_states import (
+    ROWS_MAX,
+    SavedRunState,
+    add_published_events,
+    keys_of_once,
+    letters,
+    outside_calls,
+    quoted,
+    texts,
+)
+from bothends.explorer.databases.snapshots import check_size
 from bothends.explorer.world.brokers import FaultInjectingBroker
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
-from bothends.stores.connection import Connection
+from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.postgresql.connection import dsn
 from bothends.stores.schema import apply
-from bothends.stores.steps import Sql, Steps
+from bothends.stores.steps import Sql, SqlResult, Steps
 from bothends.testing.clock import table
 from bothends.testing.stand_ins import RecordedExternalCall
 
@@ -40,6 +60,19 @@ _WAITING = (
     "where c.hwm is null or o.seq > c.hwm or not pg_visible_in_snapshot(o.xid, c.snapshot)) "
 )
 """A common table expression for the rows of the outbox that no relay has published."""
+_TABLES = (
+    "select c.oid, n.nspname, c.relname from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.relkind in "
+    "('r', 'p') and not c.relispartition and c.relpersistence <> 't' and n.nspname <> 'information_schema' and n.nspname "
+    "not like 'pg\\_%' and n.nspname not in ('bothends_kept', 'bothends_clock') order by 2, 3"
+)
+_COLUMNS = (
+    "select a.attname, a.attidentity <> '' or coalesce(pg_get_expr(d.adbin, d.adrelid) like 'nextval(%', false), a.attnum, "
+    "a.attrelid from pg_attribute a left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum "
+    "where a.attrelid = any(:tables::oid[]) and a.attnum > 0 and not a.attisdropped order by a.attnum"
+)
+_REFERENCES = "select conrelid, conkey, confrelid, confkey from pg_constraint where contype = 'f'"
+
+Name = tuple[str, str]
 
 
 class PostgresqlScratchDatabase(BaseScratchDatabase):
@@ -246,3 +279,163 @@ def _each(script: str) -> Steps[None]:
 def _rows(text: str) -> Steps[list[tuple[Any, ...]]]:
     result = yield Sql(text)
     return result.rows
+
+
+def names_of_tables() -> Steps[set[Name]]:
+    """Returns (schema, name) of every table."""
+    result = yield Sql(_TABLES)
+    return {(row[1], row[2]) for row in result.rows}
+
+
+def tables(saved_state: SavedRunState, ours: Set[Name]) -> Steps[None]:
+    """Reads the rows of the user's tables (all that are not in ``ours``) into ``saved_state``. Raises TooManyRows for a table
+    of more than ``ROWS_MAX`` rows.
+
+    Empty tables are detected with one shared query, since a large project has a hundred of them.
+    """
+    result = yield Sql(_TABLES)
+    user_tables = {oid: (schema, table_name) for oid, schema, table_name in result.rows if (schema, table_name) not in ours}
+    if not user_tables:
+        return
+    sources = {oid: f"{quoted(schema)}.{quoted(table_name)}" for oid, (schema, table_name) in user_tables.items()}
+    all_columns = (yield Sql(_COLUMNS, {"tables": f"{{{','.join(map(str, user_tables))}}}"})).rows
+    columns_of = {oid: list(rows) for oid, rows in groupby(sorted(all_columns, key=itemgetter(3)), itemgetter(3))}
+    filled = yield Sql(f"select array[{', '.join(f'exists (select from {source})' for source in sources.values())}]")
+    shown: dict[int, tuple[str, dict[int, int]]] = {}
+    for (oid, (schema, table_name)), is_filled in zip(user_tables.items(), filled.rows[0][0], strict=True):
+        name = table_name if schema == "public" else f"{schema}.{table_name}"
+        columns = columns_of.get(oid, [])
+        rows = (yield Sql(f"select * from {sources[oid]} limit {ROWS_MAX + 1}")).rows if is_filled else []
+        check_size(name, rows)
+        saved_state.put(name, [row[0] for row in columns], map(texts, rows))
+        saved_state.given_out.update((name, place) for place, row in enumerate(columns) if row[1])
+        shown[oid] = name, {row[2]: place for place, row in enumerate(columns)}
+    yield from _referring(saved_state, shown)
+
+
+def _referring(saved_state: SavedRunState, shown: dict[int, tuple[str, dict[int, int]]]) -> Steps[None]:
+    """Marks foreign key columns in ``saved_state`` as generated if they refer to numbers from sequences, directly or through
+    other tables."""
+    result = yield Sql(_REFERENCES)
+    before = -1
+    while before != len(saved_state.given_out):  # The loop ends because the set only grows, at most to all columns.
+        before = len(saved_state.given_out)
+        for source, from_columns, target, to_columns in result.rows:
+            if source not in shown or target not in shown:
+                continue
+            (name, places), (other, others) = shown[source], shown[target]
+            for from_column, to_column in zip(from_columns, to_columns, strict=True):
+                if (other, others[to_column]) in saved_state.given_out:
+                    saved_state.given_out.add((name, places[from_column]))
+                    saved_state.refers[name, places[from_column]] = other, others[to_column]
+
+
+class _PsycopgFaultInjectionMixin(BaseFaultInjectingConnection):
+    def __init__(self, inner: Any, scene: SimulationContext, seam: PsycopgInterceptor) -> None:
+        super().__init__(inner, scene)
+        self.seam = seam
+        seam.adopt(self.driver)
+        self.saying(False)
+
+    def lost(self) -> Exception:
+        return lost()
+
+    def saying(self, ours: bool) -> None:
+        connection_state_of(self.driver).ours = ours
+
+    def end(self) -> None:
+        """Closes the connection because its process ends, either cleanly or in the middle of a transaction."""
+        self.closed = True
+        self.seam.let_go(self.driver)
+
+
+class _FaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, FaultInjectingConnection):
+    def close(self) -> None:
+        self.end()
+
+
+class _AsyncFaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, AsyncFaultInjectingConnection):
+    async def lose(self) -> None:
+        self.end()
+
+    async def close(self) -> None:
+        self.end()
+
+
+class _UnpipelinedRelayExecutor:
+    """The relay's statement executor during a check. A statement that the relay sends ahead runs at once, and its result or
+    error is kept until the relay reads it."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+
+    def execute(self, statement: Sql, /) -> SqlResult:
+        return self._connection.execute(statement)
+
+    def ask(self, statement: Sql, /) -> Callable[[], SqlResult]:
+        try:
+            result = self._connection.execute(statement)
+        except Exception as error:
+            return _raising(error)
+        return lambda: result
+
+
+def _raising(error: Exception) -> Callable[[], SqlResult]:
+    def answer() -> SqlResult:
+        raise error
+
+    return answer
+
+
+class _RelayQueriesProxy:
+    """Proxies the store's relay steps, and replaces their executor, which would bypass the recorded connections."""
+
+    executor = _UnpipelinedRelayExecutor
+
+    def __init__(self, inner: Any) -> None:
+        self._inner = inner
+
+    def __getattr__(self, group: str) -> Any:
+        return getattr(self._inner, group)
+
+
+class FaultInjectingPostgresqlStore:
+    """Wraps the PostgreSQL store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
+
+    def __init__(self, inner: Store, scene: SimulationContext, seam: PsycopgInterceptor) -> None:
+        self._inner = inner
+        self._scene = scene
+        self._seam = seam
+        self.url = inner.url
+        self.schema = inner.schema
+        self.dialect = inner.dialect
+        self._open: list[tuple[str, _PsycopgFaultInjectionMixin]] = []
+
+    def __getattr__(self, group: str) -> Any:
+        return getattr(self._inner, group)
+
+    @cached_property
+    def relay(self) -> Any:
+        return _RelayQueriesProxy(self._inner.relay)
+
+    def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
+        connection = _FaultInjectingPsycopgConnection(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
+        self._open.append((self._scene.recording.process, connection))
+        return connection
+
+    async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
+        connection = _AsyncFaultInjectingPsycopgConnection(
+            await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam
+        )
+        self._open.append((self._scene.recording.process, connection))
+        return connection
+
+    def end(self, process: str, *, died: bool) -> None:
+        """Closes the connections of a simulated process. If it ``died``, the server loses them and rolls back."""
+        ended = [connection for name, connection in self._open if name == process]
+        self._open = [(name, connection) for name, connection in self._open if name != process]
+        if died:
+            self._seam.drop([connection.driver for connection in ended])
+        else:
+            for connection in ended:
+                connection.end()
