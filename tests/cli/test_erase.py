@@ -316,7 +316,7 @@ def test_an_event_that_is_handled_while_the_operator_thinks_is_erased_and_not_sa
             shop.wait_for("inbox")
 
     shop.write(KEY, SECRET)
-    monkeypatch.setattr("bothends.cli.erase.ask", think)
+    monkeypatch.setattr("bothends.cli.erasure.ask", think)
     assert "erased; too late for 1 message, published or handled" in shop.cli("erase", "--key", KEY, "--unhandled")
     assert (shop.code.handled, shop.tables_with(SECRET)) == ([SECRET], set())
 
@@ -355,7 +355,7 @@ def test_a_resend_and_an_erasure_do_not_mix_events_up(shop, monkeypatch):
     shop.cli("erase", "--key", KEY, "--yes", status=2)
     assert "a resend is running" in shop.cli.err
     shop.shelf.sql("delete from {s}.meta where name = 'resending'")
-    monkeypatch.setattr("bothends.cli.outbox.ask", lambda *_: shop.erase(KEY))  # between its search and its sending
+    monkeypatch.setattr("bothends.cli.lost_events.outbox.ask", lambda *_: shop.erase(KEY))  # between its search and its sending
     shop.cli("outbox", "resend", "--all-consumers", "--since", "1h", "--topic", "customers")
     assert [key for (key,) in shop.shelf.sql("select key from {s}.outbox where topic = 'customers'")] == [b"bob"]
 

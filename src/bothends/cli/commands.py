@@ -34,7 +34,7 @@ _COMMANDS = {
     "health": "status",
     "init": "init",
     "purge": "purge",
-    "erase": "erase",
+    "erase": "erasure",
     "check": "check",
     "demo": "demo",
     "web": "web",
@@ -56,6 +56,8 @@ _GROUPS = {
     "contracts": "The schemas of the events, as files in your repository.",
     "schema": "The tables of bothends in the services' databases.",
 }
+_GROUP_MODULES = {"scheduled": "timers", "missing": "lost_events.missing", "outbox": "lost_events.outbox"}
+"""The modules that are named after a feature. Every other group has a module of its own name."""
 
 
 def build(arguments: Sequence[str] = ()) -> typer.Typer:
@@ -79,7 +81,8 @@ def build(arguments: Sequence[str] = ()) -> typer.Typer:
             app.command()(getattr(importlib.import_module(f"bothends.cli.{module}"), verb))
     for name, help in _GROUPS.items():
         if not only or name in only:
-            app.add_typer(importlib.import_module(f"bothends.cli.{name}").app, name=name, help=help)
+            module = _GROUP_MODULES.get(name, name)
+            app.add_typer(importlib.import_module(f"bothends.cli.{module}").app, name=name, help=help)
     return app
 
 

@@ -81,7 +81,7 @@ def test_an_event_that_is_published_while_the_operator_reads_the_question_overta
     ends.start()
     ends.add("a1", lost=True)
     ends.compared()
-    monkeypatch.setattr("bothends.cli.outbox.ask", read_the_question)
+    monkeypatch.setattr("bothends.cli.lost_events.outbox.ask", read_the_question)
     ends.resend("--first", "--id", "a1")
     ends.start("shop")
     until(lambda: ends.dead() or "a1" in ends.effects())

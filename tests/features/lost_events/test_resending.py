@@ -93,7 +93,7 @@ def test_an_event_that_is_published_while_the_operator_reads_the_question_overta
         ends.add("a2")
         until(ends.effects)
 
-    monkeypatch.setattr("bothends.cli.outbox.ask", meanwhile)
+    monkeypatch.setattr("bothends.cli.lost_events.outbox.ask", meanwhile)
     ends.resend()
     ends.whole()
     expected = (["a2", "b1"], [("a1", "late")]) if remembered else (["a2"], [("a1", "late"), ("b1", "late")])

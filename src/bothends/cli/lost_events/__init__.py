@@ -1,0 +1,1 @@
+"""The commands for lost events: ``missing`` lists them, and ``outbox`` resends them."""
