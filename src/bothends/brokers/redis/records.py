@@ -245,7 +245,7 @@ class RedisRecordLog:
             try:
                 answers = pipe.execute(raise_on_error=False)
             except NoPermissionError as error:
-                return self._denied(records, names, topics, error)
+                return self._denied(records, names, error)
         try:
             self._check_answers(answers, streams, records[start:stop], topics)
         except redis.ResponseError as error:
@@ -275,9 +275,7 @@ class RedisRecordLog:
         if refusal is not None:
             raise refusal
 
-    def _denied(
-        self, records: Sequence[Outgoing], names: list[str], topics: dict[str, TopicMetadata], error: Exception
-    ) -> dict[int, PublishError]:
+    def _denied(self, records: Sequence[Outgoing], names: list[str], error: Exception) -> dict[int, PublishError]:
         """Finds out which topics this user may not write to, after the whole transaction was refused."""
         denied = set()
         for name in names:
