@@ -237,7 +237,8 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     publish(broker, [Outgoing(topic, b"k", b"late", [])])
     reader.read(41)  # the last answer still counts
     monkeypatch.setattr(
-        "bothends.brokers.log.group_membership.time", SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S)
+        "bothends.brokers.log.group_membership.time",
+        SimpleNamespace(monotonic=lambda: time.monotonic() + LONG_S, sleep=time.sleep),
     )
     reader.subscription._beat_at = 0.0
     publish(broker, [Outgoing(topic, b"k", b"later", [])])
