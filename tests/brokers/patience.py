@@ -18,10 +18,10 @@ LONG_S = 2 * HANG_S
 _LIMITS = (
     "time_limit.POLL_S",
     "log.groups.LEASE_S",
-    "log.seat._STORED_S",
-    "log.seat._LEAVE_S",
+    "log.group_membership._STORED_S",
+    "log.group_membership._LEAVE_S",
     "log.broker.LEASE_S",
-    "database_readers._WAIT_S",
+    "database_listener._WAIT_S",
     "embedded.LEASE_S",
     "embedded._OPEN_TIMEOUT_S",
     "redis.client.ANSWER_S",
@@ -39,8 +39,8 @@ _LIMITS = (
 )
 _PAUSES = {
     "log.groups.SqlConsumerGroupStore.beat_s": 0.1,
-    "log.seat.GroupMembership.beat_s": 0.05,
-    "log.lookout.LOOK_AGAIN_S": 0.03,
+    "log.group_membership.GroupMembership.beat_s": 0.05,
+    "log.topic_watcher.LOOK_AGAIN_S": 0.03,
     "kafka.positions._OTHERS_S": 0.2,  # members that one thread polls in turn wait for each other in vain
 }
 

@@ -121,7 +121,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         None,
         "brokers.rabbitmq.messages._HEADERS_MAX",
         "brokers.rabbitmq.messages._SHORT_MAX",
-        "brokers.rabbitmq.seals._PUBLISHERS_MAX",
+        "brokers.rabbitmq.publishing._PUBLISHERS_MAX",
         None,
         *[None] * 5,
         "core.redaction.BODY_MAX",

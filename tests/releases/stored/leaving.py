@@ -8,6 +8,7 @@ import os
 import socket
 import sys
 from contextlib import closing
+from importlib.util import find_spec
 from pathlib import Path
 from unittest.mock import patch
 
@@ -80,7 +81,8 @@ def with_a_low_limit():
     if (url := os.environ["BOTHENDS_BROKER_URL"]).startswith("kafka"):
         return patch.dict(os.environ, BOTHENDS_BROKER_URL=f"{url}?message.max.bytes={story.RECORD_BYTES_MAX}")
     package = "logs" if shop.FIRST_RELEASE else "log"
-    return patch(f"bothends.brokers.{package}.refusing.RECORD_BYTES_MAX", story.RECORD_BYTES_MAX)
+    module = "refusing" if find_spec(f"bothends.brokers.{package}.refusing") else "log"
+    return patch(f"bothends.brokers.{package}.{module}.RECORD_BYTES_MAX", story.RECORD_BYTES_MAX)
 
 
 def make_tables():

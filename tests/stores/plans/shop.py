@@ -35,7 +35,7 @@ _LIMITS = ("COUNT_MAX", "SCAN_MAX", "_RECENT_MAX")
 _OPERATORS = tuple(
     f"bothends.{package}"
     for package in (
-        *("admin", "engine.repairs", "features", "stores.operations"),
+        *("admin", "engine.repairs", "features", "stores.operations", "stores.schema"),
         *("stores.erasure", "stores.lost_events.missing_events", "stores.requests", "stores.sagas", "stores.timers"),
     )
 )
