@@ -34,15 +34,24 @@ if TYPE_CHECKING:
 _Threads: TypeAlias = "dict[str, DeliveryVerifier | SagaDeadlineThread]"
 _SAGA_TRANSACTION_S = 0.2
 _IMPORTED_AT_START = (
-    *("first_release.carry_over", "jobs.planning", "limits.gate", "lost_events.relay_hooks", "lost_events.verifier"),
-    *("outages.gate", "sagas.reply_topics", "sagas.withdrawal", "timers.firing", "timers.in_handlers"),
+    "features.first_release.carry_over",
+    "features.jobs.planning",
+    "features.limits.gate",
+    "features.lost_events.relay_hooks",
+    "features.lost_events.verifier",
+    "features.outages.gate",
+    "features.sagas.reply_topics",
+    "features.sagas.withdrawal",
+    "features.timers.firing",
+    "features.timers.in_handlers",
+    "integrations.django_writes",
 )
 
 
 def import_features() -> None:
     """Imports, ahead of time, the feature modules that relays and workers would import when they start."""
     for module in _IMPORTED_AT_START:
-        import_module(f"bothends.features.{module}")
+        import_module(f"bothends.{module}")
 
 
 def relay_hooks(store: Store, pipeline: PublishPipeline, *, fires_timers: bool = True) -> RelayHooks:
@@ -113,7 +122,14 @@ def configure_consumer(
     if consumer.commands:
         hooks += [RequestReplyHook(), SagaStepWithdrawalHook()]
     return ConsumerConfig(
-        *(consumer, number, group, store, worker, lease_s, now, random),
+        consumer,
+        number,
+        group,
+        store,
+        worker,
+        lease_s,
+        now,
+        random,
         gates=limit_gates(consumer, is_stopping) if obeys_limits else (),
         failure_gate=outages or OutageGate(),
         policy=policy_of(consumer),

@@ -33,7 +33,6 @@ from bothends.engine.worker import (
     suspect_isolation,
     thread_pool,
 )
-from bothends.engine.worker import clock_thread as database_clock
 from bothends.engine.worker import worker as member
 from bothends.explorer.world.clock import EPOCH_S, SimulatedClock, install_sqlite_clock, installed
 from bothends.stores import Store
@@ -215,7 +214,7 @@ class Simulation:
             (heartbeat, "threading", Threading),
             (host_connections, "threading", Threading),
             (suspect_isolation, "threading", Threading),
-            (database_clock.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
+            (clock_thread.DatabaseClock, "start", lambda *_: None),  # no database here ends a transaction for its silence
             (relay, "this_process", self._name),
             (member, "this_process", self._name),
             (lease, "lives", self.lives),

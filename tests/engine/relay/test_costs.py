@@ -142,7 +142,7 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
     """The renewal, and a look at workers' heartbeats. What has a slower clock of its own is done once here."""
     rig: Rig = request.getfixturevalue(source)
     for name in ("lease._ROTATE_S", "table_source._STORE_IDLE_CURSORS_S", "wal.source.WATCH_S", "wal.source.BUDGET_S"):
-        rig.haste.setattr(f"bothends.relay.{name}", NEVER_S)
+        rig.haste.setattr(f"bothends.engine.relay.{name}", NEVER_S)
     rig.haste.setattr("bothends.engine.relay.wal.reader.STORE_IDLE_S", NEVER_S)
     write_manifests_every(rig.haste, NEVER_S)
     rig.add("t", b"k", b"next month", due_in_s=720 * NEVER_S)

@@ -23,7 +23,6 @@ import msgspec
 import psycopg
 
 import bothends
-from bothends.demo import report
 from tests.releases.surface import shop
 from tests.releases.surface.documents import Documents
 from tests.releases.surface.lines import Surface
@@ -31,8 +30,11 @@ from tests.waiting import HANG_S, until
 
 try:
     from bothends.base.ids import derived_id
+    from bothends.demo import report
 except ImportError:  # up to 0.3.0
     from bothends.ids import derived_id
+
+    from bothends.demo import result as report
 
 _STOCK = "--consumer shop.stock"
 _DEAD = ("held", "edited", "redriven", "discarded", "in-job")

@@ -1,7 +1,7 @@
 """Turns rows of the outbox into records for a publisher, and describes a batch of them on its way to the broker.
 
-A record is made for every event, so bodies are never decoded, and
-headers that repeat from row to row are made once."""
+A record is made for every event, so bodies are never decoded, and headers that repeat from row to row are made once.
+"""
 
 from __future__ import annotations
 

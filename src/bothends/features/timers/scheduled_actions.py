@@ -23,7 +23,6 @@ from bothends.stores.common import tasks
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.timers import scheduled_rows
-from bothends.stores.timers import scheduled_rows as scheduled_changes
 from bothends.stores.timers.scheduled_rows import ScheduledEventRow, ScheduledEventSearchCriteria, Withdrawn
 from bothends.stores.timers.timer_rows import TimerName
 
@@ -173,7 +172,7 @@ def _take(store: Store, seen: ScheduledEventRow) -> Steps[_WithdrawnDelayedEvent
     if (yield from scheduled_rows.now_s(admin)) + COMMIT_S >= safe_until_s:
         return _TOO_LATE
     yield from _check_publications(store, entry)
-    event = yield from scheduled_changes.withdraw(admin, entry)
+    event = yield from scheduled_rows.withdraw(admin, entry)
     return NOT_SCHEDULED if event is None else _WithdrawnDelayedEvent(event, safe_until_s)
 
 
@@ -181,7 +180,7 @@ def _check_publications(store: Store, entry: ScheduledEventRow) -> Steps[None]:
     """Raises OperatorCommandRefused if a PostgreSQL publication forbids changing the event's outbox row. PostgreSQL itself
     would accept some changes at which a subscriber then stops."""
     statements = yield from store.erasure.needed_for_deletes()
-    if statements and (yield from scheduled_changes.is_in_outbox(store.admin, entry)):
+    if statements and (yield from scheduled_rows.is_in_outbox(store.admin, entry)):
         raise OperatorCommandRefused(
             "a publication forbids changes to the outbox, so nothing was done; let the tables' owner run this "
             f"once: {'; '.join(statements)}"
@@ -214,7 +213,7 @@ def _cancel_call(store: Store, seen: ScheduledEventRow) -> Steps[bool]:
 
 
 def _undo_cancel(admin: AdminSteps, seen: ScheduledEventRow, event: Withdrawn, actor: AuditActor) -> Steps[None]:
-    yield from scheduled_changes.put_back(admin, event, seen.seq, seen.due_s)
+    yield from scheduled_rows.put_back(admin, event, seen.seq, seen.due_s)
     yield from _record(admin, actor, "too late", seen)
 
 
@@ -229,6 +228,6 @@ def _hasten_event(store: Store, seen: ScheduledEventRow, actor: AuditActor) -> S
                 "the application has cancelled this call, so no worker would run it; enqueue the task again"
             )
         yield from tasks.make_due(admin, seen.source, seen.id)
-    yield from scheduled_changes.put_back(admin, taken.event, seen.seq, (yield from scheduled_rows.now_s(admin)))
+    yield from scheduled_rows.put_back(admin, taken.event, seen.seq, (yield from scheduled_rows.now_s(admin)))
     yield from _record(admin, actor, "run", seen)
     return _DUE_NOW

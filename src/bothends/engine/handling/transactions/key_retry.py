@@ -430,10 +430,8 @@ def find_reused_ids(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps
     """Returns the messages whose inbox row belongs to a different message with the same id that is still parked. For the other
     messages, sets the row back to parked if a different message with their id has marked it as dead.
 
-    Protects a parked message's inbox row when its id is reused, which means that a message with other content arrived under the
-    same id while the inbox was turned off.
-
-    Inbox rows are found by id alone. If the other message settled the row, the parked one would be dropped as a duplicate.
+    An id is reused if a message with other content arrived under it while the inbox was turned off. Inbox rows are found by id
+    alone, so if the other message settled the row, the parked one would be dropped as a duplicate.
     """
     reused: set[Delivery] = set()
     admin = config.store.admin

@@ -42,7 +42,7 @@ class RunningHandlerCall(NamedTuple):
     those of ``BatchSizer.clock``.
 
     The marker of a single message names the call from the start, in the statement that is sent anyway. Handlers with effects,
-    handlers with ``batch_max=1`` and all handlers that are known to be slow have such markers. For a marker with several
+    consumers with ``batch_max=1``, and all handlers that are known to be slow have such markers. For a marker with several
     messages, the heartbeat thread stores the call once it has been running for a long time.
     """
 
