@@ -79,7 +79,7 @@ def test_the_page_has_only_listed_names() -> None:
 def test_a_member_is_shown_only_if_it_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "check_reply" not in with_tables(PAGE)
     monkeypatch.setitem(PUBLIC, "bothends.Outbox", [*PUBLIC["bothends.Outbox"], "check_reply"])
-    monkeypatch.setitem(PUBLIC, "bothends.base.ids.new", [])
+    monkeypatch.setitem(PUBLIC, "bothends.ids.new", [])
     page = with_tables(PAGE)
     assert "| `Outbox.check_reply` | Raises" in page
     assert re.search(r":members: .*check_reply", page)

@@ -20,7 +20,8 @@ from bothends.stores.operations import audit_log, outbox_counts
 from bothends.stores.operations.outbox_counts import debezium_status
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX
 from bothends.stores.steps import Steps
-from bothends.stores.timers.scheduled_rows import TimerCounts, count_timers, timer_troubles
+from bothends.stores.timers.scheduled_rows import TimerCounts, count_timers
+from bothends.stores.timers.timer_problems import timer_troubles
 from bothends.stores.troubles import OUTBOX, noted, unreadable
 
 _RECENT_MAX = 1_000

@@ -16,7 +16,6 @@ import json
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 
-from bothends.core.display import amount
 from bothends.core.lanes import LANES, lane
 from bothends.stores.common.held import FIELDS
 from bothends.stores.dialect import AdminSteps
@@ -24,7 +23,6 @@ from bothends.stores.message_names import is_named, name_in, of_task
 from bothends.stores.operations.queries import SCAN_MAX, counted
 from bothends.stores.rows import unpack_headers
 from bothends.stores.steps import Steps
-from bothends.stores.troubles import HealthProblem
 
 Kind = Literal["delayed", "timer"]
 Table = Literal["outbox", "delayed", "timers"]
@@ -50,8 +48,6 @@ _INSERT = (
 
 Withdrawn = dict[str, Any]
 """The columns of an event, by name."""
-OVERDUE_S = 60.0
-"""Seconds by which a timer may be late before this is a finding, while a process that could fire it may be alive."""
 
 
 class ScheduledEventRow(NamedTuple):
@@ -354,31 +350,3 @@ def count_timers(admin: AdminSteps) -> Steps[TimerCounts]:
     due = yield from counted(admin, "{s}.timers where due_at <= {now} order by due_at")
     refused = 0 if error is None else (yield from counted(admin, "{s}.timers where error is not null order by source"))
     return TimerCounts(waiting, due, max(0.0, age_s), refused, error or "")
-
-
-def timer_troubles(counts: TimerCounts, *, has_relay: bool, has_debezium: bool) -> list[HealthProblem]:
-    problems = []
-    if counts.due and (counts.overdue_s > OVERDUE_S or not (has_relay or has_debezium)):
-        timers_are = amount(counts.due, "timer is", "timers are")
-        what = f"{timers_are} overdue, by up to {counts.overdue_s:.0f} s"
-        if has_relay:
-            fix = (
-                "upgrade the relays, since earlier releases fire no timers; else see `timers_not_fired` in their log, or end "
-                "the open transaction that has set or cancelled the first one"
-            )
-        elif has_debezium:
-            fix = "start `bothends work` of this release for a service with debezium=True, or `bothends relay`"
-        else:
-            what = f"{timers_are} overdue, and no relay is alive"
-            fix = "start `bothends relay`"
-        problems.append(HealthProblem("timers_overdue", what, fix))
-    if counts.refused:
-        problems.append(
-            HealthProblem(
-                "timers_refused",
-                f"the outbox refuses the event of {amount(counts.refused, 'timer')}: {counts.error}",
-                "see `timer_refused` in a relay's log, and the database's log; remove the cause or cancel the timer, "
-                "which is tried again every minute",
-            )
-        )
-    return problems
