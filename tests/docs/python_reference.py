@@ -113,7 +113,7 @@ def _docstrings(kind: str, module: str, name: str, given: str, options: str) -> 
 
 def _below_assignment(name: str) -> str:
     """Returns the docstring of a constant or a type alias, which only the source has."""
-    for path in sorted((ROOT / "src/bothends").glob("*.py")):
+    for path in sorted([*(ROOT / "src/bothends").glob("*.py"), *(ROOT / "src/bothends/base").glob("*.py")]):
         for pair in pairwise(ast.parse(path.read_text("utf-8")).body):
             match pair:
                 case ast.AnnAssign(target=ast.Name(id=target)), ast.Expr(value=ast.Constant(value=str(text))) if target == name:

@@ -133,8 +133,8 @@ def test_only_the_module_meta_spells_the_prefixes_of_its_rows():
     prefixes |= {meta.PUBLISH, *map(meta.seen_prefix, get_args(meta.Seen))}
     spelling = {
         path.relative_to(PACKAGE).as_posix()
-        for room in ("admin", "handling", "legacy", "relay", "repairs", "stores", "verification", "worker")
-        for path in (PACKAGE / room).rglob("*.py")
+        for layer in ("admin", "engine", "features", "stores")
+        for path in (PACKAGE / layer).rglob("*.py")
         if any(text in prefixes for _, text in texts(ast.parse(path.read_text())))
     }
     assert spelling == {"stores/meta.py"}

@@ -6,20 +6,35 @@ from pathlib import Path
 import bothends
 
 SOURCE = Path(bothends.__file__).parent
-LOGGING = ("worker", "relay", "brokers", "handling", "legacy", "verification", "runtime", "telemetry/outages.py")
+LOGGING = (
+    "brokers",
+    "engine/handling",
+    "engine/relay",
+    "engine/worker",
+    "features/first_release",
+    "features/jobs/planning.py",
+    "features/limits/counters.py",
+    "features/limits/gate.py",
+    "features/limits/uses.py",
+    "features/lost_events",
+    "features/outages/gate.py",
+    "features/requests/replies.py",
+    "features/sagas/withdrawal.py",
+    "features/timers/debezium.py",
+    "features/timers/firing.py",
+    "runtime",
+    "telemetry/outages.py",
+)
 FINDING = (
-    "features/sagas/status_hooks.py",
-    "admin/failovers.py",
     "admin/health.py",
     "admin/lag.py",
-    "features/outages/outage_status.py",
     "admin/status.py",
-    "features/timers/troubles.py",
     "admin/troubles.py",
-    "stores/troubles.py",
-    "stores/troubles.py",
-    "features/lost_events/missing_events.py",
     "engine/worker/stall_detector.py",
+    "features/*/status_hooks.py",
+    "features/lost_events/missing_events.py",
+    "stores/timers/timer_problems.py",
+    "stores/troubles.py",
 )
 
 FINDINGS = {
@@ -111,7 +126,9 @@ not applied as given."""
 
 
 def _nodes(places: tuple[str, ...]) -> list[ast.AST]:
-    files = [file for place in places for file in SOURCE.glob(place if place.endswith(".py") else f"{place}/**/*.py")]
+    by_place = {place: list(SOURCE.glob(place if place.endswith(".py") else f"{place}/**/*.py")) for place in places}
+    assert [place for place, files in by_place.items() if not files] == [], "these have moved"
+    files = [file for files in by_place.values() for file in files]
     return [node for file in files for node in ast.walk(ast.parse(file.read_text()))]
 
 
@@ -136,7 +153,7 @@ def test_the_findings_exist_and_the_warnings_are_documented() -> None:
     made = {
         argument.value
         for node in _nodes((*LOGGING, "admin/warnings.py"))
-        if isinstance(node, ast.Call) and ast.unparse(node.func) in ("Trouble", "HealthFinding")
+        if isinstance(node, ast.Call) and ast.unparse(node.func) in ("HealthProblem", "HealthFinding")
         for argument in node.args
         if isinstance(argument, ast.Constant)
     }

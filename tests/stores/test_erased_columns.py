@@ -1,7 +1,7 @@
 """Every column is either emptied by ``bothends erase``, or known to have no content of a message.
 
-After a migration has added a column, decide which it is. If it can have content, let ``admin/erasure/`` remove it, plant a text
-in it in ``tests/cli/test_erase.py``, and add it to ``docs/reference/stored-data.md``.
+After a migration has added a column, decide which it is. If it can have content, let ``features/erasure/`` remove it, plant a
+text in it in ``tests/cli/test_erase.py``, and add it to ``docs/reference/stored-data.md``.
 """
 
 import json

@@ -120,6 +120,12 @@ def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
         )
     if pooled:
         detected.append(_POOLER)
+    detected += _of_isolation_and_encoding(settings)
+    return detected if is_standby else detected + (yield from _of_identity())
+
+
+def _of_isolation_and_encoding(settings: dict[str, str]) -> list[ConfigurationRisk]:
+    detected = []
     if (isolation := settings["default_transaction_isolation"]) in ("repeatable read", "serializable"):
         detected.append(
             ConfigurationRisk(
@@ -140,7 +146,7 @@ def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
                 "move the data to a database with the encoding UTF8",
             )
         )
-    return detected if is_standby else detected + (yield from _of_identity())
+    return detected
 
 
 def _of_identity() -> Steps[list[ConfigurationRisk]]:

@@ -83,7 +83,7 @@ class TimerSteps(ABC):
 
     def _moment(self, name: str) -> str:
         """Returns the SQL for the timestamp given by the parameters ``<name>_after_s`` or ``<name>_at_s``, like
-        ``Moment.unix_s``. It is null if neither is set."""
+        ``RelativeOrAbsoluteTime.unix_s``. It is null if neither is set."""
         at = self._from_unix.replace("{}", f"{name}_at_s")
         return f"coalesce({{in:{name}_after_s}}, case when {at} < {{now}} then {{now}} else {at} end)"
 

@@ -106,17 +106,16 @@ class HandlerRunnerBase(ConnectionOwner[K]):
         guard = attached.guard
         orm = attached.orm
         waited_s = self.waited_s
-        handler = deliveries[0].handler
+        head = deliveries[0]
+        handler = head.handler
         assert handler is not None
-        on_dead = deliveries[0].on_dead
+        on_dead = head.on_dead
 
         scope: HandlerScope
         if command.enter is not None:  # a handler with ``effects=True`` begins its transaction itself
             guard.move(ConnectionGuardPhase.OUTSIDE)
             self._is_before_begin = True
-            scope = EffectsHandlerScope(
-                self, attached, deliveries[0], partial(self._begin_effects_transaction, command.enter, deliveries[0])
-            )
+            scope = EffectsHandlerScope(self, attached, head, partial(self._begin_effects_transaction, command.enter, head))
             # The handler may spend a long time calling other systems, so return the connection to the pool until it needs one.
             yield from self._release_for_commands()
         else:
@@ -125,9 +124,7 @@ class HandlerRunnerBase(ConnectionOwner[K]):
             guard.move(ConnectionGuardPhase.HANDLER)
             guard.pipelining = command.pipelined
             scope_class = HandlerScope if on_dead is None else OnDeadScope
-            scope = (
-                BatchHandlerScope(self, attached, deliveries) if handler.batch else scope_class(self, attached, deliveries[0])
-            )
+            scope = BatchHandlerScope(self, attached, deliveries) if handler.batch else scope_class(self, attached, head)
 
         if on_dead is not None:
             call = wrap_in_middleware(self.config, on_dead.bind_failure())
@@ -168,6 +165,11 @@ class HandlerRunnerBase(ConnectionOwner[K]):
                 result.needs_no_rollback = used_before == (guard.statement_count, len(guard.emitted))
             return result
         assert isinstance(scope, EffectsHandlerScope)
+        result = yield from self._finish_effects_run(scope, error)
+        result.waited_s = self.waited_s - waited_s
+        return result
+
+    def _finish_effects_run(self, scope: EffectsHandlerScope, error: BaseException | None) -> Calls[HandlerResult]:
         if self.attached is not None:
             result = yield from self._clean_up_after_handler(self.attached, scope, error)
         else:
@@ -178,7 +180,6 @@ class HandlerRunnerBase(ConnectionOwner[K]):
         # Events that were emitted without a transaction are written in the one that the worker begins next.
         if not scope.begun:
             result.rows_added = scope.rows_added
-        result.waited_s = self.waited_s - waited_s
         return result
 
     def _detect_outage(self, error: BaseException, scope: HandlerScope, orm: OrmAdapter) -> BaseException:
