@@ -61,6 +61,8 @@ def shown(result):
     return [result.status, result.attempts, [error.exception_class.__name__ for error in result.errors],
             result.return_value if result.status == "SUCCESSFUL" else None, sum(map(bool, times))]
 """
+BLOCKED_WORKER = """select 1 from pg_stat_activity
+    where datname = current_database() and wait_event = 'transactionid' and application_name = 'bothends handlers'"""
 
 
 def prepare(project, options=""):
@@ -180,6 +182,34 @@ def test_a_cancelled_call_does_not_run_also_if_it_waits_for_a_retry(project, ato
     assert (effects(project), dead(project)) == (["kept"], [])
 
 
+@pytest.mark.needs("postgresql")
+def test_a_call_does_not_run_if_its_cancel_commits_after_a_worker_has_taken_it(on_postgresql):
+    """The worker's first check takes no lock, and misses the open cancel. Only the one right before the run waits for it."""
+    project = on_postgresql
+    prepare(project)
+    ids = enqueued(project, "note.enqueue('cancelled')")
+    project.write(
+        "shop/management/commands/cancels.py",
+        f"""
+        from django.core.management import BaseCommand
+        from shop.tasks import *
+
+        class Command(BaseCommand):
+            @transaction.atomic
+            def handle(self, **_):
+                assert note.get_backend().cancel({ids[0]!r})
+                waits.func()""",
+    )
+    project.start("cancels")
+    project.until((project.folder / "began").exists)
+    project.start("bothends", "run")
+    project.until(lambda: project.sql(BLOCKED_WORKER) or effects(project))
+    (project.folder / "go on").touch()
+    settled(project, 1)
+    assert (effects(project), dead(project)) == ([], [])
+    assert shown(project, ids) == [["FAILED", 0, ["CancelledError"], None, 2]]
+
+
 def test_equal_calls_are_one_while_it_waits_and_would_be_in_time(project):
     prepare(project, "'tasks': {'shop.tasks.index': {'unique': True}}")
     ids = value(
@@ -227,9 +257,7 @@ def test_a_call_that_was_joined_waits_for_the_transaction_that_joined_it(on_post
     project.start("joins")
     project.until((project.folder / "began").exists)
     project.start("bothends", "run")
-    blocked = """select 1 from pg_stat_activity
-        where datname = current_database() and wait_event = 'transactionid' and application_name = 'bothends handlers'"""
-    project.until(lambda: project.sql(blocked) or effects(project))
+    project.until(lambda: project.sql(BLOCKED_WORKER) or effects(project))
     (project.folder / "go on").touch()
     settled(project, 1)
     assert effects(project) == ["a saw 1", "changed"]
