@@ -18,6 +18,7 @@ SMALL = {
     "budget": {"processor_s": 10, "elapsed_s": 20},
     "unrecorded_max": 1,
     "kept": {"promises": {"P1": ["a.py::kept"]}},
+    "left_out": {},
 }
 RECORDED = {"a.py::quick": Cost(0.1, 1), "a.py::computes": Cost(9, 1), "a.py::waits": Cost(0, 9), "a.py::kept[1]": Cost(9, 9)}
 
@@ -26,6 +27,19 @@ def test_the_gate_admits_what_is_quick_or_kept_or_new():
     cases = [*RECORDED, "a.py::new", "engine/ownership/test_long.py::new"]
     assert Gate(SMALL, RECORDED, {}).chosen(cases) == ["a.py::quick", "a.py::kept[1]", "a.py::new"]
     assert list(Gate(SMALL, RECORDED, {}).complaints([*RECORDED, "a.py::new"])) == []
+
+
+def test_a_quick_case_is_left_out_unless_it_is_kept_or_new():
+    recorded = dict.fromkeys(["a.py::quick[sqlite]", "a.py::quick[postgresql]", "a.py::kept[postgresql]"], Cost(0, 0))
+    gate = Gate(SMALL | {"left_out": {"second_store": ["a.py::*[postgresql]"]}}, recorded, {})
+    cases = [*recorded, "a.py::new[postgresql]"]
+    assert gate.chosen(cases) == ["a.py::quick[sqlite]", "a.py::kept[postgresql]", "a.py::new[postgresql]"]
+    assert list(gate.complaints(cases)) == []
+
+
+def test_the_gate_complains_of_a_pattern_that_leaves_out_no_test():
+    [complaint] = Gate(SMALL | {"left_out": {"tools": ["gone.py"]}}, RECORDED, {}).complaints(RECORDED)
+    assert "leaves out 'gone.py', and there is no such test" in complaint
 
 
 @pytest.mark.parametrize(
@@ -64,7 +78,7 @@ def test_a_run_of_the_gate_fails_for_too_many_new_cases_or_a_skip(suite, allowed
     suite.makepyfile(test_a="def test_new(): pass\ndef test_slow(): assert False", test_b=f"def test_new(): {body}")
     (suite.path / TABLE).parent.mkdir(parents=True)
     limit = "{ processor_s = 1, elapsed_s = 1 }"
-    (suite.path / TABLE).write_text(f"quick = {limit}\nbudget = {limit}\nunrecorded_max = {allowed}\n[kept]")
+    (suite.path / TABLE).write_text(f"quick = {limit}\nbudget = {limit}\nunrecorded_max = {allowed}\n[kept]\n[left_out]")
     (suite.path / TIERS).touch()
     (suite.path / costs.RECORD).write_text(costs.written({"test_a.py::test_slow": Cost(2, 2)}))
     result = suite.runpytest_subprocess("--gate", "--lanes", "--outcomes=outcomes")
@@ -93,7 +107,27 @@ def test_ours_keeps_tests_of_every_promise_and_every_broker():
     assert adapters == {scheme.module for scheme in SCHEMES.values()}
 
 
-def test_ours_keeps_the_tests_of_the_engines_planted_faults():
-    kept = Gate.of(ROOT).kept
-    tests = [fault.test for fault in faults() if fault.of_engine]
-    assert [test for test in tests if not any(matches(pattern, test) for pattern in kept)] == []
+def test_ours_keeps_tests_of_every_feature():
+    kept = Gate.of(ROOT).table["kept"]
+    folders = {path.parent.name for path in (ROOT / "src/bothends/features").glob("*/*.py")}
+    entries = kept["features"] | {"first_release": kept["releases"]["stored"]}
+    assert {feature for feature, patterns in entries.items() if patterns} == folders
+
+
+def test_ours_keeps_the_test_of_each_planted_fault_that_it_does_not_except():
+    gate = Gate.of(ROOT)
+    excepted = set(gate.table["faults_not_kept"])
+    not_kept = {fault.name for fault in faults() if not any(matches(pattern, fault.test) for pattern in gate.kept)}
+    assert not_kept - excepted == set(), f"keep the tests of these faults in {TABLE}"
+    assert excepted - {fault.name for fault in faults() if not fault.of_engine} == set(), "these are gone, or of the engine"
+
+
+def test_ours_leaves_out_whole_tests_only_of_tools():
+    """A pattern for the second store would otherwise swallow a later test that has only that store."""
+    gate = Gate.of(ROOT)
+    patterns = [pattern for reason, patterns in gate.table["left_out"].items() if reason != "tools" for pattern in patterns]
+    files = {costs.file_of(pattern) for pattern in patterns}
+    cases = {case for case in gate.recorded if costs.file_of(case) in files}
+    named = {case for case in cases if any(matches(pattern, case) for pattern in patterns)}
+    with_other_cases = {case.partition("[")[0] for case in cases - named}
+    assert {case.partition("[")[0] for case in named} - with_other_cases == set()

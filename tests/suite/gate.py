@@ -1,7 +1,8 @@
-"""``--gate`` chooses the cases of ``make test`` by their recorded cost, and fails the run if the budget is not kept.
+"""``--gate`` chooses the cases of ``make test`` and fails the run if their recorded cost passes the budget.
 
-``gate.toml`` has the limits, and the cases that are kept whatever they cost. A case without a record runs too, unless it is
-of the long tier, and only a few may lack one. The smoke tier counts for the budget, but runs afterwards and alone.
+``gate.toml`` has the limits, the cases that are kept whatever they cost, and those that are left out although they are quick.
+A case without a record runs too, unless it is of the long tier, and only a few may lack one. The smoke tier counts for the
+budget, but runs afterwards and alone.
 """
 
 import tomllib
@@ -38,16 +39,21 @@ class Gate:
     def kept(self) -> list[str]:
         return [pattern for group in self.table["kept"].values() for patterns in group.values() for pattern in patterns]
 
+    @property
+    def left_out(self) -> list[str]:
+        return [pattern for patterns in self.table["left_out"].values() for pattern in patterns]
+
     def admits(self, case: str) -> bool:
         """Says whether the case runs in a lane of the gate."""
         if listed_tier(case) in ("smoke", "alone"):
             return False
         cost, quick = self.recorded.get(case), Cost(**self.table["quick"])
         if cost is None:
-            is_quick = listed_tier(case) != "long"
+            runs_by_default = listed_tier(case) != "long"
         else:
             is_quick = cost.processor_s <= quick.processor_s and cost.elapsed_s <= quick.elapsed_s
-        return is_quick or any(matches(pattern, case) for pattern in self.kept)
+            runs_by_default = is_quick and not any(matches(pattern, case) for pattern in self.left_out)
+        return runs_by_default or any(matches(pattern, case) for pattern in self.kept)
 
     def chosen(self, cases: Collection[str]) -> list[str]:
         return [case for case in cases if self.admits(case) or listed_tier(case) == "smoke"]
@@ -62,12 +68,15 @@ class Gate:
             if seconds > self.table["budget"][field]:
                 yield (
                     f"its cases have {field} = {seconds:.0f} on record, and the budget is {self.table['budget'][field]}; "
-                    f"make tests cheaper, or keep fewer or lower `quick` in {TABLE}"
+                    f"make tests cheaper, or keep fewer or add to `left_out` in {TABLE}"
                 )
         yield from self.too_many_new(cases)
         for pattern in self.kept:
             if not any(matches(pattern, case) for case in chosen):
                 yield f"{TABLE} keeps {pattern!r}, and no such test runs in it; name the test that has taken its place"
+        for pattern in self.left_out:
+            if not any(matches(pattern, case) for case in cases):
+                yield f"{TABLE} leaves out {pattern!r}, and there is no such test; correct the pattern, or remove it"
         for pattern in (pattern for patterns in self.tiers.values() for pattern in patterns):
             if not any(matches(pattern, case) for case in cases):
                 yield f"{TIERS} has {pattern!r}, and there is no such test; name the test that has taken its place"
@@ -109,9 +118,9 @@ class _Gatekeeper:
             output["cases"] = sorted(self._cases)
         elif session.exitstatus == pytest.ExitCode.OK:  # else some cases may not have been collected
             self._complaints = list(self._gate.complaints(self._cases))
-            left_out = sorted(filter(self._gate.admits, self._cases - self._passed))
-            if left_out and not (self._config.stash[UNTESTED] or self._config.getoption("collectonly")):
-                self._complaints.append(f"{len(left_out)} of its cases have not run, as {left_out[0]}; skip and filter none")
+            not_run = sorted(filter(self._gate.admits, self._cases - self._passed))
+            if not_run and not (self._config.stash[UNTESTED] or self._config.getoption("collectonly")):
+                self._complaints.append(f"{len(not_run)} of its cases have not run, as {not_run[0]}; skip and filter none")
             if self._complaints:
                 session.exitstatus = pytest.ExitCode.TESTS_FAILED
 
