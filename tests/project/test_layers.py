@@ -25,7 +25,8 @@ def test_no_package_is_left_out_of_the_contract_on_databases() -> None:
 
 
 def test_the_top_level_has_at_most_thirty_entries() -> None:
-    assert len([path for path in PACKAGE.iterdir() if path.name != "__pycache__"]) <= 30
+    entries = {path.relative_to(PACKAGE).parts[0] for path in PACKAGE.rglob("*.*") if path.suffix != ".pyc"}
+    assert len(entries) <= 30
 
 
 def features_named_in(source: str) -> set[str]:

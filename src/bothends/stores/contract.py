@@ -6,8 +6,8 @@ database implements the abstract functions, and overrides those that it does oth
 listed in ``docs/how-to/write-your-own-store-or-broker.md``.
 
 A store has tables, connections, and *step functions*. A step function is a generator without I/O: it yields ``Sql``, is sent
-each ``SqlResult``, and returns its answer (``stores.steps``). So one source serves synchronous and asynchronous drivers, and the
-caller chooses the connection and the transaction. Each group below says which of two it expects:
+each ``SqlResult``, and returns its answer (``stores.steps``). So one source serves synchronous and asynchronous drivers, and
+the caller chooses the connection and the transaction. Each group below says which of two it expects:
 
 - **outside a transaction**: each change is one atomic statement, or a transaction that the step function begins and ends
   itself. No lock may outlive the step: a process that freezes afterwards must not hold up others.

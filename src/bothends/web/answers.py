@@ -20,6 +20,7 @@ from bothends.admin.status_types import (
 )
 from bothends.features.lost_events.missing_events import MissingEvent
 from bothends.features.timers.scheduled import Page, Scheduled, State  # noqa: F401  (Python 3.14 looks inherited types up here)
+from bothends.stores.timers.scheduled_rows import Kind  # noqa: F401  (likewise)
 
 Rows = list[dict[str, Any]]
 

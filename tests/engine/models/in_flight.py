@@ -258,7 +258,8 @@ class Threads(RuleBasedStateMachine):
             self.wake()
 
     def wake(self) -> None:
-        """Does what ``HandlerSlotScheduler`` does when the lock is released. Work for which it requests no loan waits for ever."""
+        """Does what ``HandlerSlotScheduler`` does when the lock is released. Work for which it requests no loan waits for
+        ever."""
         if self.flight.has_news:
             self.flight.has_news = False
             self.has_request = self.flight.next_slot() is not None

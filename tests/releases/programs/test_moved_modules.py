@@ -68,4 +68,4 @@ def test_an_error_keeps_its_stored_path_and_its_fingerprint(path, recorded):
 def test_only_the_listed_old_paths_can_be_imported():
     assert all(pkgutil.resolve_name(old) for old in MOVED_MODULES)
     with pytest.raises(ModuleNotFoundError):
-        __import__("bothends.worker")
+        __import__("bothends.handling.running.runner")

@@ -65,7 +65,7 @@ def _module(*names: str):
 def _formats(version: str) -> Surface:
     """Returns what a line of ``releases.toml`` says, and each migration's checksum. Two formats have no number in the code."""
     migrations = _PACKAGE / "stores" / "migrations"
-    embedded = _module("brokers.embedded.file", "brokers.embedded")
+    embedded = _module("brokers.embedded_formats", "brokers.embedded.file", "brokers.embedded")
     formats = {
         "version": version,
         "tables": len(_module("stores.schema").migrations("postgresql")),
