@@ -16,9 +16,9 @@ from bench import places
 from bench.child import consumer_of
 from bench.enqueue import transactions
 from bench.shop import backlog, records, sales, stock
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, RelayCheckpoint
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.delivery import read
 from bothends.features import wiring
 from bothends.stores import open_store
@@ -154,7 +154,7 @@ def _pages(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[str,
         read = run(steps.rows.fetch(streams, limit=PAGE), executor)
         streams = read.streams
         stream = streams[0]
-        done = LaneProgress(stream.lanes, stream.hwm, stream.snapshot, len(read.rows), (read.rows,))
+        done = RelayCheckpoint(stream.lanes, stream.hwm, stream.snapshot, len(read.rows), (read.rows,))
         run(steps.rows.settle(me, [done], [], []), executor)
 
     try:
@@ -181,7 +181,7 @@ def _batches(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[st
                 nonlocal seed
                 seed += 1
                 some = records(sales(size, ROWS, seed), "topic")
-                one.drive(NewMessageBatch(one.config, [read(consumer, record) for record in some]).commands())
+                one.drive(FetchedBatchProcessor(one.config, [read(consumer, record) for record in some]).commands())
 
             return turn
 

@@ -19,7 +19,7 @@ from bench.counted import open_runner
 from bench.figures import figure, goal, ratios, report
 from bench.shop import backlog, records, sales, service, stock
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.delivery import read
 
 ROUNDS = 5
@@ -182,6 +182,8 @@ def handling(at: Site, events: int) -> float:
     began = time.perf_counter()
     for first in range(0, events, BATCH):
         at.runner.drive(
-            NewMessageBatch(at.runner.config, [read(consumer, record) for record in some[first : first + BATCH]]).commands()
+            FetchedBatchProcessor(
+                at.runner.config, [read(consumer, record) for record in some[first : first + BATCH]]
+            ).commands()
         )
     return (time.perf_counter() - began) / events

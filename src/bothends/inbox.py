@@ -24,7 +24,7 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.user_transactions import NonSuppressingContextManager, check_begin, check_commits
 
 if TYPE_CHECKING:
-    from bothends.base.config.resolving import ConfigurableService
+    from bothends.base.config.resolving import DeclaredServiceSettings
     from bothends.outbox import AsyncTransaction, SyncTransaction
 
 
@@ -46,7 +46,7 @@ class Inbox:
     A ``consumer`` needs no declaration. If a worker has a consumer of the same name, now or later, both use the same rows.
     """
 
-    def __init__(self, service: ConfigurableService, schema: str) -> None:
+    def __init__(self, service: DeclaredServiceSettings, schema: str) -> None:
         self._service = service
         self._schema = schema
         self._markers: dict[Dialect, StandaloneInboxSteps] = {}
@@ -110,7 +110,7 @@ class Inbox:
         """Records a message as ``add`` does, with its parameters, for asynchronous handles. In an ``if`` without ``await``
         it raises TypeError."""
         adding = _adding(self._key(consumer, source, id), body, result, keep, wait)
-        return MustAwaitCoroutine(self._join_async(tx, adding), "inbox.add_async")
+        return BoolRejectingCoroutine(self._join_async(tx, adding), "inbox.add_async")
 
     def set_result(self, tx: SyncTransaction, consumer: str, *, id: str, source: str = "", result: object) -> None:
         """Stores the ``result`` of the message that ``add`` has recorded in this transaction, with its parameters.
@@ -257,7 +257,7 @@ class Inbox:
         return joining if expect is None else expect("inbox.add_async", joining)
 
 
-class MustAwaitCoroutine(Coroutine[Any, Any, bool]):
+class BoolRejectingCoroutine(Coroutine[Any, Any, bool]):
     """Wraps a coroutine so that testing its truth value raises TypeError. A plain coroutine is truthy, so a forgotten ``await``
     in an ``if`` would let every duplicate through."""
 

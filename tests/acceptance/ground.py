@@ -24,8 +24,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.demo.deployment import moved
 from bothends.demo.processes import DemoProcess, DemoProcessGroup
-from bothends.demo.proxies import Address
-from bothends.demo.run import PendingWorkCounts, behind
+from bothends.demo.proxies import TcpAddress
+from bothends.demo.run import DemoBacklogCounts, behind
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import run
@@ -144,7 +144,7 @@ class Ground:
         assert row is not None
         return row[0], row[1]
 
-    def waiting(self) -> PendingWorkCounts:
+    def waiting(self) -> DemoBacklogCounts:
         """What is still under way, looked at from upstream down, as a user sees it. ``dead`` counts both ends."""
         store = open_store(self.url)
         connection = store.connect(name="prove")
@@ -154,7 +154,7 @@ class Ground:
             consumers = run(consumer_status(store.admin), connection)
         finally:
             connection.close()
-        return PendingWorkCounts(
+        return DemoBacklogCounts(
             outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"],
             lag=sum(map(behind, lags)),
             parked=sum(one["parked"] for one in consumers),
@@ -195,7 +195,7 @@ def ground(
     keys: int,
     kafka: str | None = None,
     broker: str | None = None,
-    database: Address | None = None,
+    database: TcpAddress | None = None,
     server: str | None = None,
     told: Callable[[str], None],
     **environ: str,

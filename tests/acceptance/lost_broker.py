@@ -23,7 +23,7 @@ import redis
 from bothends.admin.status import outbox_status
 from bothends.demo import names
 from bothends.demo.deployment import PARTITIONS, DemoDeployment
-from bothends.demo.operator import SimulatedOperator, workers_alive
+from bothends.demo.operator import SimulatedDemoOperator, workers_alive
 from bothends.demo.producer import DemoOrderSource
 from bothends.demo.report import DemoProgressDisplay
 from bothends.demo.run import DemoOptions, _DemoRun
@@ -179,7 +179,7 @@ class _HitRun(_DemoRun):
         }
         return whole
 
-    def _lose(self, operator: SimulatedOperator) -> None:
+    def _lose(self, operator: SimulatedDemoOperator) -> None:
         third, behind = len(self._orders) // 3, self._fleet.processes["work-inventory"]
         operator.until("the workers have started", lambda: workers_alive(self._deployment))
         self._start_producers(0, third)
@@ -207,7 +207,7 @@ class _HitRun(_DemoRun):
         self._report.note(f"health finds: {', '.join(found)}")
         self.figures |= {"health_before": found, "noticed_s": round(time.monotonic() - hit_at, 1)}
 
-    def _follow_the_runbook(self, operator: SimulatedOperator, since: datetime) -> None:
+    def _follow_the_runbook(self, operator: SimulatedDemoOperator, since: datetime) -> None:
         began = time.monotonic()
         self._fleet.stop()
         self.figures["lost_by_the_broker"] = self._never_handled()
@@ -235,7 +235,7 @@ class _HitRun(_DemoRun):
         return int(status["waiting"] + status["held"])
 
 
-def _health(operator: SimulatedOperator) -> list[str]:
+def _health(operator: SimulatedDemoOperator) -> list[str]:
     """The kinds of findings."""
     done = operator.ask("bothends health --json")
     assert done.stdout, done.stderr

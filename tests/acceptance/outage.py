@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import urlsplit
 
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.ground import ground
 
@@ -17,7 +17,7 @@ def prove(pg: int, tell: Callable[[str], None], seconds: float = 20.0) -> dict[s
     real = urlsplit(os.environ["BOTHENDS_TEST_KAFKA_URL"])
     assert real.hostname is not None
     assert real.port is not None
-    proxies = ProxyProcessController({"kafka": Address(real.hostname, real.port)}, kafka=("kafka",))
+    proxies = ProxyProcessController({"kafka": TcpAddress(real.hostname, real.port)}, kafka=("kafka",))
     try:
         host, port = proxies.addresses["kafka"]
         with ground(pg, keys=64, told=tell, broker=f"kafka://{host}:{port}") as here:

@@ -14,7 +14,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from bothends.demo.processes import children_of
-from bothends.demo.proxies import Address
+from bothends.demo.proxies import TcpAddress
 from tests.acceptance.ground import ROOT
 from tests.ports import reserved_port
 from tests.waiting import until
@@ -47,8 +47,8 @@ class Server(PostgreSQL):
         return self.urls["BOTHENDS_PROVE_URL"]
 
     @property
-    def address(self) -> Address:
-        return Address(HOST, self.ports[0])
+    def address(self) -> TcpAddress:
+        return TcpAddress(HOST, self.ports[0])
 
     def bin(self) -> Path:
         return _INSTALLED[self._pg].bin()

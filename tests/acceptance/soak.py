@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from bothends.demo.deployment import address_of, moved
 from bothends.demo.processes import DemoProcess, children_of
 from bothends.demo.proxies import ProxyProcessController
-from bothends.demo.run import PendingWorkCounts
+from bothends.demo.run import DemoBacklogCounts
 from tests.acceptance.alarms import Alarms
 from tests.acceptance.audit import audit, clean
 from tests.acceptance.drawing import EVERYTHING, Kind, Packs, schedule
@@ -148,7 +148,7 @@ def finish(
     here.stop(writers)
     tell("the last fault is over, nothing more is written; waiting until all is quiet")
     began = time.monotonic()
-    last = PendingWorkCounts()
+    last = DemoBacklogCounts()
 
     def is_quiet() -> bool:
         nonlocal last

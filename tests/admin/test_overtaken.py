@@ -9,7 +9,7 @@ from bothends.admin.dead_letters import letters
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
-from bothends.engine.repairs.redrive import RedriveOrderingCheck, sort
+from bothends.engine.repairs.redrive import RedriveOrderingResult, sort
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
 from tests.admin.shelf import Shelf
@@ -43,7 +43,7 @@ def publish(broker: Broker, *records: tuple[bytes, str | None]) -> None:
 
 def judged(shelf: Shelf, broker: Broker | None, **more: int) -> tuple[list[str], list[str], int]:
     found = shelf.run(letters(shelf.admin, DeadLetterFilter()))
-    parts: RedriveOrderingCheck = sort(shelf.connection, shelf.admin, lambda _: broker, found, **more)
+    parts: RedriveOrderingResult = sort(shelf.connection, shelf.admin, lambda _: broker, found, **more)
     return [x.message_id for x in parts.ready], [x.message_id for x in parts.overtaken], parts.unsure
 
 

@@ -16,7 +16,7 @@ from bothends.brokers.kafka.event_hubs import COMMIT_EVERY_S, DEFAULTS
 from bothends.brokers.log.subscription import STORE_EVERY_S
 from bothends.core.retention import inbox_keep_s
 from bothends.core.risks import ConfigurationRisk
-from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, PublishingPaused
+from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, PublishingPausedNotice
 from bothends.errors import Blame, ConfigError
 from bothends.stores import open_store
 from bothends.stores.schema import apply
@@ -97,7 +97,7 @@ def test_a_throttled_relay_waits_and_spends_no_attempt(
         with relaying(store, kafka, publish=Retry(attempts=1, then="hold")) as seen:
             check(kafka, {key.encode(): 20 for key in "abcde"})
     assert azure.throttle == 0
-    assert "throttled" in {event.reason for event in seen if isinstance(event, PublishingPaused)}
+    assert "throttled" in {event.reason for event in seen if isinstance(event, PublishingPausedNotice)}
     assert not [event for event in seen if isinstance(event, EventRejectedByBroker | OutboxEventDeadLettered)]
 
 

@@ -30,10 +30,10 @@ def test_a_collection_in_a_clients_own_thread_does_not_free_it(kafka_url: str, c
         import gc, sys
         from confluent_kafka import KafkaException
         from bothends.brokers.kafka import KafkaBroker
-        from bothends.demo.proxies import Address, ProxyProcessController
+        from bothends.demo.proxies import TcpAddress, ProxyProcessController
 
         url, host, port, closed = sys.argv[1:]
-        proxies = ProxyProcessController({"kafka": Address(host, int(port))}, kafka=["kafka"])
+        proxies = ProxyProcessController({"kafka": TcpAddress(host, int(port))}, kafka=["kafka"])
         at = proxies.addresses["kafka"]
         gc.disable()
         for _ in range(5):
@@ -61,12 +61,12 @@ def test_connections_that_end_while_positions_are_asked_for_and_set(kafka_url: s
         from bothends.brokers import kafka
         from bothends.brokers.contract import DatabaseId
         from bothends.brokers.kafka import KafkaBroker
-        from bothends.demo.proxies import Address, ProxyProcessController
+        from bothends.demo.proxies import TcpAddress, ProxyProcessController
         from bothends.errors import ConfigError, PublishError
         from bothends.message import RecordPosition
 
         url, host, port, topic = sys.argv[1:]
-        proxies = ProxyProcessController({"kafka": Address(host, int(port))}, kafka=["kafka"])
+        proxies = ProxyProcessController({"kafka": TcpAddress(host, int(port))}, kafka=["kafka"])
         at = proxies.addresses["kafka"]
         broker = KafkaBroker(url.replace(f"{host}:{port}", f"{at.host}:{at.port}"))
         asked = 0
@@ -105,11 +105,11 @@ def test_a_group_is_deleted_while_the_broker_falls_silent(kafka_url: str, topic_
     script = """
         import sys
         from bothends.brokers import kafka
-        from bothends.demo.proxies import Address, ProxyProcessController
+        from bothends.demo.proxies import TcpAddress, ProxyProcessController
         from bothends.errors import PublishError
 
         url, host, port, group = sys.argv[1:]
-        proxies = ProxyProcessController({"kafka": Address(host, int(port))}, kafka=["kafka"])
+        proxies = ProxyProcessController({"kafka": TcpAddress(host, int(port))}, kafka=["kafka"])
         at = proxies.addresses["kafka"]
         broker = kafka.KafkaBroker(url.replace(f"{host}:{port}", f"{at.host}:{at.port}"))
         broker.ping(HANG_S)

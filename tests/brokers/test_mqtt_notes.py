@@ -17,7 +17,7 @@ import pytest
 
 from bothends.brokers.contract import DatabaseId
 from bothends.brokers.mqtt import MqttBroker
-from bothends.brokers.mqtt.notes import RetainedMetadataStore
+from bothends.brokers.mqtt.notes import MqttMetadataStore
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import publish
 from bothends.testing.conformance.queue_brokers import Taker, events
@@ -172,14 +172,14 @@ def test_a_lost_session_is_reported_even_if_its_note_fails_at_first(
     serve: Serve, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def fail_once(*_: object) -> None:
-        monkeypatch.setattr(RetainedMetadataStore, "write", write)
+        monkeypatch.setattr(MqttMetadataStore, "write", write)
         raise PublishError("no answer in time", blame=Blame.BROKER, reason="unavailable")
 
-    (server, broker), write = serve(), RetainedMetadataStore.write
+    (server, broker), write = serve(), MqttMetadataStore.write
     before = broker.queues.state("g", "t")
     with plain(server.url, "bothends:g:t:0"):
         publish(broker, events("t", 0, 1))
-    monkeypatch.setattr(RetainedMetadataStore, "write", fail_once)
+    monkeypatch.setattr(MqttMetadataStore, "write", fail_once)
     with closing(Taker(broker, "g", "t")) as taker:
         taker.ready(1)
         assert taker.subscription.topic_ids()["t"] != before.id

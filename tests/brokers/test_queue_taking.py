@@ -14,7 +14,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.queue.contract import ConsumerQueueId
 from bothends.engine.worker import Worker
-from bothends.engine.worker.fetch_limits import SOON_S, QueuePrefetch
+from bothends.engine.worker.fetch_limits import SOON_S, QueuePrefetchSizer
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.features import wiring
 from bothends.message import Record, RecordPosition
@@ -239,7 +239,7 @@ def test_retries_that_are_always_due_leave_room_for_more_and_more_new_messages()
 )
 def test_only_after_a_slow_run_from_a_backlog_does_a_queue_get_time_to_answer(age_s, run_s, idle_s, expected):
     """Or a clock that is ahead, with a trickle of ignored messages, would keep each loss from being named."""
-    demand = QueuePrefetch(SOON_S)
+    demand = QueuePrefetchSizer(SOON_S)
     demand.note_message_age(age_s)
     demand.note_batch(1, 700.0 - run_s, 700.0)
     assert demand.expects_more(700.0 + idle_s) is expected

@@ -24,7 +24,7 @@ from bothends.brokers.rabbitmq.connection import RabbitConnection
 from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, refusal_of
 from bothends.brokers.time_limit import poll_limit
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store
 from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, reports_of, values
@@ -499,7 +499,7 @@ def test_a_network_that_swallows_everything_hangs_nobody(
     """A poll that hangs looks like a handler that hangs, and costs a message its life. So each wait ends with its poll."""
     lost: list[str] = []
     there = urlsplit(amqp_url)
-    proxies = ProxyProcessController({"broker": Address(str(there.hostname), there.port or 5672)})
+    proxies = ProxyProcessController({"broker": TcpAddress(str(there.hostname), there.port or 5672)})
     try:
         host, port = proxies.addresses["broker"]
         far = open_broker(there._replace(netloc=f"{there.username}:{there.password}@{host}:{port}").geturl())

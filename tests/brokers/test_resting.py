@@ -52,16 +52,16 @@ def topic(broker: Any, kind: str, topic_prefix: str) -> Iterator[str]:
 def reader(broker: Any, topic: str) -> Iterator[Any]:
     with closing(RecordingGroupMember(broker, "g", topic)) as made:
         made.ready(2)
-        if isinstance(seat := made.subscription._groups, GroupMembership):  # type: ignore[attr-defined]
-            until(lambda: is_confirmed(seat))
+        if isinstance(membership := made.subscription._groups, GroupMembership):  # type: ignore[attr-defined]
+            until(lambda: is_confirmed(membership))
         yield made
 
 
-def is_confirmed(seat: GroupMembership) -> bool:
+def is_confirmed(membership: GroupMembership) -> bool:
     """Returns whether two heartbeats leave the answer as it is. Another one would end a rest."""
-    answer, beats = seat.answer, {seat.answered_at}
-    until(lambda: beats.add(seat.answered_at) or len(beats) > 2)
-    return seat.answer is answer
+    answer, beats = membership.answer, {membership.answered_at}
+    until(lambda: beats.add(membership.answered_at) or len(beats) > 2)
+    return membership.answer is answer
 
 
 @contextmanager

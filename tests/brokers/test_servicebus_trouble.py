@@ -12,7 +12,7 @@ import pytest
 from bothends.brokers.contract import Partition
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost
 from bothends.brokers.servicebus import ServiceBusBroker
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.members import publish, until
 from bothends.testing.conformance.queue_brokers import Taker, events
@@ -24,7 +24,7 @@ __all__ = ["admin", "broker", "topic"]
 @pytest.fixture
 def proxies(broker: ServiceBusBroker) -> Iterator[ProxyProcessController]:
     url = urlsplit(broker.url)
-    with closing(ProxyProcessController({"broker": Address(url.hostname or "", url.port or 0)})) as proxies:
+    with closing(ProxyProcessController({"broker": TcpAddress(url.hostname or "", url.port or 0)})) as proxies:
         yield proxies
 
 

@@ -28,7 +28,7 @@ from bothends.brokers.sqs.client import AwsClientCache, AwsClientFactory, error_
 from bothends.brokers.sqs.layout import queue_name, topic_name
 from bothends.brokers.sqs.messages import BYTES_MAX, encode, record_of
 from bothends.brokers.sqs.traffic import SqsQueue
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.testing.conformance.members import publish, reports_of
 from bothends.testing.conformance.queue_brokers import Taker, events
@@ -567,7 +567,7 @@ def test_a_server_that_never_answers_is_the_brokers_fault() -> None:
 @pytest.fixture
 def proxies(sqs_url: str) -> Iterator[ProxyProcessController]:
     url = urlsplit(sqs_url)
-    with closing(ProxyProcessController({"broker": Address(url.hostname or "", url.port or 0)})) as proxies:
+    with closing(ProxyProcessController({"broker": TcpAddress(url.hostname or "", url.port or 0)})) as proxies:
         yield proxies
 
 

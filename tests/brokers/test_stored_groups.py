@@ -18,7 +18,7 @@ import pytest
 
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing, StartAt
-from bothends.brokers.log import group_membership as seats
+from bothends.brokers.log import group_membership as memberships
 from bothends.brokers.log.groups import GroupDatabaseConnection
 from bothends.brokers.log.log import ConsumerGroupMember
 from bothends.brokers.log.memberships import GroupMembershipManager
@@ -132,13 +132,13 @@ def test_a_member_that_thaws_moves_nothing(broker: Broker, store: Store, topic: 
 def test_a_member_that_was_replaced_during_its_poll_stores_no_position(broker: Any, store: Store, topic: str) -> None:
     """With ``at_most_once`` a poll delivers the records whose position is stored, and the successor would deliver them too."""
     member, successor = (ConsumerGroupMember(topic, "the name", (topic,), StartAt()) for _ in range(2))
-    with closing(GroupMembershipManager(store, broker.open_records).seat(at_most_once=True)) as seat:
-        seat.join(member)
-        held = until(lambda: seat.beat(member, ()).held)
-        assert seat.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
+    with closing(GroupMembershipManager(store, broker.open_records).create_membership(at_most_once=True)) as membership:
+        membership.join(member)
+        held = until(lambda: membership.beat(member, ()).held)
+        assert membership.store(topic, {one: claim._replace(position=1) for one, claim in held.items()}) == set(held)
         broker._groups.join(successor)
-        until(lambda: seat.ended)
-        assert seat.store(topic, {one: claim._replace(position=2) for one, claim in held.items()}) == set()
+        until(lambda: membership.ended)
+        assert membership.store(topic, {one: claim._replace(position=2) for one, claim in held.items()}) == set()
         assert {lag.position for lag in broker.lag(topic, [topic])} == {1}
 
 
@@ -160,23 +160,23 @@ def test_a_position_from_before_a_failover_is_not_stored_after_it(
     def store_at(claims, position):
         if not pooled:
             members.connection.close()
-        seat.store(topic, {one: claim._replace(position=position) for one, claim in claims.items()})
-        until(lambda: not seat.to_store)
+        membership.store(topic, {one: claim._replace(position=position) for one, claim in claims.items()})
+        until(lambda: not membership.to_store)
         return [lag.position for lag in broker.lag(topic, [topic])]
 
     runs_on("primary")
     monkeypatch.setattr("bothends.brokers.log.groups.SqlConsumerGroupStore.beat_s", LONG_S)
     member = ConsumerGroupMember(topic, "the name", (topic,), StartAt())
-    with closing(members.seat(at_most_once=False)) as seat:
-        seat.join(member)
-        before = until(lambda: seat.beat(member, ()).held)
+    with closing(members.create_membership(at_most_once=False)) as membership:
+        membership.join(member)
+        before = until(lambda: membership.beat(member, ()).held)
         assert store_at(before, 3) == [3, 3]
         runs_on("standby")
         assert store_at(before, 8) == [3, 3]
         monkeypatch.setattr("bothends.brokers.log.groups.SqlConsumerGroupStore.beat_s", 0.01)
         assert store_at(before, 8) == [3, 3]
-        until(lambda: all(claim.epoch != before[one].epoch for one, claim in seat.beat(member, ()).held.items()))
-        after = seat.beat(member, ()).held
+        until(lambda: all(claim.epoch != before[one].epoch for one, claim in membership.beat(member, ()).held.items()))
+        after = membership.beat(member, ()).held
         assert [claim.position for claim in after.values()] == [3, 3]
         assert store_at(before, 8) == [3, 3]
         assert store_at(after, 4) == [4, 4]
@@ -199,15 +199,15 @@ def test_the_first_answer_of_another_server_confirms_no_claim(
         GroupMembershipManager(store, broker.open_records),
         ConsumerGroupMember(topic, "the name", (topic,), StartAt()),
     )
-    with closing(members.seat(at_most_once=False)) as seat:
-        seat.join(member)
-        before = until(lambda: seat.beat(member, ()).held)
-        until(lambda: not seat.firsts)
+    with closing(members.create_membership(at_most_once=False)) as membership:
+        membership.join(member)
+        before = until(lambda: membership.beat(member, ()).held)
+        until(lambda: not membership.firsts)
         server = "standby"
         members.connection.close()
-        monkeypatch.setattr(seat, "answered", lambda answer, _: answers.append(answer))
+        monkeypatch.setattr(membership, "answered", lambda answer, _: answers.append(answer))
         with members.changed:
-            seat.decided_from = None
+            membership.decided_from = None
             members.changed.notify_all()
         until(lambda: answers)
         assert [answers[0].held[one].epoch == claim.epoch for one, claim in before.items()] == [False, False]
@@ -245,7 +245,7 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     assert returned(reader.poll) == [], "its lease is over: another member may have its partitions"
     assert asking == {"bothends-groups"}, "a worker takes a poll that waits for a handler that hangs"
     reader.ack()
-    monkeypatch.setattr("bothends.brokers.log.memberships.time", seats.time)
+    monkeypatch.setattr("bothends.brokers.log.memberships.time", memberships.time)
     holder.rollback()
     holder.close()
     reader.read(42)

@@ -33,7 +33,7 @@ from bothends.brokers.queue import subscription as queue_subscription
 from bothends.brokers.rabbitmq import queues, reading
 from bothends.brokers.rabbitmq import records as rabbit_records
 from bothends.brokers.time_limit import POLL_S, poll_limit, stopping_when, time_left
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.runtime.supervisor import SILENCE_S
@@ -149,7 +149,7 @@ def test_queues_are_opened_in_several_polls(clock: Clock, monkeypatch: pytest.Mo
 
     opened: list[Partition] = []
     nodes: Any = SimpleNamespace(connect=lambda: SlowConnection(None))
-    reader: Any = queues.RabbitQueues("amqp://h", nodes).subscribe(
+    reader: Any = queues.ExternalRabbitQueues("amqp://h", nodes).subscribe(
         "g", [f"queue:{n}" for n in range(20)], ordered=False, database=None, assigned=opened.extend, revoked=lambda *_: None
     )
     monkeypatch.setattr(reader._woken, "wait", clock.sleep)
@@ -191,7 +191,7 @@ def test_a_read_succeeds_after_earlier_answers_have_used_up_the_poll(
         stack.callback(near.delete_topic, topic)
         publish(near, [Outgoing(topic, b"k", b"v", [])])
         proxies = stack.enter_context(
-            closing(ProxyProcessController({"broker": Address(str(there.hostname), there.port or 0)}))
+            closing(ProxyProcessController({"broker": TcpAddress(str(there.hostname), there.port or 0)}))
         )
         proxies.delay("broker", 0.01)
         netloc = there.netloc.replace(f"{there.hostname}:{there.port}", "{}:{}".format(*proxies.addresses["broker"]))

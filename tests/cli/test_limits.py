@@ -8,7 +8,7 @@ import pytest
 
 from bothends.core.limits import AppliedLimit
 from bothends.stores.limits.counter_rows import read_slots
-from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers
+from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage, pack_headers
 from bothends.stores.steps import run
 from tests.cli.conftest import SHOP
 
@@ -26,7 +26,9 @@ def _with_a_limit(project):
 def wait(shelf, *keys, age_s):
     number, queues = shelf.consumer(), [OrderingKey("orders.events", True, key.encode()) for key in keys]
     messages = [
-        StoredMessage(queue, "orders", key, "order.created", b"h", "", 0, 0, 0, None, b"{}", pack_headers([]), reason="waiting")
+        ParkedOrDeadMessage(
+            queue, "orders", key, "order.created", b"h", "", 0, 0, 0, None, b"{}", pack_headers([]), reason="waiting"
+        )
         for key, queue in zip(keys, queues, strict=True)
     ]
     run(shelf.store.inbox.park(number, messages, ()), shelf.connection)

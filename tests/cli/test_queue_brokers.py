@@ -158,7 +158,7 @@ def test_a_worker_tells_the_age_that_the_broker_does_not(bothends, broker, monke
     bothends("topics", "create")
     monkeypatch.setattr(MemoryQueueServer, "state", lambda *given: state(*given)._replace(oldest_s=None))
     monkeypatch.setattr(
-        "bothends.engine.worker.fetch_limits.QueuePrefetch.expects_more", lambda *_: True
+        "bothends.engine.worker.fetch_limits.QueuePrefetchSizer.expects_more", lambda *_: True
     )  # stands for a backlog that lasts
     broker.server.declare(PLACE, keep_s=8 * 3600)
     send(broker, 1)

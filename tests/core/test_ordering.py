@@ -5,11 +5,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
-from bothends.core.positions import UNSETTLED_MAX, OffsetTracker, PartitionOffsets
+from bothends.core.positions import UNSETTLED_MAX, OffsetTracker, PartitionOffsetTracker
 
 
 def test_the_position_waits_for_the_oldest() -> None:
-    run = PartitionOffsets(0)
+    run = PartitionOffsetTracker(0)
     for offset in range(10):
         run.hand_out(offset)
     for offset in range(1, 10):
@@ -21,7 +21,7 @@ def test_the_position_waits_for_the_oldest() -> None:
 
 
 def test_gaps_in_the_log_do_not_hold_the_position() -> None:
-    run = PartitionOffsets(3)
+    run = PartitionOffsetTracker(3)
     for offset in (5, 9, 10, 40):
         run.hand_out(offset)
     run.settle(9)
@@ -34,7 +34,7 @@ def test_gaps_in_the_log_do_not_hold_the_position() -> None:
 
 
 def test_offsets_in_a_gap_are_strangers() -> None:
-    run = PartitionOffsets(0)
+    run = PartitionOffsetTracker(0)
     for offset in (0, 10):
         run.hand_out(offset)
     run.settle(5)
@@ -47,7 +47,7 @@ def test_offsets_in_a_gap_are_strangers() -> None:
 
 @pytest.mark.parametrize("stranger", [-1, 2, 6, 10**15])
 def test_what_was_never_handed_out_is_ignored(stranger: int) -> None:
-    run = PartitionOffsets(3)
+    run = PartitionOffsetTracker(3)
     run.hand_out(3)
     run.hand_out(5)
     run.settle(stranger)
@@ -56,7 +56,7 @@ def test_what_was_never_handed_out_is_ignored(stranger: int) -> None:
 
 
 def test_a_record_is_handed_out_once() -> None:
-    run = PartitionOffsets(3)
+    run = PartitionOffsetTracker(3)
     run.hand_out(3)
     for offset in (3, 2):
         with pytest.raises(ValueError):
@@ -124,7 +124,7 @@ def test_room_is_bounded() -> None:
 @given(st.lists(st.integers(1, 5), min_size=1, max_size=60), st.randoms(use_true_random=False))
 def test_any_order_of_settling_ends_behind_the_last(steps: list[int], random: object) -> None:
     offsets = [sum(steps[: n + 1]) for n in range(len(steps))]
-    run = PartitionOffsets(0)
+    run = PartitionOffsetTracker(0)
     for offset in offsets:
         run.hand_out(offset)
     order = offsets[:]

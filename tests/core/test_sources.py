@@ -4,7 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from bothends.core.sources import AGAIN, PollReason, ReplicationSlotState, WalPrerequisites, over_budget, plan, poll_reason_of
+from bothends.core.sources import (
+    AGAIN,
+    ReplicationSlotState,
+    WalPrerequisites,
+    WalUnavailableReason,
+    over_budget,
+    plan,
+    poll_reason_of,
+)
 
 GOOD = WalPrerequisites(
     version=150_000,
@@ -47,25 +55,28 @@ REFUSED = 'connection to server at "db", port 5432 failed: FATAL: '
 @pytest.mark.parametrize(
     ("stored", "reason"),
     [
-        ("the server is a stand-by", PollReason.STANDBY),
-        ("the server is older than PostgreSQL 14", PollReason.OLD_SERVER),
-        ("wal_level of the server is not logical", PollReason.WAL_LEVEL),
-        ("the role has no REPLICATION attribute", PollReason.NO_PRIVILEGE),
-        ("another relay of this outbox was told to read elsewhere", PollReason.MIXED_SOURCES),
-        ("no WAL sender is free (max_wal_senders)", PollReason.NO_FREE_SENDER),
-        ("no replication slot is free (max_replication_slots)", PollReason.NO_FREE_SLOT),
-        ("another session is making the slot, which waits for open transactions", PollReason.SLOT_CREATED_ELSEWHERE),
-        ("the slot waits for open transactions", PollReason.CREATING_SLOT),
-        ("the WAL budget of 1024 MB was reached", PollReason.OVER_BUDGET),
-        (f"{POOLER}: {REFUSED}unsupported startup parameter: replication", PollReason.POOLED),
-        (f"{POOLER}: {REFUSED}no pg_hba.conf entry for host", PollReason.NO_HBA_ENTRY),
-        (f"{REFUSED}no pg_hba.conf entry for host", PollReason.NO_HBA_ENTRY),
-        (f"{REFUSED}number of requested standby connections exceeds max_wal_senders (currently 2)", PollReason.NO_FREE_SENDER),
-        ("ERROR:  logical decoding requires wal_level >= logical", PollReason.WAL_LEVEL),
-        ("the broker is away", PollReason.OTHER),
+        ("the server is a stand-by", WalUnavailableReason.STANDBY),
+        ("the server is older than PostgreSQL 14", WalUnavailableReason.OLD_SERVER),
+        ("wal_level of the server is not logical", WalUnavailableReason.WAL_LEVEL),
+        ("the role has no REPLICATION attribute", WalUnavailableReason.NO_PRIVILEGE),
+        ("another relay of this outbox was told to read elsewhere", WalUnavailableReason.MIXED_SOURCES),
+        ("no WAL sender is free (max_wal_senders)", WalUnavailableReason.NO_FREE_SENDER),
+        ("no replication slot is free (max_replication_slots)", WalUnavailableReason.NO_FREE_SLOT),
+        ("another session is making the slot, which waits for open transactions", WalUnavailableReason.SLOT_CREATED_ELSEWHERE),
+        ("the slot waits for open transactions", WalUnavailableReason.CREATING_SLOT),
+        ("the WAL budget of 1024 MB was reached", WalUnavailableReason.OVER_BUDGET),
+        (f"{POOLER}: {REFUSED}unsupported startup parameter: replication", WalUnavailableReason.POOLED),
+        (f"{POOLER}: {REFUSED}no pg_hba.conf entry for host", WalUnavailableReason.NO_HBA_ENTRY),
+        (f"{REFUSED}no pg_hba.conf entry for host", WalUnavailableReason.NO_HBA_ENTRY),
+        (
+            f"{REFUSED}number of requested standby connections exceeds max_wal_senders (currently 2)",
+            WalUnavailableReason.NO_FREE_SENDER,
+        ),
+        ("ERROR:  logical decoding requires wal_level >= logical", WalUnavailableReason.WAL_LEVEL),
+        ("the broker is away", WalUnavailableReason.OTHER),
     ],
 )
-def test_a_reason_as_release_0_3_0_stores_it_has_its_code(stored: str, reason: PollReason) -> None:
+def test_a_reason_as_release_0_3_0_stores_it_has_its_code(stored: str, reason: WalUnavailableReason) -> None:
     assert poll_reason_of(stored) is reason
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.demo.audit import DemoAuditFindings, GatewayCharge, LoggedEffect, Sums, audit, plain_sums
+from bothends.demo.audit import DemoAuditFindings, DemoEffectLogRow, DemoProductTotals, GatewayCharge, audit, plain_sums
 from bothends.demo.export import read_export, write_export
 from bothends.demo.orders import Order, make_orders
 
@@ -18,9 +18,9 @@ CONFIRMED = "analytics.confirmations"
 @dataclass
 class Run:
     orders: list[Order]
-    effects: dict[str, list[LoggedEffect]]
+    effects: dict[str, list[DemoEffectLogRow]]
     charges: list[GatewayCharge]
-    sums: dict[str, Sums]
+    sums: dict[str, DemoProductTotals]
 
     def audit(self) -> DemoAuditFindings:
         return audit(self.orders, self.effects, self.charges, self.sums, only_charged=frozenset({CONFIRMED}))
@@ -32,7 +32,7 @@ class Run:
 @pytest.fixture
 def run() -> Run:
     orders = make_orders(7, 200)
-    rows = [LoggedEffect(n, f"e-{o.invoice}", o.invoice, o.key) for n, o in enumerate(orders, 1)]
+    rows = [DemoEffectLogRow(n, f"e-{o.invoice}", o.invoice, o.key) for n, o in enumerate(orders, 1)]
     charged = {o.invoice for o in orders if o.charge}
     effects = {consumer: list(rows) for consumer in CONSUMERS}
     effects[CONFIRMED] = [row for row in rows if row.invoice in charged]
@@ -101,7 +101,7 @@ def test_a_second_row_out_of_order_is_a_double_and_no_violation(run: Run) -> Non
 
 def test_a_confirmation_of_what_was_never_charged_is_found(run: Run) -> None:
     free = next(o for o in run.orders if o.charge is None)
-    run.effects[CONFIRMED].append(LoggedEffect(9_999, "e", free.invoice, free.key))
+    run.effects[CONFIRMED].append(DemoEffectLogRow(9_999, "e", free.invoice, free.key))
     assert counts(run.audit()) == {"unexpected": 1}
 
 
@@ -137,16 +137,18 @@ def test_a_wrong_charge_is_found(run: Run, plant: Callable[[Run], None], found: 
     assert counts(run.audit()) == {found: 1}
 
 
-@pytest.mark.parametrize("by", [Sums(1, Decimal(0)), Sums(0, Decimal("0.001")), Sums(-1, Decimal("-0.01"))])
-def test_a_wrong_sum_is_found(run: Run, by: Sums) -> None:
+@pytest.mark.parametrize(
+    "by", [DemoProductTotals(1, Decimal(0)), DemoProductTotals(0, Decimal("0.001")), DemoProductTotals(-1, Decimal("-0.01"))]
+)
+def test_a_wrong_sum_is_found(run: Run, by: DemoProductTotals) -> None:
     product, held = next(iter(run.sums.items()))
-    run.sums[product] = Sums(held.units + by.units, held.revenue + by.revenue)
+    run.sums[product] = DemoProductTotals(held.units + by.units, held.revenue + by.revenue)
     assert counts(run.audit()) == {"wrong_sums": 1}
 
 
 def test_missing_and_invented_products_are_found(run: Run) -> None:
     run.sums.pop("PADS")
-    run.sums["pads"] = Sums(0, Decimal(0))
+    run.sums["pads"] = DemoProductTotals(0, Decimal(0))
     assert counts(run.audit()) == {"wrong_sums": 2}
 
 
@@ -160,12 +162,12 @@ def test_examples_are_bounded_and_counts_are_not(run: Run) -> None:
 
 def test_the_export_is_sorted_by_code_point_and_exact(tmp_path: Path) -> None:
     sums = {
-        "b": Sums(1, Decimal("5.625")),
-        "B": Sums(-2, Decimal("-0.1")),
-        "é": Sums(0, Decimal(0)),
-        'a,"x"': Sums(3, Decimal("1E+2")),
-        "10": Sums(2**40, Decimal("0.30")),
-        "9": Sums(1, Decimal("1.10")),
+        "b": DemoProductTotals(1, Decimal("5.625")),
+        "B": DemoProductTotals(-2, Decimal("-0.1")),
+        "é": DemoProductTotals(0, Decimal(0)),
+        'a,"x"': DemoProductTotals(3, Decimal("1E+2")),
+        "10": DemoProductTotals(2**40, Decimal("0.30")),
+        "9": DemoProductTotals(1, Decimal("1.10")),
     }
     path = tmp_path / "sums.csv"
     write_export(path, sums)
@@ -178,10 +180,10 @@ def test_the_export_is_sorted_by_code_point_and_exact(tmp_path: Path) -> None:
 
 def test_an_export_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> None:
     path = tmp_path / "sums.csv"
-    write_export(path, {"a": Sums(1, Decimal(1))})
+    write_export(path, {"a": DemoProductTotals(1, Decimal(1))})
     with pytest.raises(UnicodeEncodeError):
-        write_export(path, {"\ud800": Sums(1, Decimal(1))})
-    assert read_export(path) == {"a": Sums(1, Decimal(1))}
+        write_export(path, {"\ud800": DemoProductTotals(1, Decimal(1))})
+    assert read_export(path) == {"a": DemoProductTotals(1, Decimal(1))}
     assert list(tmp_path.iterdir()) == [path]
 
 

@@ -12,7 +12,7 @@ import pytest
 from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.leftovers import sweep
-from bothends.demo.proxies import Address
+from bothends.demo.proxies import TcpAddress
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
 from bothends.stores.postgresql.wal.replication import ReplicationConnection
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, publication_of
@@ -45,7 +45,7 @@ def test_servers_have_no_lock_files(tmp_path: Path) -> None:
 
 def test_processes_get_the_proxies_addresses_and_the_demo_the_servers(tmp_path: Path) -> None:
     deployment = DemoDeployment("demo-1a", tmp_path, "postgresql://a@db:5433/x", "kafka://k:9092")
-    proxies = {"database": Address("127.0.0.1", 4001), "broker": Address("127.0.0.1", 4002)}
+    proxies = {"database": TcpAddress("127.0.0.1", 4001), "broker": TcpAddress("127.0.0.1", 4002)}
     environ = deployment.environ(proxies)
     for service in names.SERVICES:
         assert environ[f"BOTHENDS_{service.upper()}_DATABASE_URL"] == "postgresql://a@127.0.0.1:4001/x"

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.demo.kafka_addresses import KafkaAddressRewriter
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from tests.waiting import HANG_S, until
 
 
@@ -127,7 +127,7 @@ def test_kafkas_clients_stay_behind_the_proxy(kafka_url: str, topic_prefix: str)
     from confluent_kafka.admin import AdminClient, NewTopic
 
     parts = urlsplit(kafka_url)
-    proxies = ProxyProcessController({"broker": Address(str(parts.hostname), parts.port or 9092)}, kafka=["broker"])
+    proxies = ProxyProcessController({"broker": TcpAddress(str(parts.hostname), parts.port or 9092)}, kafka=["broker"])
     here = proxies.addresses["broker"]
     client: dict[str, Any] = {"bootstrap.servers": f"{here.host}:{here.port}", "log_level": 0}
     admin = AdminClient(client)

@@ -6,15 +6,15 @@ from pathlib import Path
 import pytest
 
 from bothends.base.codecs.manifests import topic_for
-from bothends.demo.audit import LoggedEffect, audit, plain_sums
+from bothends.demo.audit import DemoEffectLogRow, audit, plain_sums
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.fault_injector import LOST_RUN, lost_positions
 from bothends.demo.losses import naming_errors
-from bothends.demo.lossy_relay import DroppedRecords, read_dropped
+from bothends.demo.lossy_relay import DemoDroppedRecords, read_dropped
 from bothends.demo.orders import make_orders
-from bothends.demo.report import DemoProgressDisplay, DemoResult, EventLossResult
+from bothends.demo.report import DemoLossCounts, DemoProgressDisplay, DemoResult
 
-DROPPED = DroppedRecords({"a", "b", "c"}, {1: ["a", "z"]})
+DROPPED = DemoDroppedRecords({"a", "b", "c"}, {1: ["a", "z"]})
 
 
 @pytest.mark.parametrize("orders", [1, 2, 11, 1_000])
@@ -32,9 +32,9 @@ def test_a_run_and_single_ones_are_lost() -> None:
 
 def test_a_line_that_is_being_written_is_not_read(tmp_path: Path) -> None:
     ledger = tmp_path / "dropped.jsonl"
-    assert read_dropped(ledger) == DroppedRecords(set(), {})
+    assert read_dropped(ledger) == DemoDroppedRecords(set(), {})
     ledger.write_text('{"event": "a"}\n{"event": "a"}\n{"manifest": 1, "ids": ["a"]}\n{"event": "b')
-    assert read_dropped(ledger) == DroppedRecords({"a"}, {1: ["a"]})
+    assert read_dropped(ledger) == DemoDroppedRecords({"a"}, {1: ["a"]})
 
 
 @pytest.mark.parametrize(
@@ -58,14 +58,12 @@ def test_exactly_what_was_dropped_must_be_named(
 @pytest.mark.parametrize(
     ("loss", "ok"),
     [
-        (EventLossResult(dropped=3, late=2), True),
-        (EventLossResult(named_wrongly=1), False),
-        (EventLossResult(not_named=1), False),
+        (DemoLossCounts(dropped=3, late=2), True),
+        (DemoLossCounts(named_wrongly=1), False),
+        (DemoLossCounts(not_named=1), False),
     ],
 )
-def test_late_events_are_ok_and_wrong_names_are_not(
-    loss: EventLossResult, ok: bool, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_late_events_are_ok_and_wrong_names_are_not(loss: DemoLossCounts, ok: bool, capsys: pytest.CaptureFixture[str]) -> None:
     result = DemoResult(loss=loss)
     result.judge(settled=True)
     with DemoProgressDisplay(as_json=True) as report:
@@ -79,7 +77,7 @@ def test_only_events_that_were_redriven_as_late_may_be_out_of_order() -> None:
     orders = make_orders(1, 3)
     for order in orders:
         order.key = "one"
-    rows = [LoggedEffect(seq, f"id-{seq}", order.invoice, order.key) for seq, order in enumerate(reversed(orders))]
+    rows = [DemoEffectLogRow(seq, f"id-{seq}", order.invoice, order.key) for seq, order in enumerate(reversed(orders))]
     found = audit(orders, {"told": rows, "untold": rows}, [], plain_sums(orders), late={"told": {orders[0].invoice}})
     assert found.order_violations == 1 + 2
 

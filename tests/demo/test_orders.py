@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bothends.demo.audit import Sums, plain_sums
+from bothends.demo.audit import DemoProductTotals, plain_sums
 from bothends.demo.csv_files import InvalidOrders
 from bothends.demo.orders import COLUMNS, LINES_MAX, InvoiceLine, make_orders, read_orders
 
@@ -89,7 +89,7 @@ def test_what_is_charged(tmp_path: Path, invoice: str, quantity: int, price: str
 
 def test_product_codes_differ_by_case(tmp_path: Path) -> None:
     sums = plain_sums(read_orders([write(tmp_path / "a.csv", line("1", "15056BL"), line("1", "15056bl", 3))]))
-    assert sums == {"15056BL": Sums(1, Decimal(1)), "15056bl": Sums(3, Decimal(3))}
+    assert sums == {"15056BL": DemoProductTotals(1, Decimal(1)), "15056bl": DemoProductTotals(3, Decimal(3))}
 
 
 @pytest.mark.parametrize(

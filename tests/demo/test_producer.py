@@ -13,7 +13,7 @@ from bothends.demo.app import order_event
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import OrderCancelled, OrderCreated, OrderLine
 from bothends.demo.orders import Order, make_orders
-from bothends.demo.producer import DemoOrderSource, ProducerOrderShard, place_all
+from bothends.demo.producer import DemoOrderShard, DemoOrderSource, place_all
 from bothends.demo.shop import Connection, open_database
 from tests.demo.conftest import outbox
 from tests.waiting import HANG_S
@@ -96,7 +96,7 @@ def test_a_database_that_stays_away_is_an_error(tmp_path: Path) -> None:
 
 def test_shares_are_whole_customers_in_order() -> None:
     source = DemoOrderSource([], 3, 500)
-    shares = [list(ProducerOrderShard(source, n, 3, "").orders()) for n in range(3)]
+    shares = [list(DemoOrderShard(source, n, 3, "").orders()) for n in range(3)]
     assert all(shares)
     keys = [{order.key for order in share} for share in shares]
     assert len(keys[0] | keys[1] | keys[2]) == sum(map(len, keys))
@@ -105,8 +105,8 @@ def test_shares_are_whole_customers_in_order() -> None:
 
 
 def test_a_share_survives_its_command_line(tmp_path: Path) -> None:
-    share = ProducerOrderShard(DemoOrderSource([str(tmp_path / "a b.csv")], 3, 500), 1, 2, "sqlite:////tmp/x.db")
-    assert ProducerOrderShard.from_json(share.to_json()) == share
+    share = DemoOrderShard(DemoOrderSource([str(tmp_path / "a b.csv")], 3, 500), 1, 2, "sqlite:////tmp/x.db")
+    assert DemoOrderShard.from_json(share.to_json()) == share
 
 
 def test_two_processes_place_what_one_would(deployment: DemoDeployment) -> None:
@@ -117,7 +117,7 @@ def test_two_processes_place_what_one_would(deployment: DemoDeployment) -> None:
                 sys.executable,
                 "-m",
                 "bothends.demo.producer",
-                ProducerOrderShard(DemoOrderSource([], 3, 60), n, 2, deployment.database_of("orders")).to_json(),
+                DemoOrderShard(DemoOrderSource([], 3, 60), n, 2, deployment.database_of("orders")).to_json(),
             ],
             env=environ,
         )

@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 import pytest
 
 from bothends.demo.deployment import address_of, moved
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
@@ -18,7 +18,7 @@ class Echo:
 
     def __init__(self) -> None:
         self._socket = socket.create_server(("127.0.0.1", 0))
-        self.address = Address(*self._socket.getsockname())
+        self.address = TcpAddress(*self._socket.getsockname())
         self.connections: list[socket.socket] = []
         self.heard: list[bytes] = []
         threading.Thread(target=self._accept, daemon=True).start()
@@ -59,7 +59,7 @@ def proxies(echo: Echo) -> Iterator[ProxyProcessController]:
     one.close()
 
 
-def say(to: Address, text: bytes) -> bytes:
+def say(to: TcpAddress, text: bytes) -> bytes:
     with socket.create_connection(to, HANG_S) as connection:
         return exchange(connection, text)
 
@@ -230,7 +230,7 @@ def test_silence_hides_that_the_other_side_has_ended(proxies: ProxyProcessContro
 def test_a_server_that_is_not_there_shows_as_a_closed_connection() -> None:
     with (
         reserved_port() as nobody,
-        closing(ProxyProcessController({"database": Address("127.0.0.1", nobody)})) as proxies,
+        closing(ProxyProcessController({"database": TcpAddress("127.0.0.1", nobody)})) as proxies,
         suppress(ConnectionResetError),
         socket.create_connection(proxies.addresses["database"], HANG_S) as connection,
     ):
@@ -245,20 +245,20 @@ def test_an_unknown_name_is_an_error(proxies: ProxyProcessController) -> None:
 @pytest.mark.parametrize(
     ("url", "address"),
     [
-        ("postgresql://a:b@db.example:5433/x?sslmode=require", Address("db.example", 5433)),
-        ("postgresql://db.example/x", Address("db.example", 5432)),
-        ("kafka://127.0.0.1:19092", Address("127.0.0.1", 19092)),
+        ("postgresql://a:b@db.example:5433/x?sslmode=require", TcpAddress("db.example", 5433)),
+        ("postgresql://db.example/x", TcpAddress("db.example", 5432)),
+        ("kafka://127.0.0.1:19092", TcpAddress("127.0.0.1", 19092)),
         ("kafka://a:1,b:2", None),
         ("postgresql:///x?host=/run/postgresql", None),
         ("sqlite:////tmp/x.db", None),
     ],
 )
-def test_one_server_can_be_cut_off(url: str, address: Address | None) -> None:
+def test_one_server_can_be_cut_off(url: str, address: TcpAddress | None) -> None:
     assert address_of(url) == address
 
 
 def test_a_moved_url_keeps_everything_else() -> None:
-    to = Address("127.0.0.1", 4000)
+    to = TcpAddress("127.0.0.1", 4000)
     assert moved("postgresql://a:p%40b@db.example:5433/x?sslmode=require", to) == (
         "postgresql://a:p%40b@127.0.0.1:4000/x?sslmode=require"
     )

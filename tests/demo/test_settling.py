@@ -14,7 +14,7 @@ from bothends.demo.events import RUN
 from bothends.demo.forgetful import RelayCrashFault
 from bothends.demo.orders import make_orders
 from bothends.demo.producer import place_all
-from bothends.demo.run import PendingWorkCounts, behind, count_pending
+from bothends.demo.run import DemoBacklogCounts, behind, count_pending
 from bothends.engine.relay import Relay
 from bothends.engine.relay.events import RelaySourceChanged
 from bothends.engine.relay.settings import RelaySettings
@@ -50,13 +50,13 @@ def ids(deployment: DemoDeployment) -> Counter[str]:
 
 
 def test_an_order_waits_in_the_outbox_then_in_the_log(fresh_deployment: DemoDeployment) -> None:
-    assert count_pending(fresh_deployment) == PendingWorkCounts()
+    assert count_pending(fresh_deployment) == DemoBacklogCounts()
     assert count_pending(fresh_deployment).settled
     place_all(iter(ORDERS), lambda: fresh_deployment.connect("orders"))
-    assert count_pending(fresh_deployment) == PendingWorkCounts(outbox=40)
+    assert count_pending(fresh_deployment) == DemoBacklogCounts(outbox=40)
     relay_all(fresh_deployment)
     waiting = count_pending(fresh_deployment)
-    assert waiting == PendingWorkCounts(lag=3 * 40)  # inventory, payments and analytics each have all of it before them
+    assert waiting == DemoBacklogCounts(lag=3 * 40)  # inventory, payments and analytics each have all of it before them
     assert not waiting.settled
 
 
@@ -94,15 +94,15 @@ def test_lag_counts_from_the_stored_position(position: int, low: int, high: int,
 
 
 @pytest.mark.parametrize(
-    "one", [PendingWorkCounts(outbox=1), PendingWorkCounts(log=1), PendingWorkCounts(lag=1), PendingWorkCounts(parked=1)]
+    "one", [DemoBacklogCounts(outbox=1), DemoBacklogCounts(log=1), DemoBacklogCounts(lag=1), DemoBacklogCounts(parked=1)]
 )
-def test_anything_that_waits_has_not_settled(one: PendingWorkCounts) -> None:
+def test_anything_that_waits_has_not_settled(one: DemoBacklogCounts) -> None:
     assert not one.settled
-    assert (one + PendingWorkCounts(dead=1)).dead == 1
+    assert (one + DemoBacklogCounts(dead=1)).dead == 1
 
 
 def test_a_dead_letter_does_not_wait() -> None:
-    assert PendingWorkCounts(dead=1).settled
+    assert DemoBacklogCounts(dead=1).settled
 
 
 @pytest.mark.needs("postgresql")
@@ -137,7 +137,7 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
         place_all(iter(ORDERS), lambda: deployment.connect("orders"))
         marks: dict[str, str] = {}
         # Not sooner than everything is in the topic; that nothing was handled is all that is left.
-        until(lambda: count_pending(deployment, marks) == PendingWorkCounts(lag=3 * 40, log=source == "message"))
+        until(lambda: count_pending(deployment, marks) == DemoBacklogCounts(lag=3 * 40, log=source == "message"))
         assert sorted(ids(deployment).values()) == [1] * 40
     finally:
         stop.set()
@@ -181,7 +181,7 @@ def test_a_message_waits_until_a_relay_is_done_with_its_place_in_the_log(
     second = count_pending(deployment, marks)  # nothing more comes to the payments: their place is noted
     assert (second.settled, list(marks)) == (False, [deployment.schema_of("orders"), deployment.schema_of("payments")])
     done("payments", "FFFFFFFF/0")
-    assert count_pending(deployment, marks) == PendingWorkCounts()
+    assert count_pending(deployment, marks) == DemoBacklogCounts()
     assert not count_pending(deployment).settled  # without marks nobody knows
     deployment.remove()
     deployment.close()

@@ -24,11 +24,11 @@ from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running import once as effects
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.blame import FailureAttribution
 from bothends.engine.handling.transactions.commands import ControlCommand
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.inbox_types import InboxAdmission
@@ -151,16 +151,16 @@ def _all_fresh(plain: Any) -> Any:
     return admit
 
 
-def _parked_without_a_letter(self: NewMessageBatch, delivery: Any, book: Any, **_: Any) -> None:
+def _parked_without_a_letter(self: FetchedBatchProcessor, delivery: Any, book: Any, **_: Any) -> None:
     book.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
 
-def _processed_though_failed(self: NewMessageBatch, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
+def _processed_though_failed(self: FetchedBatchProcessor, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
     book.outcomes.append((delivery, DeliveryOutcome.PROCESSED))
 
 
 def _parked_without_a_block(plain: Any) -> Any:
-    def fail(self: NewMessageBatch, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
+    def fail(self: FetchedBatchProcessor, delivery: Any, failure: Any, waiting: Any, book: Any) -> None:
         plain(self, delivery, failure, waiting, book)
         book.blocks.clear()
 
@@ -209,7 +209,7 @@ def _all_taken(plain: Any) -> Any:
 
 
 def _swallowing_commit(plain: Any) -> Any:
-    def commit(self: HandlerTransaction, transaction: str, *, last: bool) -> Any:
+    def commit(self: TransactionalWorkItem, transaction: str, *, last: bool) -> Any:
         try:
             yield from plain(self, transaction, last=last)
         except Exception:
@@ -220,7 +220,7 @@ def _swallowing_commit(plain: Any) -> Any:
 
 
 def _rolling_back(plain: Any) -> Any:
-    def commit(self: HandlerTransaction, transaction: str, *, last: bool) -> Any:
+    def commit(self: TransactionalWorkItem, transaction: str, *, last: bool) -> Any:
         yield ControlCommand.ROLLBACK
 
     return commit
@@ -229,7 +229,7 @@ def _rolling_back(plain: Any) -> Any:
 def _outage_is_done(plain: Any) -> Any:
     """An outage ends a batch as if it had gone well."""
 
-    def commands(self: NewMessageBatch) -> Any:
+    def commands(self: FetchedBatchProcessor) -> Any:
         try:
             yield from plain(self)
         except Exception:
@@ -358,28 +358,28 @@ MUTANTS = [
     ),
     Mutant("the inbox row is committed apart", SqliteInbox, "admit", committed_after),
     Mutant("waiting keys are not seen", SqliteInbox, "blocked", answers({})),
-    Mutant("waiting keys are ignored", NewMessageBatch, "_settle_if_not_runnable", _ignoring_what_waits),
+    Mutant("waiting keys are ignored", FetchedBatchProcessor, "_settle_if_not_runnable", _ignoring_what_waits),
     Mutant("a parked message is not stored", SqliteInbox, "park", without("insert into bothends_parked")),
     Mutant("its key does not wait", SqliteInbox, "park", without("insert into bothends_blocked_keys")),
     Mutant("parking is committed apart", SqliteInbox, "park", committed_after),
-    Mutant("parked without a letter", NewMessageBatch, "_park_message", lambda plain: _parked_without_a_letter),
-    Mutant("a failure counts as done", NewMessageBatch, "_record_failure", lambda plain: _processed_though_failed),
-    Mutant("a failure parks but does not block", NewMessageBatch, "_record_failure", _parked_without_a_block),
+    Mutant("parked without a letter", FetchedBatchProcessor, "_park_message", lambda plain: _parked_without_a_letter),
+    Mutant("a failure counts as done", FetchedBatchProcessor, "_record_failure", lambda plain: _processed_though_failed),
+    Mutant("a failure parks but does not block", FetchedBatchProcessor, "_record_failure", _parked_without_a_block),
     Mutant("a dead letter is not written", SqliteInbox, "dead_letter", answers(None)),
     Mutant("no key is ever due", SqliteInbox, "lease_due", answers([])),
     Mutant("a leased key shows no message", SqliteInbox, "heads", answers([])),
-    Mutant("the key retry takes the newest first", ParkedKeyRetry, "_select_next_messages", _next_of_the_tail),
+    Mutant("the key retry takes the newest first", ParkedKeyRetryTransaction, "_select_next_messages", _next_of_the_tail),
     Mutant("the key retry does not look whether it is done", SqliteInbox, "take", _all_taken),
     Mutant("a drained message stays parked", SqliteInbox, "remove", answers(None)),
-    Mutant("a drained message is not taken out", ParkedKeyRetry, "_record_success", _not_taken_back),
+    Mutant("a drained message is not taken out", ParkedKeyRetryTransaction, "_record_success", _not_taken_back),
     Mutant("draining is committed before the handlers", SqliteInbox, "take", committed_after),
     Mutant("the key is never freed", SqliteInbox, "free", answers(False)),
     Mutant("a failed head is not counted", SqliteInbox, "postpone", answers(None)),
     Mutant("a failed head keeps its lease", SqliteInbox, "reset", answers(None)),
-    Mutant("the key retry goes on behind a failure", ParkedKeyRetry, "_record_failure", _goes_on_behind_a_failure),
-    Mutant("a failed COMMIT passes", HandlerTransaction, "_check_and_commit", _swallowing_commit),
-    Mutant("an outage ends a batch as done", NewMessageBatch, "commands", _outage_is_done),
-    Mutant("COMMIT rolls back", HandlerTransaction, "_check_and_commit", _rolling_back),
+    Mutant("the key retry goes on behind a failure", ParkedKeyRetryTransaction, "_record_failure", _goes_on_behind_a_failure),
+    Mutant("a failed COMMIT passes", TransactionalWorkItem, "_check_and_commit", _swallowing_commit),
+    Mutant("an outage ends a batch as done", FetchedBatchProcessor, "commands", _outage_is_done),
+    Mutant("COMMIT rolls back", TransactionalWorkItem, "_check_and_commit", _rolling_back),
     Mutant("a failed run is not charged", FailureAttribution, "_count_failed_attempt", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),
@@ -390,19 +390,19 @@ MUTANTS = [
         "an effect that is done is called again",
         effects,
         "next_move",
-        _returns_for(effect_states.EffectState.COMPLETED, effect_states.OutsideCallNextAction.CALL),
+        _returns_for(effect_states.OutsideCallStatus.COMPLETED, effect_states.OutsideCallNextAction.CALL),
     ),
     Mutant(
         "an unknown effect is called again unasked",
         effects,
         "next_move",
-        _returns_for(effect_states.EffectState.UNKNOWN, effect_states.OutsideCallNextAction.CALL),
+        _returns_for(effect_states.OutsideCallStatus.UNKNOWN, effect_states.OutsideCallNextAction.CALL),
     ),
     Mutant(
         "an effect in progress is called again unasked",
         effects,
         "next_move",
-        _returns_for(effect_states.EffectState.IN_PROGRESS, effect_states.OutsideCallNextAction.CALL),
+        _returns_for(effect_states.OutsideCallStatus.IN_PROGRESS, effect_states.OutsideCallNextAction.CALL),
     ),
     Mutant("an effect's key is made anew", effects, "effect_key", lambda plain: lambda *_: str(uuid.uuid4())),
     Mutant(

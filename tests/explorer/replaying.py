@@ -4,14 +4,14 @@ from unittest import mock
 
 from bothends.explorer import explore, search
 from bothends.explorer.fault_order import singles
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 
-CRASH_AFTER_CALL = BoundaryKind.CALL, Fault.CRASH_AFTER
-CRASH_AFTER_COMMIT = BoundaryKind.COMMIT, Fault.CRASH_AFTER
-FAILED_COMMIT = BoundaryKind.COMMIT, Fault.FAILS
-FAILED_STATEMENT = BoundaryKind.SQL, Fault.FAILS
-DUPLICATE = BoundaryKind.DELIVER, Fault.DUPLICATE
-REORDER = BoundaryKind.DELIVER, Fault.REORDER
+CRASH_AFTER_CALL = FaultPointKind.CALL, Fault.CRASH_AFTER
+CRASH_AFTER_COMMIT = FaultPointKind.COMMIT, Fault.CRASH_AFTER
+FAILED_COMMIT = FaultPointKind.COMMIT, Fault.FAILS
+FAILED_STATEMENT = FaultPointKind.SQL, Fault.FAILS
+DUPLICATE = FaultPointKind.DELIVER, Fault.DUPLICATE
+REORDER = FaultPointKind.DELIVER, Fault.REORDER
 NO_FAULT = None
 
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from bothends.explorer.databases.saved_states import SavedRunState, masks_of
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot, masks_of
 from bothends.explorer.findings.stories import describe
 
 
 def state(*values):
-    saved_state = SavedRunState()
+    saved_state = CheckerStateSnapshot()
     saved_state.put("t", ["id", "value"], [(str(number), repr(value)) for number, value in enumerate(values)])
     return saved_state
 
@@ -54,7 +54,7 @@ def test_a_row_that_only_a_retry_touches_is_no_difference():
 
 def test_numbers_that_go_on_from_a_gap_are_generated():
     def rows(*numbers):
-        saved_state = SavedRunState(rowids={("t", 0)})
+        saved_state = CheckerStateSnapshot(rowids={("t", 0)})
         saved_state.put("t", ["id"], [(str(number),) for number in numbers])
         return saved_state
 

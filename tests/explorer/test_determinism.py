@@ -18,7 +18,7 @@ import pytest
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.simulations import ANOTHER_DAY_S, Simulation
+from bothends.explorer.simulations import ANOTHER_DAY_S, CheckerSimulation
 from bothends.explorer.world.boundaries import Fault
 from tests.explorer.planted import identities, marks, outside
 from tests.explorer.planted.events import ONE, TWO, Paid
@@ -111,12 +111,12 @@ class Clockwork:
                 ],
             )
 
-    def simulation(self) -> Simulation:
+    def simulation(self) -> CheckerSimulation:
         def prepare(db: Any, database: ScratchDatabase) -> None:
             db.execute("create table noted (no text, id text, dice real, slept real, at text, stamp text, now text, year text)")
             database.publish(db, [self.service], [ONE, TWO])
 
-        return Simulation([self.service], prepare, modules=[identities.__name__])
+        return CheckerSimulation([self.service], prepare, modules=[identities.__name__])
 
 
 def test_a_run_is_the_same_every_time_and_sleeps_no_real_time() -> None:
@@ -168,7 +168,7 @@ def test_runs_that_begin_behind_the_relay_pass_the_same_boundaries() -> None:
     def prepare(db: Any, database: ScratchDatabase) -> None:
         database.publish(db, [service], [ONE, TWO])
 
-    with Simulation([service], prepare).opened() as simulation:
+    with CheckerSimulation([service], prepare).opened() as simulation:
         simulation.run({})
         whole = simulation.run({}).recording.boundaries
         late = simulation.run({len(whole) + 100: Fault.FAILS}).recording.boundaries

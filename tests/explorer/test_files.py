@@ -22,7 +22,7 @@ from bothends import Service
 from bothends.explorer import explore
 from bothends.explorer.files.functions import SimulatedFileSystem, _pausing_collector
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuard
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import CRASH_AFTER_CALL, replay
@@ -133,7 +133,7 @@ def overlaid():
     stand_in = SimulatedFileSystem()
     guard = SideEffectGuard(strict=True)
     with guard.up(), stand_in.installed():
-        stand_in.start(RunRecording({}), guard, (), set())
+        stand_in.start(FaultInjectingRunRecorder({}), guard, (), set())
         guard.begin()
         yield
         guard.end()
@@ -378,7 +378,7 @@ class Littering:
 def test_no_object_is_collected_while_files_have_no_stand_in(moment, home):
     before, stand_in = files(), SimulatedFileSystem()
     with stand_in.installed():
-        stand_in.start(RunRecording({}), SideEffectGuard([]), (), set())
+        stand_in.start(FaultInjectingRunRecorder({}), SideEffectGuard([]), (), set())
         Path("invoice").write_text("2.50")
         if moment == "between two runs":
             stand_in.stop()

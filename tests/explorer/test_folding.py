@@ -1,17 +1,17 @@
 """A story folds long rows of reads, and keeps those on which a decision rests."""
 
 from bothends.explorer.findings.stories import story_of
-from bothends.explorer.world.boundaries import WORKER, BoundaryKind, Fault
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.boundaries import WORKER, Fault, FaultPointKind
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 
 LOGIN = [f"select * from {table}" for table in ("config", "tokens", "users", "config")]
 
 
 def story(statements, plan):
-    recording = RunRecording(plan)
+    recording = FaultInjectingRunRecorder(plan)
     recording.process, recording.consumer, recording.message = WORKER, "buy", "call #1"
     for text in statements:
-        recording.arrive(BoundaryKind.SQL, text, users=True)
+        recording.arrive(FaultPointKind.SQL, text, users=True)
     return [line.text for line in story_of(recording, plan)]
 
 
@@ -30,10 +30,10 @@ def test_a_read_with_a_fault_is_told():
 
 
 def test_attempts_that_fail_alike_are_told_once():
-    recording = RunRecording({})
+    recording = FaultInjectingRunRecorder({})
     recording.process, recording.consumer, recording.message = WORKER, "buy", "call #1"
     for error in ["busy", *["gone"] * 5, "locked"]:
-        recording.arrive(BoundaryKind.RECEIVE, "call #1")
+        recording.arrive(FaultPointKind.RECEIVE, "call #1")
         recording.note("raises", error)
     told = [line.text for line in story_of(recording, {}) if line.text != "gets call #1"]
     assert told == ["raises busy", "raises gone", "... 4 more attempts like this ...", "raises locked"]

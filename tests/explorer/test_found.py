@@ -11,8 +11,8 @@ from bothends import Context, Service
 from bothends.explorer import recorded
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.sqlite.database import LEASE_S
-from bothends.explorer.simulations import SimulatedRunResult, Simulation
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
+from bothends.explorer.simulations import CheckerSimulation, SimulatedRunResult
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
 
@@ -25,7 +25,7 @@ desk = recorded(Desk())
 
 
 @contextmanager
-def shop() -> Iterator[Simulation]:
+def shop() -> Iterator[CheckerSimulation]:
     service = Service("found")
 
     @service.consumer("stock").handle(Paid)
@@ -36,21 +36,21 @@ def shop() -> Iterator[Simulation]:
         db.executescript(STOCK)
         database.publish(db, [service], [ONE])
 
-    with Simulation([service], prepare).opened() as simulation:
+    with CheckerSimulation([service], prepare).opened() as simulation:
         yield simulation
 
 
-def numbers(ending: SimulatedRunResult, kind: BoundaryKind, *, users: bool = False) -> list[FaultBoundary]:
+def numbers(ending: SimulatedRunResult, kind: FaultPointKind, *, users: bool = False) -> list[FaultBoundary]:
     return [b for b in ending.recording.boundaries if b.kind is kind and b.users == users and b.consumer == "found.stock"]
 
 
 def test_a_drain_whose_commit_fails_is_done_again_at_once() -> None:
     """It took the key for free before its COMMIT, and left it to its lease when the COMMIT failed."""
     with shop() as simulation:
-        statement = numbers(simulation.run({}), BoundaryKind.SQL, users=True)[0].number
+        statement = numbers(simulation.run({}), FaultPointKind.SQL, users=True)[0].number
         parked = simulation.run({statement: Fault.FAILS})
         usual_s = simulation.clock.passed_s
-        drained = numbers(parked, BoundaryKind.COMMIT)[-1].number
+        drained = numbers(parked, FaultPointKind.COMMIT)[-1].number
         for fault in (Fault.FAILS, Fault.HAPPENED):
             ending = simulation.run({statement: Fault.FAILS, drained: fault})
             assert ending.saved_state.rows["stock"] == [("8",)]
@@ -71,10 +71,10 @@ def test_a_drained_effects_message_that_is_done_is_not_called_again() -> None:
         db.executescript(STOCK)
         database.publish(db, [service], [ONE])
 
-    with Simulation([service], prepare).opened() as simulation:
-        call = numbers(simulation.run({}), BoundaryKind.CALL, users=True)[0].number
-        drained = numbers(simulation.run({call: Fault.FAILS}), BoundaryKind.COMMIT)[-1].number
+    with CheckerSimulation([service], prepare).opened() as simulation:
+        call = numbers(simulation.run({}), FaultPointKind.CALL, users=True)[0].number
+        drained = numbers(simulation.run({call: Fault.FAILS}), FaultPointKind.COMMIT)[-1].number
         ending = simulation.run({call: Fault.FAILS, drained: Fault.HAPPENED})
         assert ending.saved_state.rows["stock"] == [("8",)]
-        calls = numbers(ending, BoundaryKind.CALL, users=True)
+        calls = numbers(ending, FaultPointKind.CALL, users=True)
     assert len(calls) == 2  # the one that failed, and the one that was committed

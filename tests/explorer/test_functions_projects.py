@@ -4,7 +4,7 @@ import pytest
 
 from bothends.explorer.databases.postgresql import kept
 from bothends.explorer.databases.postgresql.database import tables
-from bothends.explorer.databases.saved_states import SavedRunState
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot
 from bothends.stores.steps import SqlResult
 from tests.explorer.test_functions import PAY, TWIN, VIEWS, project  # noqa: F401
 from tests.explorer.test_mail import port  # noqa: F401
@@ -210,9 +210,9 @@ def drive(steps, db):
 @pytest.mark.needs("postgresql")
 def test_empty_tables_cost_no_statements(server):
     with server.connect() as db:
-        few = drive(tables(SavedRunState(), set()), db)
+        few = drive(tables(CheckerStateSnapshot(), set()), db)
         db.execute("".join(f"create table idle_{number} (id serial);" for number in range(10)))
-        assert drive(tables(saved_state := SavedRunState(), set()), db) == few
+        assert drive(tables(saved_state := CheckerStateSnapshot(), set()), db) == few
     assert (len(saved_state.rows["orders"]), ("idle_9", 0) in saved_state.given_out) == (2, True)
 
 

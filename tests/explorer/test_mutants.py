@@ -15,8 +15,8 @@ from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.saved_states import VaryingColumnMasks, masks_of
 from bothends.explorer.fault_order import singles
 from bothends.explorer.findings.references import judge
-from bothends.explorer.simulations import ANOTHER_DAY_S, SimulatedRunResult, Simulation
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.simulations import ANOTHER_DAY_S, CheckerSimulation, SimulatedRunResult
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from tests.explorer.mutants import MUTANTS, Mutant
 from tests.explorer.planted.events import ONE, TWO, Paid, StockMoved
 
@@ -99,36 +99,36 @@ def failing() -> Service:
 
 SERVICES = (plain, effects, failing)
 SHOWN_BY = {
-    "a copy replaces the inbox row": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
-    "waiting keys are not seen": (plain, BoundaryKind.SQL, Fault.FAILS),
-    "waiting keys are ignored": (plain, BoundaryKind.SQL, Fault.FAILS),
-    "a failed COMMIT passes": (plain, BoundaryKind.COMMIT, Fault.FAILS),
-    "an outage ends a batch as done": (plain, BoundaryKind.COMMIT, Fault.FAILS),
-    "an effect is not recorded before the call": (effects, BoundaryKind.CALL, Fault.CRASH_AFTER),
-    "an effect that is done is called again": (effects, BoundaryKind.COMMIT, Fault.FAILS),
-    "an unknown effect is called again unasked": (effects, BoundaryKind.CALL, Fault.HAPPENED),
-    "an effect in progress is called again unasked": (effects, BoundaryKind.CALL, Fault.CRASH_AFTER),
-    "an effect's key is made anew": (effects, BoundaryKind.CALL, Fault.CRASH_AFTER),
-    "the other side's error is taken for a no": (effects, BoundaryKind.CALL, Fault.HAPPENED),
-    "the relay marks before the confirmation": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
-    "the relay forgets failures": (plain, BoundaryKind.PUBLISH, Fault.FAILS),
-    "after a failure all in flight counts as confirmed": (plain, BoundaryKind.PUBLISH, Fault.FAILS),
-    "the client reports before it has written": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
-    "a rewind is forgotten": (plain, BoundaryKind.ACK, Fault.LOST_ACK),
-    "the position is stored before anything is done": (plain, BoundaryKind.COMMIT, Fault.CRASH_AFTER),
+    "a copy replaces the inbox row": (plain, FaultPointKind.COMMIT, Fault.CRASH_AFTER),
+    "waiting keys are not seen": (plain, FaultPointKind.SQL, Fault.FAILS),
+    "waiting keys are ignored": (plain, FaultPointKind.SQL, Fault.FAILS),
+    "a failed COMMIT passes": (plain, FaultPointKind.COMMIT, Fault.FAILS),
+    "an outage ends a batch as done": (plain, FaultPointKind.COMMIT, Fault.FAILS),
+    "an effect is not recorded before the call": (effects, FaultPointKind.CALL, Fault.CRASH_AFTER),
+    "an effect that is done is called again": (effects, FaultPointKind.COMMIT, Fault.FAILS),
+    "an unknown effect is called again unasked": (effects, FaultPointKind.CALL, Fault.HAPPENED),
+    "an effect in progress is called again unasked": (effects, FaultPointKind.CALL, Fault.CRASH_AFTER),
+    "an effect's key is made anew": (effects, FaultPointKind.CALL, Fault.CRASH_AFTER),
+    "the other side's error is taken for a no": (effects, FaultPointKind.CALL, Fault.HAPPENED),
+    "the relay marks before the confirmation": (plain, FaultPointKind.COMMIT, Fault.CRASH_AFTER),
+    "the relay forgets failures": (plain, FaultPointKind.PUBLISH, Fault.FAILS),
+    "after a failure all in flight counts as confirmed": (plain, FaultPointKind.PUBLISH, Fault.FAILS),
+    "the client reports before it has written": (plain, FaultPointKind.COMMIT, Fault.CRASH_AFTER),
+    "a rewind is forgotten": (plain, FaultPointKind.ACK, Fault.LOST_ACK),
+    "the position is stored before anything is done": (plain, FaultPointKind.COMMIT, Fault.CRASH_AFTER),
 }
 """The service and the fault to try first. The other mutants show in an undisturbed run, or not at all."""
 
 
 @contextmanager
-def opened(make: Callable[[], Service]) -> Iterator[Simulation]:
+def opened(make: Callable[[], Service]) -> Iterator[CheckerSimulation]:
     service = make()
 
     def prepare(db: Any, database: ScratchDatabase) -> None:
         start(db)
         database.publish(db, [service], EVENTS)
 
-    with Simulation([service], prepare, modules=[__name__]).opened() as simulation:
+    with CheckerSimulation([service], prepare, modules=[__name__]).opened() as simulation:
         yield simulation
 
 
@@ -149,7 +149,9 @@ def right() -> Right:
     return found
 
 
-def caught(make: Callable[[], Service], right: Right, only: Container[tuple[BoundaryKind, Fault]] | None = None) -> str | None:
+def caught(
+    make: Callable[[], Service], right: Right, only: Container[tuple[FaultPointKind, Fault]] | None = None
+) -> str | None:
     """The first history that ends otherwise than it should, of all or of those with ``only`` these faults.
 
     An exception is no catch: a mutant that no longer fits the code raises one too."""

@@ -16,12 +16,12 @@ import pytest
 from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import answering, explore, recorded
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.databases.saved_states import SavedRunState, outside_calls
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot, outside_calls
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.simulations import Simulation
+from bothends.explorer.simulations import CheckerSimulation
 from bothends.explorer.world.boundaries import Crash, Fault
 from bothends.explorer.world.outside import OutsideCallRecorder
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.stand_ins import WATCHING, CallFailed, CallRecordingProxy
 from tests.explorer.planted.events import ONE, Paid
 
@@ -67,7 +67,7 @@ def test_reads_names_methods_that_are_there() -> None:
 @pytest.fixture
 def simulation() -> Any:
     def make(**plan: Fault) -> OutsideCallRecorder:
-        recording = RunRecording({int(number[1:]): fault for number, fault in plan.items()})
+        recording = FaultInjectingRunRecorder({int(number[1:]): fault for number, fault in plan.items()})
         recording.running = True
         WATCHING.now = OutsideCallRecorder(recording)
         return WATCHING.now
@@ -145,7 +145,7 @@ def test_calls_with_one_key_and_the_same_arguments_count_once(simulation: Callab
     for key, cents in (("a", 1), ("a", 1), ("a", 2), (None, 1), (None, 1)):
         port.charge(cents, key)
     port.find("a")
-    saved_state = SavedRunState()
+    saved_state = CheckerStateSnapshot()
     outside_calls(saved_state, made.calls)
     assert saved_state.columns["call bank.charge"] == ("idempotency key", "cents", "key")
     assert sorted(saved_state.rows["call bank.charge"]) == [
@@ -251,7 +251,7 @@ def test_nobody_else_is_called(get: Callable[[str], Any]) -> None:
         db.execute("create table said (text text)")
         database.publish(db, [service], [ONE])
 
-    with Simulation([service], prepare).opened() as simulation:
+    with CheckerSimulation([service], prepare).opened() as simulation:
         ((said,),) = simulation.run({}).saved_state.rows["said"]
     assert "http://elsewhere.example:80" in said
 

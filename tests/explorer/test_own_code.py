@@ -18,11 +18,11 @@ from bothends import ConfigError
 from bothends.explorer import Report, explore
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import RemedyTrait
+from bothends.explorer.findings.traits import RemedySelectionCriteria
 
 
 def printed(cause: FindingCause) -> list[str]:
-    return re.findall("`([^`]+)`", choose_remedy(cause, RemedyTrait.OWN))
+    return re.findall("`([^`]+)`", choose_remedy(cause, RemedySelectionCriteria.OWN))
 
 
 NO_TIMER, ACK = printed(FindingCause.TIMER)

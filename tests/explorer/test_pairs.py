@@ -12,7 +12,7 @@ import pytest
 from bothends import Context, Service
 from bothends.explorer import explore
 from bothends.explorer.fault_order import FaultCandidate, pairs, singles
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind
 from tests.explorer.planted.events import ONE, STOCK, Paid
 
 
@@ -66,7 +66,7 @@ def test_a_right_handler_survives_pairs_of_faults_within_the_budget(database: st
 
 def boundary(
     number: int,
-    kind: BoundaryKind,
+    kind: FaultPointKind,
     process: str = "worker",
     *,
     durable: bool = False,
@@ -77,13 +77,13 @@ def boundary(
 
 
 TRACE = [
-    boundary(0, BoundaryKind.PUBLISH, "relay", durable=True, consumer=""),
-    boundary(1, BoundaryKind.DELIVER),
-    boundary(2, BoundaryKind.BEGIN),
-    boundary(3, BoundaryKind.SQL, users=True),
-    boundary(4, BoundaryKind.SQL),
-    boundary(5, BoundaryKind.COMMIT, durable=True),
-    boundary(6, BoundaryKind.ACK, durable=True),
+    boundary(0, FaultPointKind.PUBLISH, "relay", durable=True, consumer=""),
+    boundary(1, FaultPointKind.DELIVER),
+    boundary(2, FaultPointKind.BEGIN),
+    boundary(3, FaultPointKind.SQL, users=True),
+    boundary(4, FaultPointKind.SQL),
+    boundary(5, FaultPointKind.COMMIT, durable=True),
+    boundary(6, FaultPointKind.ACK, durable=True),
 ]
 
 
@@ -96,10 +96,10 @@ def test_the_telling_ones_come_first() -> None:
     ]
     kinds = [TRACE[c.number].kind for c in found]
     assert (
-        kinds.index(BoundaryKind.ACK)
-        < kinds.index(BoundaryKind.PUBLISH)
-        < kinds.index(BoundaryKind.SQL)
-        < kinds.index(BoundaryKind.BEGIN)
+        kinds.index(FaultPointKind.ACK)
+        < kinds.index(FaultPointKind.PUBLISH)
+        < kinds.index(FaultPointKind.SQL)
+        < kinds.index(FaultPointKind.BEGIN)
     )
 
 

@@ -17,8 +17,8 @@ from bothends import AsyncContext, ConfigError, Context, Service
 from bothends.explorer import explore
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.simulations import ANOTHER_DAY_S, Simulation
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.simulations import ANOTHER_DAY_S, CheckerSimulation
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from tests.explorer.planted import Plant, identities, marks, orders, outside
 from tests.explorer.planted.events import ONE, STOCK, TWO, Paid
 
@@ -118,12 +118,12 @@ def test_an_engine_of_the_user_s_own(postgresql_url: str) -> None:
 # One run
 
 
-def simulation_of(service: Service, url: str, start: str, *events: Any) -> Simulation:
+def simulation_of(service: Service, url: str, start: str, *events: Any) -> CheckerSimulation:
     def prepare(db: Any, database: ScratchDatabase) -> None:
         db.execute(start)
         database.publish(db, [service], events)
 
-    return Simulation([service], prepare, url=url)
+    return CheckerSimulation([service], prepare, url=url)
 
 
 def stamping() -> Service:
@@ -247,7 +247,7 @@ def test_tables_that_a_run_has_made_are_gone_in_the_next(postgresql_url: str) ->
                 "t_1001": [("'1'",)],
                 "t_1002": [("'1'",)],
             }
-        commit = next(b.number for b in ending.recording.boundaries if b.kind is BoundaryKind.COMMIT and b.consumer)
+        commit = next(b.number for b in ending.recording.boundaries if b.kind is FaultPointKind.COMMIT and b.consumer)
         assert simulation.run({commit: Fault.HAPPENED}).saved_state.rows == ending.saved_state.rows
 
 

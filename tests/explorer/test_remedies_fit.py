@@ -7,22 +7,32 @@ import pytest
 
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.remedies import choose_remedy
-from bothends.explorer.findings.traits import RemedyTrait
+from bothends.explorer.findings.traits import RemedySelectionCriteria
 from tests.explorer.reference import SECTIONS
 
-KINDS = (RemedyTrait.ANY, RemedyTrait.BATCH, RemedyTrait.ONCE, RemedyTrait.OWN, RemedyTrait.OWN | RemedyTrait.PLAIN)
-ORMS = (RemedyTrait.ANY, RemedyTrait.DJANGO, RemedyTrait.SQLALCHEMY)
-CALLS = (RemedyTrait.ANY, RemedyTrait.HTTP, RemedyTrait.MAIL, RemedyTrait.QUEUE)
+KINDS = (
+    RemedySelectionCriteria.ANY,
+    RemedySelectionCriteria.BATCH,
+    RemedySelectionCriteria.ONCE,
+    RemedySelectionCriteria.OWN,
+    RemedySelectionCriteria.OWN | RemedySelectionCriteria.PLAIN,
+)
+ORMS = (RemedySelectionCriteria.ANY, RemedySelectionCriteria.DJANGO, RemedySelectionCriteria.SQLALCHEMY)
+CALLS = (RemedySelectionCriteria.ANY, RemedySelectionCriteria.HTTP, RemedySelectionCriteria.MAIL, RemedySelectionCriteria.QUEUE)
 ALL = [
-    RemedyTrait(sum(one.value for one in some))
+    RemedySelectionCriteria(sum(one.value for one in some))
     for some in itertools.product(
-        KINDS, ORMS, CALLS, (RemedyTrait.ANY, RemedyTrait.SQLITE), (RemedyTrait.ANY, RemedyTrait.DOUBLED_ROW)
+        KINDS,
+        ORMS,
+        CALLS,
+        (RemedySelectionCriteria.ANY, RemedySelectionCriteria.SQLITE),
+        (RemedySelectionCriteria.ANY, RemedySelectionCriteria.DOUBLED_ROW),
     )
 ]
 SQL = r"select 1|insert into|on conflict|for update|update \w+ set|where \w+ ="
 
 
-def remedies(wanted=RemedyTrait.ANY, unwanted=RemedyTrait.ANY):
+def remedies(wanted=RemedySelectionCriteria.ANY, unwanted=RemedySelectionCriteria.ANY):
     return {
         choose_remedy(cause, traits) for traits in ALL if wanted in traits and not unwanted & traits for cause in FindingCause
     }
@@ -35,14 +45,14 @@ def test_a_remedy_is_one_short_sentence_without_alternatives():
 @pytest.mark.parametrize(
     ("wanted", "unwanted", "foreign"),
     [
-        (RemedyTrait.DJANGO, RemedyTrait.ANY, rf"{SQL}|session\."),
-        (RemedyTrait.SQLALCHEMY, RemedyTrait.ANY, SQL),
-        (RemedyTrait.ANY, RemedyTrait.DJANGO, r"objects\.|transaction\.\w|Django"),
-        (RemedyTrait.ANY, RemedyTrait.HTTP, "headers|Idempotency-Key|--answer"),
-        (RemedyTrait.OWN, RemedyTrait.ANY, r"ctx\."),
-        (RemedyTrait.PLAIN, RemedyTrait.ANY, r"service\."),
-        (RemedyTrait.OWN | RemedyTrait.SQLITE, RemedyTrait.ANY, "one row that both need"),
-        (RemedyTrait.BATCH, RemedyTrait.ANY, r"ctx\.(message\b|once|begin)"),
+        (RemedySelectionCriteria.DJANGO, RemedySelectionCriteria.ANY, rf"{SQL}|session\."),
+        (RemedySelectionCriteria.SQLALCHEMY, RemedySelectionCriteria.ANY, SQL),
+        (RemedySelectionCriteria.ANY, RemedySelectionCriteria.DJANGO, r"objects\.|transaction\.\w|Django"),
+        (RemedySelectionCriteria.ANY, RemedySelectionCriteria.HTTP, "headers|Idempotency-Key|--answer"),
+        (RemedySelectionCriteria.OWN, RemedySelectionCriteria.ANY, r"ctx\."),
+        (RemedySelectionCriteria.PLAIN, RemedySelectionCriteria.ANY, r"service\."),
+        (RemedySelectionCriteria.OWN | RemedySelectionCriteria.SQLITE, RemedySelectionCriteria.ANY, "one row that both need"),
+        (RemedySelectionCriteria.BATCH, RemedySelectionCriteria.ANY, r"ctx\.(message\b|once|begin)"),
     ],
     ids=["django", "sqlalchemy", "no django", "no http", "no ctx", "no service", "sqlite", "batch"],
 )

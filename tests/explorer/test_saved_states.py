@@ -10,15 +10,15 @@ import pytest
 
 from bothends import Context, Retry, Service, Transient
 from bothends.explorer import explore
-from bothends.explorer.databases.saved_states import MASKED, SavedRunState, TableDifference, masks_of
+from bothends.explorer.databases.saved_states import MASKED, CheckerStateSnapshot, TableDifference, masks_of
 from bothends.explorer.databases.snapshots import TooManyRows
 from bothends.explorer.databases.sqlite.database import tables
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.references import judge
 from bothends.explorer.findings.stories import describe, relative
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import BoundaryKind
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.boundaries import FaultPointKind
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import describe_statement, kind_of, writes
 from bothends.stores.sqlite.connection import SqliteConnection
 from bothends.stores.steps import run
@@ -27,8 +27,8 @@ from tests.explorer.planted.events import ONE, TWO, Cancelled, Paid
 from tests.explorer.replaying import DUPLICATE, replay
 
 
-def of(**rows: Sequence[tuple[str, ...]]) -> SavedRunState:
-    saved_state = SavedRunState()
+def of(**rows: Sequence[tuple[str, ...]]) -> CheckerStateSnapshot:
+    saved_state = CheckerStateSnapshot()
     for name, found in rows.items():
         saved_state.put(name, [f"c{n}" for n in range(len(found[0]) if found else 1)], found)
     return saved_state
@@ -64,10 +64,10 @@ def test_a_table_that_is_only_on_one_side() -> None:
     assert (found.table, found.surplus) == ("calls", (("1",),))
 
 
-def read(script: str) -> SavedRunState:
+def read(script: str) -> CheckerStateSnapshot:
     driver = sqlite3.connect(":memory:", isolation_level=None)
     driver.executescript(script)
-    saved_state = SavedRunState()
+    saved_state = CheckerStateSnapshot()
     run(tables(saved_state), SqliteConnection(driver))
     return saved_state
 
@@ -127,18 +127,18 @@ def test_files_are_shown_from_here(monkeypatch: pytest.MonkeyPatch, tmp_path: An
 @pytest.mark.parametrize(
     ("text", "kind"),
     [
-        ("BEGIN IMMEDIATE", BoundaryKind.BEGIN),
-        ("commit;", BoundaryKind.COMMIT),
-        ("END", BoundaryKind.COMMIT),
-        ("rollback", BoundaryKind.ROLLBACK),
-        ("ROLLBACK TO SAVEPOINT a", BoundaryKind.SQL),
-        ("savepoint a", BoundaryKind.SQL),
-        ("-- begin\nselect 1", BoundaryKind.SQL),
-        ("", BoundaryKind.SQL),
-        ("/* commit */ update t set a = 1", BoundaryKind.SQL),
+        ("BEGIN IMMEDIATE", FaultPointKind.BEGIN),
+        ("commit;", FaultPointKind.COMMIT),
+        ("END", FaultPointKind.COMMIT),
+        ("rollback", FaultPointKind.ROLLBACK),
+        ("ROLLBACK TO SAVEPOINT a", FaultPointKind.SQL),
+        ("savepoint a", FaultPointKind.SQL),
+        ("-- begin\nselect 1", FaultPointKind.SQL),
+        ("", FaultPointKind.SQL),
+        ("/* commit */ update t set a = 1", FaultPointKind.SQL),
     ],
 )
-def test_the_kind_of_a_statement(text: str, kind: BoundaryKind) -> None:
+def test_the_kind_of_a_statement(text: str, kind: FaultPointKind) -> None:
     assert kind_of(text) is kind
 
 
@@ -167,16 +167,16 @@ def test_statements_in_a_story() -> None:
 # Judging
 
 
-def ending(saved_state: SavedRunState) -> SimulatedRunResult:
-    return SimulatedRunResult(RunRecording({}), saved_state)
+def ending(saved_state: CheckerStateSnapshot) -> SimulatedRunResult:
+    return SimulatedRunResult(FaultInjectingRunRecorder({}), saved_state)
 
 
 def test_a_message_that_waits_for_a_human_is_not_lost_but_must_not_be_done_twice() -> None:
     unknown = ("'s.pay'", "'paid'", "'outcome_unknown'", "b'1'")
-    before = SavedRunState()
+    before = CheckerStateSnapshot()
     before.put("dead letters", ("consumer", "type", "reason", "key"), [])
     before.put("paid", ("no",), [("1",)])
-    waiting = SavedRunState()
+    waiting = CheckerStateSnapshot()
     waiting.put("dead letters", ("consumer", "type", "reason", "key"), [unknown])
     waiting.put("paid", ("no",), [])
     masks = masks_of(before, before)

@@ -22,8 +22,8 @@ from bothends.explorer import explore
 from bothends.explorer.databases import ScratchDatabase, own_url
 from bothends.explorer.databases.postgresql.scratch import PREFIX, ScratchDatabaseManager, in_database
 from bothends.explorer.databases.postgresql.server_clock import with_simulated_clock
-from bothends.explorer.simulations import Simulation
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.simulations import CheckerSimulation
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from tests.explorer.planted import marks
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.waiting import HANG_S, until
@@ -185,9 +185,9 @@ def test_a_role_without_superpowers_gets_clones(postgresql_url: str, server: psy
         database.publish(db, [service], [ONE])
 
     with role(server, "createdb") as name:
-        with Simulation([service], prepare, url=as_role(postgresql_url, name)).opened() as simulation:
+        with CheckerSimulation([service], prepare, url=as_role(postgresql_url, name)).opened() as simulation:
             endings = [simulation.run({}), simulation.run({})]
-            commit = next(b.number for b in endings[0].recording.boundaries if b.kind is BoundaryKind.COMMIT and b.consumer)
+            commit = next(b.number for b in endings[0].recording.boundaries if b.kind is FaultPointKind.COMMIT and b.consumer)
             endings.append(simulation.run({commit: Fault.CRASH_BEFORE}))
         assert [ending.saved_state.rows["stock"] for ending in endings] == [[("8",)]] * 3
 
@@ -241,7 +241,7 @@ def told_by(service: Service, url: str) -> str:
     def prepare(db: Any, database: ScratchDatabase) -> None:
         database.publish(db, [service], [ONE])
 
-    with Simulation([service], prepare, url=url).opened() as simulation:
+    with CheckerSimulation([service], prepare, url=url).opened() as simulation:
         return next(one.text for one in simulation.run({}).recording.occurrences if one.kind == "outcome")
 
 

@@ -8,11 +8,11 @@ import pytest
 from bothends import Service, event
 from bothends.explorer import explore, runs, timers
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from tests.explorer.planted import say, script
 from tests.explorer.replaying import CRASH_AFTER_COMMIT, NO_FAULT, replay
 
-FIRES_FIRST = BoundaryKind.DELIVER, Fault.FIRES_FIRST
+FIRES_FIRST = FaultPointKind.DELIVER, Fault.FIRES_FIRST
 
 
 @event("booking.made", key="id", topic="bookings")

@@ -15,7 +15,7 @@ import pytest
 
 from bothends import Context, Retry, Service
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.simulations import Simulation
+from bothends.explorer.simulations import CheckerSimulation
 from tests.explorer.planted import connect, say, script
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.explorer.test_scratch import as_role, role
@@ -132,7 +132,7 @@ def test_a_wait_for_a_lock_takes_no_time_of_yours(tmp_path: Path, monkeypatch: p
         database.publish(db, [service], [ONE])
 
     waited: list[int] = []
-    with Simulation([service], prepare, url=f"sqlite:///{file}").opened() as simulation:
+    with CheckerSimulation([service], prepare, url=f"sqlite:///{file}").opened() as simulation:
         ending = simulation.run({})
         waited.append(int(simulation.clock.passed_s))
     assert "database is locked" in next(iter(ending.recording.given_up.values())).error

@@ -15,7 +15,7 @@ import pytest
 from bothends import Service, event, running
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.runtime.topic_maker import TopicCreator
+from bothends.runtime.topic_maker import StartupTopicCreator
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from tests.waiting import HANG_S, until
@@ -93,7 +93,7 @@ def test_work_begins_when_the_broker_is_back(monkeypatch, blame, reason):
         if len(happened) == 1:
             raise PublishError("away", blame=blame, reason=reason)
 
-    maker = TopicCreator([("memory://back", create)])
+    maker = StartupTopicCreator([("memory://back", create)])
     with ThreadPoolExecutor(1) as pool:
         making = pool.submit(maker.run, stop, ready)
         making.add_done_callback(lambda _: stop.set())
@@ -108,12 +108,12 @@ def test_a_wrong_configuration_is_not_waited_out():
         raise ConfigError("too many partitions")
 
     with pytest.raises(ConfigError, match="too many"):
-        TopicCreator([("memory://wrong", create)]).run(threading.Event(), threading.Event())
+        StartupTopicCreator([("memory://wrong", create)]).run(threading.Event(), threading.Event())
 
 
 def test_a_silent_broker_does_not_delay_the_stop():
     stop, ready, answers = threading.Event(), threading.Event(), threading.Event()
-    TopicCreator([("memory://silent", lambda _: (stop.set(), answers.wait()))]).run(stop, ready)
+    StartupTopicCreator([("memory://silent", lambda _: (stop.set(), answers.wait()))]).run(stop, ready)
     assert not ready.is_set()
     answers.set()
 
@@ -127,7 +127,7 @@ def test_a_request_that_a_stop_has_cut_off_is_no_outage(monkeypatch):
         raise PublishError("the client is closing", blame=Blame.BROKER, reason="destroy")
 
     monkeypatch.setattr("bothends.telemetry.outages.lost", lambda *told, **_: lost.append(told))
-    TopicCreator([("memory://stopping", create)]).run(stop, threading.Event())
+    StartupTopicCreator([("memory://stopping", create)]).run(stop, threading.Event())
     assert closed.wait(HANG_S)
     assert lost == []
 

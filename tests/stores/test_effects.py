@@ -14,7 +14,7 @@ import pytest
 
 from bothends import NOT_DONE, Permanent
 from bothends.core.consuming import OutcomeUnknown
-from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move
+from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid, effect_key
 from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.errors import EffectNotAllowed, NotSent
@@ -426,14 +426,14 @@ def test_a_plain_effect_costs_two_statements(store: Store, connection: Connectio
 
 @pytest.mark.parametrize("leased", [False, True])
 @pytest.mark.parametrize("if_unknown", ["hold", "repeat", "find_out"])
-@pytest.mark.parametrize("known", list(EffectState))
-def test_the_table_of_moves(known: EffectState, if_unknown: Any, leased: bool) -> None:
+@pytest.mark.parametrize("known", list(OutsideCallStatus))
+def test_the_table_of_moves(known: OutsideCallStatus, if_unknown: Any, leased: bool) -> None:
     move = next_move(known, leased=leased, if_unknown=if_unknown)
-    if known is EffectState.COMPLETED:
+    if known is OutsideCallStatus.COMPLETED:
         assert move is OutsideCallNextAction.RETURN
-    elif known in (EffectState.NOT_SENT, EffectState.REFUSED):
+    elif known in (OutsideCallStatus.NOT_SENT, OutsideCallStatus.REFUSED):
         assert move is OutsideCallNextAction.CALL
-    elif leased and known is EffectState.IN_PROGRESS:
+    elif leased and known is OutsideCallStatus.IN_PROGRESS:
         assert move is OutsideCallNextAction.WAIT
     else:
         assert move.value == {"hold": "hold", "repeat": "call", "find_out": "find_out"}[if_unknown]

@@ -7,49 +7,49 @@ import sqlite3
 import psycopg
 import pytest
 
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 
 
 @pytest.mark.parametrize(
     ("code", "fault"),
     [
-        ("40001", StoreFault.CONTENTION),
-        ("40P01", StoreFault.CONTENTION),
-        ("55P03", StoreFault.CONTENTION),
-        ("25P03", StoreFault.TIMED_OUT),
-        ("57014", StoreFault.TIMED_OUT),
-        ("08006", StoreFault.UNAVAILABLE),
-        ("57P01", StoreFault.UNAVAILABLE),
-        ("57P03", StoreFault.UNAVAILABLE),
-        ("53100", StoreFault.UNAVAILABLE),  # the disk is full: no message is to blame, and there will be room again
-        ("53300", StoreFault.UNAVAILABLE),
-        ("58030", StoreFault.UNAVAILABLE),
-        ("23505", StoreFault.OTHER),
-        ("42P01", StoreFault.OTHER),
-        ("22012", StoreFault.OTHER),
+        ("40001", DatabaseErrorKind.CONTENTION),
+        ("40P01", DatabaseErrorKind.CONTENTION),
+        ("55P03", DatabaseErrorKind.CONTENTION),
+        ("25P03", DatabaseErrorKind.TIMED_OUT),
+        ("57014", DatabaseErrorKind.TIMED_OUT),
+        ("08006", DatabaseErrorKind.UNAVAILABLE),
+        ("57P01", DatabaseErrorKind.UNAVAILABLE),
+        ("57P03", DatabaseErrorKind.UNAVAILABLE),
+        ("53100", DatabaseErrorKind.UNAVAILABLE),  # the disk is full: no message is to blame, and there will be room again
+        ("53300", DatabaseErrorKind.UNAVAILABLE),
+        ("58030", DatabaseErrorKind.UNAVAILABLE),
+        ("23505", DatabaseErrorKind.OTHER),
+        ("42P01", DatabaseErrorKind.OTHER),
+        ("22012", DatabaseErrorKind.OTHER),
     ],
 )
-def test_codes_of_postgresql(code: str, fault: StoreFault) -> None:
+def test_codes_of_postgresql(code: str, fault: DatabaseErrorKind) -> None:
     assert fault_of(psycopg.errors.lookup(code)("it says so")) is fault
 
 
 def test_a_server_that_never_answered_has_no_code() -> None:
-    assert fault_of(psycopg.OperationalError("connection refused")) is StoreFault.UNAVAILABLE
+    assert fault_of(psycopg.OperationalError("connection refused")) is DatabaseErrorKind.UNAVAILABLE
     assert fault_of(ValueError("of the handler")) is None
 
 
 @pytest.mark.parametrize(
     ("code", "fault"),
     [
-        (sqlite3.SQLITE_BUSY, StoreFault.CONTENTION),
-        (sqlite3.SQLITE_BUSY_SNAPSHOT, StoreFault.CONTENTION),
-        (sqlite3.SQLITE_FULL, StoreFault.UNAVAILABLE),
-        (sqlite3.SQLITE_IOERR_WRITE, StoreFault.UNAVAILABLE),
-        (sqlite3.SQLITE_CANTOPEN, StoreFault.UNAVAILABLE),
-        (sqlite3.SQLITE_CONSTRAINT_UNIQUE, StoreFault.OTHER),
+        (sqlite3.SQLITE_BUSY, DatabaseErrorKind.CONTENTION),
+        (sqlite3.SQLITE_BUSY_SNAPSHOT, DatabaseErrorKind.CONTENTION),
+        (sqlite3.SQLITE_FULL, DatabaseErrorKind.UNAVAILABLE),
+        (sqlite3.SQLITE_IOERR_WRITE, DatabaseErrorKind.UNAVAILABLE),
+        (sqlite3.SQLITE_CANTOPEN, DatabaseErrorKind.UNAVAILABLE),
+        (sqlite3.SQLITE_CONSTRAINT_UNIQUE, DatabaseErrorKind.OTHER),
     ],
 )
-def test_codes_of_sqlite(code: int, fault: StoreFault) -> None:
+def test_codes_of_sqlite(code: int, fault: DatabaseErrorKind) -> None:
     error = sqlite3.OperationalError("it says so")
     error.sqlite_errorcode = code
     assert fault_of(error) is fault

@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress, OutboxCursor, merge
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, OutboxCursor, RelayCheckpoint, merge
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.schema import apply
@@ -208,9 +208,10 @@ def test_streams_at_different_positions_are_read_in_one_snapshot_and_merge(
 def test_the_newest_progress_of_each_lane_is_its_cursor(store: Store, reader: Reader) -> None:
     leases, rows = reader.steps.leases, reader.steps.rows
     me = run(leases.register(name="r", pid=1, host="h", lease_s=4, former=None), reader.connection)
-    assert run(rows.settle(me, [LaneProgress(EVERY_LANE, 5, "10:10:", 0)], [], []), reader.connection)
+    assert run(rows.settle(me, [RelayCheckpoint(EVERY_LANE, 5, "10:10:", 0)], [], []), reader.connection)
     assert run(
-        rows.settle(me, [LaneProgress(0b1, 9, "20:21:20", 4), LaneProgress(1 << 63, 7, "20:20:", 0)], [], []), reader.connection
+        rows.settle(me, [RelayCheckpoint(0b1, 9, "20:21:20", 4), RelayCheckpoint(1 << 63, 7, "20:20:", 0)], [], []),
+        reader.connection,
     )
     found = run(leases.cursors(EVERY_LANE), reader.connection)
     assert found[0] == OutboxCursor(9, "20:21:20")

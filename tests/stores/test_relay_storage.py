@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, RelayCheckpoint
 from bothends.stores import open_store
 from bothends.stores.postgresql.rotation import CHILD_ROWS, _is_done
 from bothends.stores.schema import apply
@@ -49,7 +49,7 @@ class Outbox:
 
     def settle_all(self, lanes: int = EVERY_LANE) -> None:
         page = run(self.steps.rows.fetch([LaneGroupCursor(lanes, 0, "1:1:")], limit=10_000), self.connection)
-        segments = [LaneProgress(lanes, s.hwm, s.snapshot, len(page.rows), (page.rows,)) for s in page.streams]
+        segments = [RelayCheckpoint(lanes, s.hwm, s.snapshot, len(page.rows), (page.rows,)) for s in page.streams]
         assert run(self.steps.rows.settle(self.me, segments, [], []), self.connection)
 
     def rotate(self) -> list[str]:

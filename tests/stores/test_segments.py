@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from bothends.base.codecs.outbox_rows import outbox_row
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, LaneProgress, newest
+from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, RelayCheckpoint, newest
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
@@ -27,7 +27,7 @@ def test_a_row_that_was_not_handed_out_is_not_deleted(tmp_path: Path) -> None:
     connection.execute(Sql(f"insert into bothends_outbox ({names}) select {names} from backup"))
     (stream,) = page.streams
     assert run(
-        store.relay.rows.settle(me, [LaneProgress(stream.lanes, stream.hwm, stream.snapshot, 3, (page.rows,))], [], []),
+        store.relay.rows.settle(me, [RelayCheckpoint(stream.lanes, stream.hwm, stream.snapshot, 3, (page.rows,))], [], []),
         connection,
     )
     assert connection.execute(Sql("select seq from bothends_outbox")).rows == [(2,)]
@@ -36,5 +36,5 @@ def test_a_row_that_was_not_handed_out_is_not_deleted(tmp_path: Path) -> None:
 
 def test_segments_of_the_same_lanes_become_one_with_all_their_rows() -> None:
     first, second = [(0, 1), (0, 2)], [(0, 3)]
-    (one,) = newest([LaneProgress(EVERY_LANE, 2, "", 2, (first,)), LaneProgress(EVERY_LANE, 3, "", 1, (second,))])
+    (one,) = newest([RelayCheckpoint(EVERY_LANE, 2, "", 2, (first,)), RelayCheckpoint(EVERY_LANE, 3, "", 1, (second,))])
     assert (one.hwm, one.published, one.pages) == (3, 3, (first, second))

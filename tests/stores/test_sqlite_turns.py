@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends import Service
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.sqlite import write_lock_throttle
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql
@@ -107,7 +107,7 @@ def test_a_consumer_that_has_waited_for_another_does_not_take_the_gap(desk, appl
         if waited_s > 5:
             with pytest.raises(sqlite3.OperationalError) as raised:
                 second.begin()
-            assert fault_of(raised.value) is StoreFault.CONTENTION
+            assert fault_of(raised.value) is DatabaseErrorKind.CONTENTION
         second.begin()
         assert (second.in_transaction(), len(application.wrote_at)) == (True, 2)
         second.rollback()

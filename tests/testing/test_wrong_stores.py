@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, LaneProgress, OutboxRowToHold, signed
+from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, OutboxRowToHold, RelayCheckpoint, signed
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql import PostgresqlStore
@@ -50,7 +50,7 @@ class NumbersAlone(PostgresqlOutboxReader):
         return (yield from super().fetch([s._replace(snapshot=nothing_is_late) for s in streams], limit=limit))
 
     def settle(
-        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+        self, me: int, segments: Sequence[RelayCheckpoint], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
     ) -> Steps[bool]:
         mine = yield from super().settle(me, segments, holds, delays)
         for segment in segments if mine else ():

@@ -31,7 +31,7 @@ _PLAIN = str.maketrans("<>@", "‹›＠")
 _log = logs.get("alerts")
 
 
-class _Alert(NamedTuple):
+class _HealthFindingAlert(NamedTuple):
     """A health finding, with the delay after which it fires as an alert."""
 
     finding: HealthFinding
@@ -63,7 +63,7 @@ class AlertMonitor:
         self._services = [app.settings[chosen.name] for chosen in app.chosen(service)]
         self._webhooks = {url: AlertWebhookSender(url) for settings in self._services if (url := settings.alert_webhook_url)}
         self._began: dict[str, float] = {}
-        self._firing: dict[str, tuple[_Alert, float]] = {}
+        self._firing: dict[str, tuple[_HealthFindingAlert, float]] = {}
         """Each alert that is firing, and when its problem was last seen."""
 
     def look(self, numbers: AppStatus) -> None:
@@ -113,14 +113,14 @@ class AlertMonitor:
             self._services[0],
         )
 
-    def _current_alerts(self, numbers: AppStatus) -> Iterator[_Alert]:
+    def _current_alerts(self, numbers: AppStatus) -> Iterator[_HealthFindingAlert]:
         for finding in findings(numbers, self._hooks, with_subjects=False):  # ``_source_alerts`` adds those with a subject.
             settings = self._settings(finding.where)
             if finding.kind != "dead_letters":
-                yield _Alert(finding, settings.alert_after_s)
+                yield _HealthFindingAlert(finding, settings.alert_after_s)
             elif (age_s := finding.since_s or 0) >= settings.alert_dead_age_s:
                 what = f"{finding.what}, the oldest {age_s / 60:.0f} min old"
-                yield _Alert(finding._replace(kind="old_dead_letter", what=what), 0)
+                yield _HealthFindingAlert(finding._replace(kind="old_dead_letter", what=what), 0)
         for outbox in numbers["outboxes"]:
             if "error" not in outbox:
                 yield from _outbox_alerts(outbox, self._settings(outbox["name"]))
@@ -128,7 +128,7 @@ class AlertMonitor:
             yield from _consumer_alerts(consumer, self._settings(consumer["consumer"]))
             yield from _source_alerts(consumer, self._hooks.problems(consumer), self._settings(consumer["consumer"]))
 
-    def _tell(self, alert: _Alert, state: str, since_s: float) -> None:
+    def _tell(self, alert: _HealthFindingAlert, state: str, since_s: float) -> None:
         finding = alert.finding
         fields = {
             "id": alert.id,
@@ -151,10 +151,10 @@ class AlertMonitor:
             self._webhooks[url].add({"state": state, "app": self._app.name, **fields, "text": text})
 
 
-def _outbox_alerts(outbox: OutboxStatus, settings: Settings) -> Iterator[_Alert]:
+def _outbox_alerts(outbox: OutboxStatus, settings: Settings) -> Iterator[_HealthFindingAlert]:
     behind = outbox["relays"] and outbox["in_log_bytes"] is None and (outbox["oldest_age_s"] or 0) > _BACKLOG_S
     if behind and (what := _describe_slow_backlog(outbox["waiting"], outbox["drain_s"], settings)):
-        yield _Alert(
+        yield _HealthFindingAlert(
             HealthFinding(
                 f"outbox {outbox['name']}",
                 what,
@@ -166,7 +166,7 @@ def _outbox_alerts(outbox: OutboxStatus, settings: Settings) -> Iterator[_Alert]
         )
 
 
-def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_Alert]:
+def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_HealthFindingAlert]:
     name = consumer["consumer"]
     contacts = (consumer["owner"], consumer["runbook"] or "")
     for cause in consumer["causes"]:
@@ -174,17 +174,21 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
             task = "" if cause["name"] == cause["type"] else f" in {cause['name']}"
             what = f"{amount(cause['count'], 'dead letter')} of a new cause{task}: {cause['error'][:200] or cause['reason']}"
             fix = f"`bothends dead list --consumer {name} --fingerprint {cause['fingerprint']}`"
-            yield _Alert(HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *contacts), 0, cause["fingerprint"])
+            yield _HealthFindingAlert(
+                HealthFinding(name, what, fix, "new_cause", cause["oldest_age_s"], *contacts), 0, cause["fingerprint"]
+            )
     is_working = consumer["worker_alive"] and not consumer["paused"]
     if is_working and (what := _describe_slow_backlog(consumer["lag"], consumer["drain_s"], settings)):
         # If no rate is known, a single long handler may be running. So the alert fires only after ``alert_drain_s`` itself has
         # passed.
         after_s = settings.alert_drain_s if consumer["drain_s"] is None else settings.alert_after_s
         fix = "start more workers, or see why the handlers are slow"
-        yield _Alert(HealthFinding(name, what, fix, "slow_drain", None, *contacts), after_s)
+        yield _HealthFindingAlert(HealthFinding(name, what, fix, "slow_drain", None, *contacts), after_s)
 
 
-def _source_alerts(consumer: ConsumerStatus, problems: list[ConsumerHealthProblem], settings: Settings) -> Iterator[_Alert]:
+def _source_alerts(
+    consumer: ConsumerStatus, problems: list[ConsumerHealthProblem], settings: Settings
+) -> Iterator[_HealthFindingAlert]:
     """Yields an alert for each of a consumer's problems that has a subject. Missing events fire at once, since the worker
     has already waited for them. Other problems fire after a delay: a manifest that seems lost may only be out of order."""
     name = consumer["consumer"]
@@ -195,7 +199,7 @@ def _source_alerts(consumer: ConsumerStatus, problems: list[ConsumerHealthProble
         # instead.
         plain = fix == escape_for_terminal(fix).translate(_PLAIN)
         do = fix if plain else f"`bothends missing list --consumer {name}` has the details"
-        yield _Alert(
+        yield _HealthFindingAlert(
             HealthFinding(name, what, do, kind, since_s, consumer["owner"], consumer["runbook"] or ""),
             0 if kind == "events_missing" else settings.alert_after_s,
             subject,

@@ -51,7 +51,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 def _numbers_of(
     admin: AdminSteps,
     row: consumer_counts.ConsumerState,
-    lost: Sequence[audit_log.LostSlotOrTopic],
+    lost: Sequence[audit_log.SlotOrTopicLossAuditRow],
     reported: Sequence[StoredHealthProblem],
 ) -> Steps[ConsumerNumbers]:
     names = [row.name, *row.former]

@@ -126,21 +126,21 @@ def retry(admin: AdminSteps, consumer: str, key: bytes, actor: AuditActor, *, to
     return "due now" if redriven is None else f"dead letter {redriven} redriven, due now"
 
 
-class ConsumerWithReplyOutbox(NamedTuple):
+class ConsumerReplyOutboxPair(NamedTuple):
     """A declared consumer, with the outbox through which replies to its requests are sent."""
 
     declared: Consumer
     outbox: OutboxSteps
 
 
-def receiver_of(console: AdminSession, consumer: str) -> ConsumerWithReplyOutbox | None:
+def receiver_of(console: AdminSession, consumer: str) -> ConsumerReplyOutboxPair | None:
     """Returns the consumer's declaration and reply outbox, which ``skip`` needs to answer a request. Returns None if the
     application does not declare the consumer."""
     if (declared := console.declared(consumer)) is None:
         return None
     store = console.database(declared.service).store
     settings = console.app.settings[declared.service.name]
-    return ConsumerWithReplyOutbox(declared, store.messages if need_source(settings) == "message" else store.outbox)
+    return ConsumerReplyOutboxPair(declared, store.messages if need_source(settings) == "message" else store.outbox)
 
 
 def later_versions(declared: Consumer | None) -> str:
@@ -158,7 +158,7 @@ def skip(
     actor: AuditActor,
     *,
     topic: str | None = None,
-    receiver: ConsumerWithReplyOutbox | None = None,
+    receiver: ConsumerReplyOutboxPair | None = None,
 ) -> Steps[str]:
     """Turns the key's failed first message into a dead letter (reason ``skipped``), and unblocks the key.
 
@@ -197,7 +197,7 @@ def skip(
     return "; ".join(filter(None, output))
 
 
-def answer(admin: AdminSteps, letter: int, receiver: ConsumerWithReplyOutbox | None, reply: EncodedReply) -> Steps[str]:
+def answer(admin: AdminSteps, letter: int, receiver: ConsumerReplyOutboxPair | None, reply: EncodedReply) -> Steps[str]:
     """Sends ``reply`` to the caller if the dead letter is a request. Returns a sentence for the operator about the outcome, or
     "" if no reply is expected."""
     id_, type_, pairs, now = yield from dead_letter_rows.envelope_of(admin, letter)

@@ -24,7 +24,7 @@ from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.contract import AdminSteps
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.lost_events import kept_events
 from bothends.stores.lost_events.received_manifests import unsettled_s
 from bothends.stores.operations import purge_rows
@@ -268,6 +268,6 @@ def _batch(connection: Connection, admin: AdminSteps, make: Callable[[], Steps[i
         try:
             return run(make(), connection)
         except Exception as error:
-            if fault_of(error) is not StoreFault.CONTENTION:
+            if fault_of(error) is not DatabaseErrorKind.CONTENTION:
                 raise
     return in_transaction(connection, make)

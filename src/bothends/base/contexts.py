@@ -100,7 +100,7 @@ class _SessionDescriptor:
         return instance._scope.session()  # type: ignore[no-any-return]
 
 
-class _ConnectionDescriptor:
+class _HandlerConnectionProperty:
     def __get__(self, instance: _HandlerContextBase[K], owner: Any = None, /) -> K:
         if instance is None:
             return self  # type: ignore[unreachable]
@@ -112,7 +112,7 @@ class _HandlerContextBase(Generic[D]):
     service's ``lifespan`` yielded."""
 
     session = _SessionDescriptor()
-    connection = _ConnectionDescriptor()
+    connection = _HandlerConnectionProperty()
     attempt: int
     resources: Any
     _scope: HandlerContextBackend

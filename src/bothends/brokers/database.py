@@ -33,8 +33,8 @@ from bothends.stores import open_store
 from bothends.stores.log_tables import (
     LEAP_MIN,
     BrokerAppendResult,
+    BrokerTableClient,
     BrokerTableRow,
-    BrokerTables,
     PartitionRecordPage,
     TopicUnusable,
 )
@@ -77,7 +77,7 @@ class DatabaseRecordLog:
 
     def __init__(
         self,
-        tables: BrokerTables,
+        tables: BrokerTableClient,
         readers: ReadConnectionPool,
         listener: NewRecordListener,
         poller: SharedPoller,
@@ -93,7 +93,7 @@ class DatabaseRecordLog:
         """The partitions that were read to their end. It is set once this object serves a subscription."""
         self._expire_at = 0.0
 
-    def _lent(self, timeout_s: float | None = None) -> AbstractContextManager[BrokerTables]:
+    def _lent(self, timeout_s: float | None = None) -> AbstractContextManager[BrokerTableClient]:
         return self._readers.lent(self, timeout_s)
 
     def identity(self) -> str:
@@ -324,7 +324,7 @@ def _read_owner(group: str, note: str) -> DatabaseId:
     return read_note(f"the owner of the group {group!r}", note, DatabaseId)
 
 
-def _since_failover(tables: BrokerTables, receipt: BrokerPublishReceipt) -> Fate:
+def _since_failover(tables: BrokerTableClient, receipt: BrokerPublishReceipt) -> Fate:
     """Returns whether the record of ``receipt`` has survived a failover. A deleted or recreated topic gives ``no_failover``."""
     page = tables.read(receipt.topic, receipt.partition, receipt.end, 0)
     if page is None or page.log != receipt.log:
@@ -334,7 +334,7 @@ def _since_failover(tables: BrokerTables, receipt: BrokerPublishReceipt) -> Fate
     return "lost" if receipt.end > page.high or page.follows < receipt.end < page.starts else "kept"
 
 
-def _expire(tables: BrokerTables) -> bool:
+def _expire(tables: BrokerTableClient) -> bool:
     try:
         tables.upgrade()
     except PublishError as error:

@@ -24,7 +24,7 @@ from bothends.brokers.log.shared_poller import CaughtUpPartitions
 from bothends.brokers.time_limit import is_polling, may_begin, time_left
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, PublishError
-from bothends.stores.log_tables import BrokerTables, TopicEndOffsets, TopicUnusable
+from bothends.stores.log_tables import BrokerTableClient, TopicEndOffsets, TopicUnusable
 from bothends.telemetry import logs
 
 _MOST = 2
@@ -52,7 +52,7 @@ _TURN_S = 0.1
 @dataclass(eq=False, slots=True)
 class _ConnectionWaiter:
     served: threading.Event = field(default_factory=threading.Event)
-    tables: BrokerTables | None = None
+    tables: BrokerTableClient | None = None
 
 
 class ReadConnectionPool:
@@ -62,14 +62,14 @@ class ReadConnectionPool:
     The second connection is used only while the first is busy.
     """
 
-    def __init__(self, open_tables: Callable[[], BrokerTables], url: str) -> None:
+    def __init__(self, open_tables: Callable[[], BrokerTableClient], url: str) -> None:
         self._open_tables, self._url = open_tables, url
         self._lock = threading.Lock()
         self._users: set[object] = set()
-        self._all: set[BrokerTables] = set()
+        self._all: set[BrokerTableClient] = set()
         """Connections that are idle, lent or being opened."""
-        self._to_close: set[BrokerTables] = set()
-        self._idle: list[tuple[BrokerTables, float]] = []
+        self._to_close: set[BrokerTableClient] = set()
+        self._idle: list[tuple[BrokerTableClient, float]] = []
         """Idle connections, each with the time when it was returned. The latest is lent first, so that the other can time
         out."""
         self._waiting: deque[_ConnectionWaiter] = deque()
@@ -77,7 +77,7 @@ class ReadConnectionPool:
         self._refused = False
 
     @contextmanager
-    def lent(self, user: object, timeout_s: float | None = None) -> Iterator[BrokerTables]:
+    def lent(self, user: object, timeout_s: float | None = None) -> Iterator[BrokerTableClient]:
         """Lends a connection for the duration of the block. Raises PublishError if none is free within ``timeout_s``, or sooner
         if the caller is polling."""
         tables = self._borrow(user, _WAIT_S if timeout_s is None else timeout_s)
@@ -86,7 +86,7 @@ class ReadConnectionPool:
         finally:
             self._take_back(tables)
 
-    def _borrow(self, user: object, timeout_s: float) -> BrokerTables:
+    def _borrow(self, user: object, timeout_s: float) -> BrokerTableClient:
         with self._lock:
             self._users.add(user)
             if self._idle:
@@ -120,7 +120,7 @@ class ReadConnectionPool:
             if left_s >= patience_s and may_begin():
                 self._grow()
 
-    def _stop_waiting(self, waiter: _ConnectionWaiter) -> BrokerTables | None:
+    def _stop_waiting(self, waiter: _ConnectionWaiter) -> BrokerTableClient | None:
         with self._lock:
             if waiter.tables is None:
                 self._waiting.remove(waiter)
@@ -145,7 +145,7 @@ class ReadConnectionPool:
         finally:
             self._take_back(tables)
 
-    def _take_back(self, tables: BrokerTables) -> None:
+    def _take_back(self, tables: BrokerTableClient) -> None:
         with self._lock:
             if tables in self._to_close:
                 self._to_close.remove(tables)
@@ -166,7 +166,7 @@ class ReadConnectionPool:
             if len(self._all) > 1 and self._idle and time.monotonic() >= self._idle[0][1] + _SURPLUS_S:
                 self._drop(self._idle.pop(0)[0])
 
-    def _drop(self, tables: BrokerTables) -> None:
+    def _drop(self, tables: BrokerTableClient) -> None:
         self._all.remove(tables)
         tables.close()
 
@@ -189,7 +189,7 @@ class NewRecordListener:
     """Wakes subscriptions when records are appended to their partitions. While it has subscriptions, it runs one thread with a
     connection that listens for PostgreSQL notifications."""
 
-    def __init__(self, open_tables: Callable[[], BrokerTables], readers: ReadConnectionPool) -> None:
+    def __init__(self, open_tables: Callable[[], BrokerTableClient], readers: ReadConnectionPool) -> None:
         self._open_tables, self._readers = open_tables, readers
         self._lock = threading.Lock()
         self._all: list[CaughtUpPartitions] = []
@@ -307,7 +307,7 @@ class NewRecordListener:
                     self._runs, self.error = False, None
                     return
 
-    def _turn(self, tables: BrokerTables) -> None:
+    def _turn(self, tables: BrokerTableClient) -> None:
         if self.error is not None or time.monotonic() >= self._next_check_at(tables):
             self.look(self)
             self.error = None
@@ -358,10 +358,10 @@ class NewRecordListener:
         self._wake(changed)
         return bool(changed)
 
-    def _next_check_at(self, tables: BrokerTables) -> float:
+    def _next_check_at(self, tables: BrokerTableClient) -> float:
         return self._looked_at + (_LOOK_ALL_S if tables.listens or self._mark else self._pause_s)
 
-    def _listen(self, tables: BrokerTables) -> None:
+    def _listen(self, tables: BrokerTableClient) -> None:
         try:
             if tables.listen():
                 # Records that were appended before LISTEN took effect sent no notification to this connection. All

@@ -19,7 +19,7 @@ from bothends.core.display import amount, parse, shown
 from bothends.features.erasure import removal
 from bothends.features.erasure.out_of_reach import UnerasedDataLocation, out_of_reach
 from bothends.features.erasure.search import NEWEST, ErasureKeySearch
-from bothends.features.erasure.survey import ErasureSearchResult, ErasureTarget, TaskCallMentioningKey, UnhandledMessageToErase
+from bothends.features.erasure.survey import ErasureSearchResult, KeysToErase, TaskCallMentioningKey, UnhandledMessageToErase
 
 KEYS_MAX = 100_000
 _FILE_MAX = 32 * 1024 * 1024
@@ -101,14 +101,14 @@ def erase(
     _exit_unless_erased(problem, calls)
 
 
-def _build_target(keys: Sequence[str], topic: str | None) -> ErasureTarget:
+def _build_target(keys: Sequence[str], topic: str | None) -> KeysToErase:
     if not keys:
         raise CliUsageError("no key was given; give --key KEY, or --keys-from FILE")
     if "" in keys or topic == "":
         raise CliUsageError("--key and --topic cannot be empty; write the empty key as base64:")
     if len(keys) > KEYS_MAX:
         raise CliUsageError(f"{len(keys):,} keys are too many, so nothing was erased; give at most {KEYS_MAX:,} at a time")
-    return ErasureTarget(map(parse, keys), topic)
+    return KeysToErase(map(parse, keys), topic)
 
 
 def _exit_unless_erased(problem: tuple[str, str] | None, calls: Sequence[TaskCallMentioningKey]) -> None:
@@ -185,17 +185,17 @@ def _list_rows(survey: ErasureSearchResult) -> list[dict[str, object]]:
     ]
 
 
-def _name(target: ErasureTarget) -> str:
+def _name(target: KeysToErase) -> str:
     return f"key {shown(next(iter(target.keys)))}" if len(target.keys) == 1 else amount(len(target.keys), "key")
 
 
-def _question(target: ErasureTarget, survey: ErasureSearchResult) -> str:
+def _question(target: KeysToErase, survey: ErasureSearchResult) -> str:
     topics = ", ".join(sorted({row.topic for row in survey.rows}))
     giving_up = f", and give up {amount(len(survey.unhandled), 'unhandled message')}" if survey.unhandled else ""
     return f"Erase {_name(target)}{f' in {topics}' if topics else ''} for good{giving_up}?"
 
 
-def _describe_outcome(target: ErasureTarget, survey: ErasureSearchResult, given_up: int, *, dry_run: bool) -> str:
+def _describe_outcome(target: KeysToErase, survey: ErasureSearchResult, given_up: int, *, dry_run: bool) -> str:
     named = _name(target) + (f" of {target.topic}" if target.topic else "")
     rows = amount(survey.counts().total(), "row")
     if not survey.counts() and not survey.unhandled:

@@ -22,7 +22,7 @@ _PAUSE_MIN_S = 0.1
 _READS_PER_S = 100
 
 
-class EffectState(enum.Enum):
+class OutsideCallStatus(enum.Enum):
     """The state of an outside call made with ``ctx.once``, as stored in ``effects.state``."""
 
     IN_PROGRESS = "in_progress"
@@ -45,14 +45,14 @@ class OutsideCallNextAction(enum.Enum):
 _OPEN = {"hold": OutsideCallNextAction.HOLD, "repeat": OutsideCallNextAction.CALL, "find_out": OutsideCallNextAction.FIND_OUT}
 
 
-def next_move(state: EffectState, *, leased: bool, if_unknown: IfUnknown) -> OutsideCallNextAction:
+def next_move(state: OutsideCallStatus, *, leased: bool, if_unknown: IfUnknown) -> OutsideCallNextAction:
     """Returns what ``ctx.once`` does next for an outside call in this stored state. ``leased`` says that another live worker is
     in the middle of the call."""
-    if state is EffectState.COMPLETED:
+    if state is OutsideCallStatus.COMPLETED:
         return OutsideCallNextAction.RETURN
-    if state in (EffectState.REFUSED, EffectState.NOT_SENT):
+    if state in (OutsideCallStatus.REFUSED, OutsideCallStatus.NOT_SENT):
         return OutsideCallNextAction.CALL
-    if state is EffectState.IN_PROGRESS and leased:
+    if state is OutsideCallStatus.IN_PROGRESS and leased:
         return OutsideCallNextAction.WAIT
     return _OPEN[if_unknown]
 

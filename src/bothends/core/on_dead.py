@@ -10,13 +10,13 @@ import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple, NotRequired, TypedDict
 
-from bothends.core.effect_states import EffectState
+from bothends.core.effect_states import OutsideCallStatus
 
 DOUBTFUL_REASONS = ("maybe_handled", "outcome_unknown")
 """Reasons which mean that the message's effect may have happened. They count even if the handler gave the reason itself."""
 RETRIED_REASONS = ("handler_error", "handler_timeout", "swallowed_error", "transient", "unavailable", "worker_lost")
 """The reasons of a message that has run out of attempts. With any other reason, its handler declared the failure permanent."""
-_WITHOUT_EFFECT = (EffectState.NOT_SENT.value, EffectState.REFUSED.value)
+_WITHOUT_EFFECT = (OutsideCallStatus.NOT_SENT.value, OutsideCallStatus.REFUSED.value)
 
 
 class OnDeadReport(TypedDict):
@@ -29,7 +29,7 @@ class OnDeadReport(TypedDict):
     traceback: NotRequired[str]
 
 
-class MessageEffectHistory(NamedTuple):
+class StoredSideEffectHistory(NamedTuple):
     """What the database records about a message's earlier effects. It decides whether ``on_dead`` may be called."""
 
     calls: Mapping[str, str]
@@ -44,7 +44,7 @@ def find_doubt(reason: str, calls: Mapping[str, str]) -> str | None:
     if nothing suggests that it has."""
     for name, state in calls.items():
         if state not in _WITHOUT_EFFECT:
-            return f"the outside call {name!r} {'has' if state == EffectState.COMPLETED.value else 'may have'} happened"
+            return f"the outside call {name!r} {'has' if state == OutsideCallStatus.COMPLETED.value else 'may have'} happened"
     return f"the reason {reason} says that its effect may have happened" if reason in DOUBTFUL_REASONS else None
 
 

@@ -19,7 +19,7 @@ UNSETTLED_MAX = 100_000
 """Most records that one member of a consumer group may have in flight, over all its partitions."""
 
 
-class PartitionOffsets:
+class PartitionOffsetTracker:
     """Tracks one partition: its records in flight, oldest first, and the position up to which all are settled.
 
     ``position`` must only grow, except by ``rewind``. Every record in flight must have an offset of at least
@@ -95,7 +95,7 @@ class OffsetTracker(Generic[P]):
     """Tracks all partitions of one member of a consumer group, and which of their positions are still to be stored."""
 
     def __init__(self, unsettled_max: int = UNSETTLED_MAX) -> None:
-        self._runs: dict[P, PartitionOffsets] = {}
+        self._runs: dict[P, PartitionOffsetTracker] = {}
         self._unsettled_max = unsettled_max
 
     def __contains__(self, partition: P) -> bool:
@@ -114,7 +114,7 @@ class OffsetTracker(Generic[P]):
 
     def begin(self, partition: P, position: int) -> None:
         """Begins to track a partition that was assigned to this member. Forgets what is left of an earlier assignment."""
-        self._runs[partition] = PartitionOffsets(position)
+        self._runs[partition] = PartitionOffsetTracker(position)
 
     def end(self, partition: P) -> None:
         """Stops tracking a partition. Settling its records has no effect any more."""

@@ -66,7 +66,7 @@ class LaneGroupCursor(NamedTuple):
     spans: LateRowRanges | None = None
 
 
-class LaneProgress(NamedTuple):
+class RelayCheckpoint(NamedTuple):
     """A relay's progress that can be stored: these lanes are done up to this cursor, including the rows in ``pages``."""
 
     lanes: int
@@ -160,9 +160,9 @@ def advance(
     return LaneGroupCursor(stream.lanes, hwm, target), True
 
 
-def newest(segments: Sequence[LaneProgress]) -> list[LaneProgress]:
+def newest(segments: Sequence[RelayCheckpoint]) -> list[RelayCheckpoint]:
     """Merges progress records for the same lanes into one, which has the last cursor and the rows of all of them."""
-    kept: dict[int, LaneProgress] = {}
+    kept: dict[int, RelayCheckpoint] = {}
     for segment in segments:
         # Remove the entry and insert it again below, so that the result is ordered by each mask's last segment.
         before = kept.pop(segment.lanes, None)

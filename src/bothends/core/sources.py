@@ -24,7 +24,7 @@ ON_THE_WAY = frozenset({"", BEGINS, TAKES_OVER, STANDS_BY, SEAM, LEAD})
 """Reasons for polling that are no problem: this relay will soon read the log, or another one does."""
 
 
-class PollReason(enum.Enum):
+class WalUnavailableReason(enum.Enum):
     """Why a relay cannot read the write-ahead log: the ``text`` that the relay stores, and the ``remedy`` that ``health``
     shows.
 
@@ -73,16 +73,16 @@ class PollReason(enum.Enum):
         self.remedy = remedy
 
 
-_BY_TEXT = {reason.text: reason for reason in PollReason if reason.text}
+_BY_TEXT = {reason.text: reason for reason in WalUnavailableReason if reason.text}
 _BY_SERVER_SETTING = {
-    "wal_level": PollReason.WAL_LEVEL,
-    "max_replication_slots": PollReason.NO_FREE_SLOT,
-    "max_wal_senders": PollReason.NO_FREE_SENDER,
-    "pg_hba.conf": PollReason.NO_HBA_ENTRY,
+    "wal_level": WalUnavailableReason.WAL_LEVEL,
+    "max_replication_slots": WalUnavailableReason.NO_FREE_SLOT,
+    "max_wal_senders": WalUnavailableReason.NO_FREE_SENDER,
+    "pg_hba.conf": WalUnavailableReason.NO_HBA_ENTRY,
 }
 
 
-def poll_reason_of(stored: str) -> PollReason:
+def poll_reason_of(stored: str) -> WalUnavailableReason:
     """Returns the code of the reason that a relay has stored.
 
     A server's error is stored without a code, alone or after a text and ": ". It is recognized by the setting or file that it
@@ -93,7 +93,7 @@ def poll_reason_of(stored: str) -> PollReason:
     for setting, reason in _BY_SERVER_SETTING.items():
         if setting in (stored if known is None else server_error):
             return reason
-    return known or PollReason.OTHER
+    return known or WalUnavailableReason.OTHER
 
 
 class ReplicationSlotState(NamedTuple):
@@ -148,12 +148,12 @@ def plan(facts: WalPrerequisites, *, keeps: bool, messages: bool) -> RelaySource
     write-ahead log, so a readable slot is always resumed, wherever it begins.
     """
     obstacles = {
-        PollReason.STANDBY: facts.recovering,
-        PollReason.OLD_SERVER: facts.version < SERVER_MIN,
-        PollReason.WAL_LEVEL: not facts.logical,
-        PollReason.NO_PRIVILEGE: not facts.may_replicate,
-        PollReason.MIXED_SOURCES: facts.pollers,
-        PollReason.NO_FREE_SENDER: facts.senders_free < 1,
+        WalUnavailableReason.STANDBY: facts.recovering,
+        WalUnavailableReason.OLD_SERVER: facts.version < SERVER_MIN,
+        WalUnavailableReason.WAL_LEVEL: not facts.logical,
+        WalUnavailableReason.NO_PRIVILEGE: not facts.may_replicate,
+        WalUnavailableReason.MIXED_SOURCES: facts.pollers,
+        WalUnavailableReason.NO_FREE_SENDER: facts.senders_free < 1,
     }
     for reason, applies in obstacles.items():
         if applies:
@@ -161,14 +161,14 @@ def plan(facts: WalPrerequisites, *, keeps: bool, messages: bool) -> RelaySource
     slot = facts.slot if keeps else None
     if slot is None:
         if facts.slots_free < 1:
-            return RelaySourceDecision("poll", PollReason.NO_FREE_SLOT.text)
+            return RelaySourceDecision("poll", WalUnavailableReason.NO_FREE_SLOT.text)
         return RelaySourceDecision("create", "")
     if slot.lost:
         return RelaySourceDecision("recreate", "the server has removed the log that the slot needed")
     if not slot.here:
         return RelaySourceDecision("recreate", "the slot is another database's")
     if messages and not slot.confirmed:
-        return RelaySourceDecision("poll", PollReason.SLOT_CREATED_ELSEWHERE.text)
+        return RelaySourceDecision("poll", WalUnavailableReason.SLOT_CREATED_ELSEWHERE.text)
     if facts.ahead:
         return RelaySourceDecision("resume" if messages else "recreate", "the stored position belongs to another log")
     if facts.position is None:

@@ -38,7 +38,7 @@ class StartMarkerCallInfo(NamedTuple):
         return cls(source, id, name, None if key is None else key.encode("latin-1"), attempt, messages, after_s)
 
 
-class StartMarkerInboxStatus(enum.IntEnum):
+class ProcessedSinceRunStart(enum.IntEnum):
     """Whether the inbox shows all messages of a start marker as processed, and if so, whether before or after the marker was
     written."""
 
@@ -49,7 +49,7 @@ class StartMarkerInboxStatus(enum.IntEnum):
 
 
 def is_run_in_progress(
-    *, worker_lives: bool | None, names_call: bool, handled: StartMarkerInboxStatus | None, age_s: float, longest_s: float
+    *, worker_lives: bool | None, names_call: bool, handled: ProcessedSinceRunStart | None, age_s: float, longest_s: float
 ) -> bool:
     """Returns whether a start marker stands for a handler run that is still in progress. ``handled`` is None without an inbox,
     and ``longest_s`` is the time after which no worker waits for a run.
@@ -57,6 +57,6 @@ def is_run_in_progress(
     A dead worker leaves its markers behind. So does a live worker that lost its connection before it learned a marker's number.
     A marker that might be such a leftover counts until ``longest_s``. Any other run counts however long it takes.
     """
-    if worker_lives is False or handled is StartMarkerInboxStatus.SINCE:
+    if worker_lives is False or handled is ProcessedSinceRunStart.SINCE:
         return False
-    return age_s <= longest_s or (worker_lives is True and names_call and handled is StartMarkerInboxStatus.NO)
+    return age_s <= longest_s or (worker_lives is True and names_call and handled is ProcessedSinceRunStart.NO)

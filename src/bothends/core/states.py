@@ -32,7 +32,7 @@ class DeliveryOutcome(enum.Enum):
     IGNORED = "ignored"
 
 
-class InboxState(enum.Enum):
+class InboxMessageState(enum.Enum):
     """The state of a message in a consumer's inbox, stored as one character in ``inbox.state``."""
 
     PROCESSED = "p"

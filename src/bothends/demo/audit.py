@@ -17,7 +17,7 @@ from bothends.demo.orders import Order
 _EXAMPLES_MAX = 20
 
 
-class LoggedEffect(NamedTuple):
+class DemoEffectLogRow(NamedTuple):
     """One row of a consumer's ``effects_log``."""
 
     seq: int
@@ -33,7 +33,7 @@ class GatewayCharge(NamedTuple):
     amount: Decimal
 
 
-class Sums(NamedTuple):
+class DemoProductTotals(NamedTuple):
     """The total units and revenue of one product."""
 
     units: int
@@ -63,22 +63,22 @@ class DemoAuditFindings:
             self.examples.append(f"{kind}: {text}")
 
 
-def plain_sums(orders: Iterable[Order]) -> dict[str, Sums]:
+def plain_sums(orders: Iterable[Order]) -> dict[str, DemoProductTotals]:
     """Returns units and revenue per product, computed from the input alone."""
-    sums: dict[str, Sums] = {}
-    nothing = Sums(0, money.ZERO)
+    sums: dict[str, DemoProductTotals] = {}
+    nothing = DemoProductTotals(0, money.ZERO)
     for order in orders:
         for line in order.lines:
             units, revenue = sums.get(line.product, nothing)
-            sums[line.product] = Sums(units + line.quantity, money.add(revenue, line.amount))
+            sums[line.product] = DemoProductTotals(units + line.quantity, money.add(revenue, line.amount))
     return sums
 
 
 def audit(
     orders: Sequence[Order],
-    effects: Mapping[str, Iterable[LoggedEffect]],
+    effects: Mapping[str, Iterable[DemoEffectLogRow]],
     charges: Iterable[GatewayCharge],
-    sums: Mapping[str, Sums],
+    sums: Mapping[str, DemoProductTotals],
     *,
     only_charged: frozenset[str] = frozenset(),
     late: Mapping[str, Collection[str]] | None = None,
@@ -104,7 +104,7 @@ def _audit_consumer(
     findings: DemoAuditFindings,
     consumer: str,
     due: Mapping[str, Order],
-    rows: Iterable[LoggedEffect],
+    rows: Iterable[DemoEffectLogRow],
     late: Collection[str],
 ) -> None:
     seen: set[str] = set()
@@ -142,8 +142,10 @@ def _audit_charges(findings: DemoAuditFindings, orders: Iterable[Order], charges
         findings.note("lost", f"gateway: {key} was never charged")
 
 
-def _audit_sums(findings: DemoAuditFindings, due: Mapping[str, Sums], held: Mapping[str, Sums]) -> None:
-    nothing = Sums(0, money.ZERO)
+def _audit_sums(
+    findings: DemoAuditFindings, due: Mapping[str, DemoProductTotals], held: Mapping[str, DemoProductTotals]
+) -> None:
+    nothing = DemoProductTotals(0, money.ZERO)
     for product in sorted(due.keys() | held.keys()):
         want = due.get(product, nothing)
         have = held.get(product, nothing)

@@ -19,9 +19,9 @@ from bothends.base.config.schemes import SCHEMES
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.demo import names
-from bothends.demo.audit import Sums
+from bothends.demo.audit import DemoProductTotals
 from bothends.demo.money import ZERO
-from bothends.demo.proxies import Address
+from bothends.demo.proxies import TcpAddress
 from bothends.demo.shop import Connection, DemoShopTables, open_database
 from bothends.stores import Store, open_store
 from bothends.stores import schema as tables
@@ -32,7 +32,7 @@ _FREE_MAX = 10
 _DEFAULT_PORTS = {"postgresql": 5432} | {name: scheme.port for name, scheme in SCHEMES.items() if scheme.port}
 
 
-def address_of(url: str) -> Address | None:
+def address_of(url: str) -> TcpAddress | None:
     """Returns the server's address in ``url``. None if there are several, or none (a socket or a file)."""
     try:
         parts = urlsplit(url)
@@ -42,10 +42,10 @@ def address_of(url: str) -> Address | None:
         return None
     if not host or "," in parts.netloc or parts.scheme not in _DEFAULT_PORTS:
         return None
-    return Address(host, port or _DEFAULT_PORTS[parts.scheme])
+    return TcpAddress(host, port or _DEFAULT_PORTS[parts.scheme])
 
 
-def moved(url: str, to: Address) -> str:
+def moved(url: str, to: TcpAddress) -> str:
     """Returns ``url`` with another host and port. User, path and parameters stay."""
     parts = urlsplit(url)
     user, at, _ = parts.netloc.rpartition("@")
@@ -93,7 +93,7 @@ class DemoDeployment:
     def schema_of(self, service: str) -> str:
         return names.schema_of(self.run, service)
 
-    def environ(self, proxies: Mapping[str, Address]) -> dict[str, str]:
+    def environ(self, proxies: Mapping[str, TcpAddress]) -> dict[str, str]:
         """Returns the environment for every process of the run. Other BOTHENDS variables of this process are left out."""
         environ = {name: value for name, value in os.environ.items() if not name.startswith("BOTHENDS_")}
         for service in names.SERVICES:
@@ -181,13 +181,13 @@ class DemoDeployment:
         finally:
             connection.close()
 
-    def sums(self) -> dict[str, Sums]:
+    def sums(self) -> dict[str, DemoProductTotals]:
         """Reads the units from the inventory's database, and the revenue from that of analytics."""
         with self.connected("inventory") as db:
             units = self.shops["inventory"].units(db)
         with self.connected("analytics") as db:
             revenue = self.shops["analytics"].revenue(db)
-        return {p: Sums(units.get(p, 0), revenue.get(p, ZERO)) for p in units.keys() | revenue.keys()}
+        return {p: DemoProductTotals(units.get(p, 0), revenue.get(p, ZERO)) for p in units.keys() | revenue.keys()}
 
     def remove(self) -> None:
         """Deletes the schemas and topics on servers. Files in ``folder`` stay."""

@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from bothends.demo import money
-from bothends.demo.audit import Sums
+from bothends.demo.audit import DemoProductTotals
 
 _HEADER = ["product", "units", "revenue"]
 
 
-def write_export(path: Path, sums: Mapping[str, Sums]) -> None:
+def write_export(path: Path, sums: Mapping[str, DemoProductTotals]) -> None:
     """Writes the per-product totals to a CSV file atomically."""
     partial = path.with_name(f"{path.name}.{os.getpid()}.partial")
     try:
@@ -29,10 +29,10 @@ def write_export(path: Path, sums: Mapping[str, Sums]) -> None:
         partial.unlink(missing_ok=True)
 
 
-def read_export(path: Path) -> dict[str, Sums]:
+def read_export(path: Path) -> dict[str, DemoProductTotals]:
     """Reads a file of ``write_export``. Raises ValueError for another header."""
     with path.open(encoding="utf-8", newline="") as file:
         reader = csv.reader(file, strict=True)
         if next(reader, None) != _HEADER:
             raise ValueError(f"{path}: the first line must be {','.join(_HEADER)}")
-        return {product: Sums(int(units), money.parse(revenue)) for product, units, revenue in reader}
+        return {product: DemoProductTotals(int(units), money.parse(revenue)) for product, units, revenue in reader}

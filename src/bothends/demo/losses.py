@@ -8,9 +8,9 @@ from pathlib import Path
 
 from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
-from bothends.demo.lossy_relay import DroppedRecords, read_dropped
-from bothends.demo.operator import SimulatedOperator, workers_alive
-from bothends.demo.report import DemoProgressDisplay, EventLossResult
+from bothends.demo.lossy_relay import DemoDroppedRecords, read_dropped
+from bothends.demo.operator import SimulatedDemoOperator, workers_alive
+from bothends.demo.report import DemoLossCounts, DemoProgressDisplay
 
 _READERS = [consumer for consumer, topic in names.CONSUMERS.items() if topic == "orders"]
 _EXAMPLES_MAX = 5
@@ -30,7 +30,7 @@ class EventLossScenario:
     def __init__(
         self,
         deployment: DemoDeployment,
-        operator: SimulatedOperator,
+        operator: SimulatedDemoOperator,
         report: DemoProgressDisplay,
         orders: int,
         lost: Sequence[str],
@@ -67,7 +67,7 @@ class EventLossScenario:
         self._report.phase("what is missing is sent again, and late events are redriven")
         operator.repair()
 
-    def _dropped(self) -> DroppedRecords:
+    def _dropped(self) -> DemoDroppedRecords:
         return read_dropped(ledger_of(self._deployment))
 
     def _all_lost(self) -> bool:
@@ -90,13 +90,13 @@ class EventLossScenario:
                 )
         return len(self._named_at) == len(_READERS)
 
-    def outcome(self) -> tuple[EventLossResult, list[str]]:
+    def outcome(self) -> tuple[DemoLossCounts, list[str]]:
         """Returns the scenario's counts, and descriptions of the events and manifests that were wrongly reported or not
         reported."""
         dropped = self._dropped()
         operator = self._operator
         waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
-        result = EventLossResult(
+        result = DemoLossCounts(
             dropped=len(dropped.events),
             manifests_dropped=len(dropped.manifests),
             named=len(set().union(*operator.named.values())),
@@ -106,7 +106,7 @@ class EventLossScenario:
         )
         problems = []
         for consumer in names.CONSUMERS:
-            expected = dropped if consumer in _READERS else DroppedRecords(set(), {})
+            expected = dropped if consumer in _READERS else DemoDroppedRecords(set(), {})
             wrongly, never = naming_errors(expected, operator.named[consumer], operator.named_manifests[consumer])
             result.named_wrongly += len(wrongly)
             result.not_named += len(never)
@@ -115,7 +115,7 @@ class EventLossScenario:
         return result, problems
 
 
-def naming_errors(dropped: DroppedRecords, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
+def naming_errors(dropped: DemoDroppedRecords, events: set[str], manifests: set[int]) -> tuple[list[str], list[str]]:
     """Compares the ``events`` and ``manifests`` that a consumer reported missing with those really dropped. Returns the false
     reports and the unreported losses."""
 

@@ -20,7 +20,7 @@ from bothends.base.codecs import manifests, resent
 from bothends.brokers.contract import BatchReport, Broker, Outgoing, Publisher
 
 
-class DroppedRecords(NamedTuple):
+class DemoDroppedRecords(NamedTuple):
     """The events and manifests that the demo's lossy broker has dropped."""
 
     events: set[str]
@@ -34,8 +34,8 @@ class DroppedRecords(NamedTuple):
         return self.events.difference(*self.manifests.values())
 
 
-def read_dropped(ledger: Path) -> DroppedRecords:
-    dropped = DroppedRecords(set(), {})
+def read_dropped(ledger: Path) -> DemoDroppedRecords:
+    dropped = DemoDroppedRecords(set(), {})
     for line in ledger.read_text().split("\n")[:-1] if ledger.exists() else ():  # the last line may be half written
         entry = json.loads(line)
         if "event" in entry:

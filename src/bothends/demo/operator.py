@@ -34,7 +34,7 @@ class OperatorGaveUp(Exception):
     """The demo's simulated operator gave up, because a wait made no progress or a command failed."""
 
 
-class SimulatedOperator:
+class SimulatedDemoOperator:
     """Simulates an operator who watches the demo's consumers and repairs lost events with CLI commands.
 
     ``due`` is the number of effects that the run must end with. ``effects()`` returns how many exist so far.
@@ -61,9 +61,9 @@ class SimulatedOperator:
         """For each consumer, the ids of all events that it has reported as missing at any time."""
         self.named_manifests: dict[str, set[int]] = {consumer: set() for consumer in names.CONSUMERS}
         self.late: dict[str, set[str]] = {consumer: set() for consumer in names.CONSUMERS}
-        self._states: dict[str, ManifestComparisonState] = {}
+        self._states: dict[str, DemoLostEventFindings] = {}
 
-    def look(self) -> dict[str, ManifestComparisonState]:
+    def look(self) -> dict[str, DemoLostEventFindings]:
         self._states = compared(self._deployment)
         for consumer, state in self._states.items():
             self.named[consumer] |= state.missing
@@ -149,7 +149,7 @@ class SimulatedOperator:
 
 
 @dataclass(frozen=True)
-class ManifestComparisonState:
+class DemoLostEventFindings:
     """What one consumer has found by comparing manifests with its inbox. Events are given by id, manifests by number."""
 
     missing: frozenset[str]
@@ -175,7 +175,7 @@ def workers_alive(deployment: DemoDeployment) -> bool:
     return alive >= set(deployment.groups.values())
 
 
-def compared(deployment: DemoDeployment) -> dict[str, ManifestComparisonState]:
+def compared(deployment: DemoDeployment) -> dict[str, DemoLostEventFindings]:
     """Returns the manifest comparison state of each consumer, by name. Every consumer must have run at least once."""
     states = {}
     listed = {}
@@ -198,7 +198,7 @@ def last_manifest(admin: AdminSteps) -> Steps[int | None]:
     return max((topic.listed for topic in (yield from kept_events.topics(admin))), default=0)
 
 
-def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[ManifestComparisonState]:
+def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[DemoLostEventFindings]:
     """Reads one consumer's manifest comparison state. ``last`` is the number of the producer's last manifest.
 
     The tables are read in the order in which a manifest passes through them, so none is missed by moving between two queries.
@@ -210,7 +210,7 @@ def of_consumer(admin: AdminSteps, name: str, last: int | None) -> Steps[Manifes
     letters = yield admin.sql(
         "select message_id, state from {s}.dead_letters where consumer = :consumer and reason = 'late'", consumer=number
     )
-    return ManifestComparisonState(
+    return DemoLostEventFindings(
         missing=frozenset(
             id for manifest in lacking for _, by_type in manifest.pages for ids in by_type.values() for id in ids
         ),

@@ -1,6 +1,6 @@
 """A producer process of the demo. It places its share of the orders, one per transaction, keeping each customer's input order.
 
-    python -m bothends.demo.producer SPEC        SPEC is the JSON of ``ProducerOrderShard``; ends with status 0 when all are
+    python -m bothends.demo.producer SPEC        SPEC is the JSON of ``DemoOrderShard``; ends with status 0 when all are
     placed
 
 Customers are divided among the producers by a hash of the key, so two processes never place orders of the same customer. If
@@ -42,7 +42,7 @@ class DemoOrderSource:
 
 
 @dataclass(frozen=True)
-class ProducerOrderShard:
+class DemoOrderShard:
     """The orders that one producer process places: those in positions ``begin`` to ``end`` (exclusive) whose key hash, modulo
     ``among``, equals ``number``."""
 
@@ -57,9 +57,9 @@ class ProducerOrderShard:
         return json.dumps(asdict(self))
 
     @staticmethod
-    def from_json(text: str) -> ProducerOrderShard:
+    def from_json(text: str) -> DemoOrderShard:
         read = json.loads(text)
-        return ProducerOrderShard(DemoOrderSource(**read.pop("source")), **read)
+        return DemoOrderShard(DemoOrderSource(**read.pop("source")), **read)
 
     def orders(self) -> Iterator[Order]:
         some = self.source.orders()[self.begin : self.end]
@@ -119,7 +119,7 @@ def _drop(db: Connection | None) -> None:
 
 
 def main() -> None:
-    share = ProducerOrderShard.from_json(sys.argv[1])
+    share = DemoOrderShard.from_json(sys.argv[1])
     already_placed = place_all(share.orders(), lambda: open_database(share.database))
     print(json.dumps({"found_after_unanswered_commit": already_placed}))
 

@@ -40,7 +40,7 @@ _HOLDER_HOST = "127.0.0.1" if sys.platform == "linux" else ""
 """BSD lets two sockets have one port only if their addresses differ."""
 
 
-class Address(NamedTuple):
+class TcpAddress(NamedTuple):
     host: str
     port: int
 
@@ -52,7 +52,7 @@ class _ProxyConnectionEnd(asyncio.Protocol):
     def __init__(
         self,
         proxy: FaultInjectingProxy,
-        target: Address,
+        target: TcpAddress,
         rewriter: KafkaAddressRewriter | None,
         peer: _ProxyConnectionEnd | None = None,
     ) -> None:
@@ -170,20 +170,20 @@ class FaultInjectingProxy:
     """A TCP proxy on the loopback address that can cut, delay or silence the connections to one server. For Kafka, each broker
     that a response names gets its own listener."""
 
-    def __init__(self, to: Address, *, kafka: bool = False) -> None:
+    def __init__(self, to: TcpAddress, *, kafka: bool = False) -> None:
         self.to = to
         self.sides: set[_ProxyConnectionEnd] = set()
         self._kafka = kafka
         self.is_open = False
         self.delay_s = 0.0
         self.silent: Direction | None = None
-        self._listeners: dict[Address, _ProxyListener] = {}
+        self._listeners: dict[TcpAddress, _ProxyListener] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self.address = Address(*self._moved(*to))
+        self.address = TcpAddress(*self._moved(*to))
 
     def _moved(self, host: str, port: int) -> tuple[str, int]:
         """Returns the proxy's address for (host, port), with a new listener if it is not known yet."""
-        target = Address(host, port)
+        target = TcpAddress(host, port)
         if target not in self._listeners:
             if len(self._listeners) >= _LISTENERS_MAX:
                 raise ValueError(f"more than {_LISTENERS_MAX} brokers")
@@ -211,7 +211,7 @@ class FaultInjectingProxy:
         """Resets open connections. New ones are accepted."""
         self._reset(list(self.sides))
 
-    def turn(self, to: Address) -> None:
+    def turn(self, to: TcpAddress) -> None:
         """Redirects the proxy to another server, and resets open connections. Only for databases, since Kafka's responses name
         its own addresses."""
         listener = self._listeners.pop(self.to)
@@ -225,7 +225,7 @@ class FaultInjectingProxy:
             if side.transport is not None:
                 side.transport.abort()
 
-    def client(self, target: Address) -> _ProxyConnectionEnd:
+    def client(self, target: TcpAddress) -> _ProxyConnectionEnd:
         return _ProxyConnectionEnd(self, target, KafkaAddressRewriter(self._moved) if self._kafka else None)
 
     def lead(self, client: _ProxyConnectionEnd) -> None:
@@ -253,7 +253,7 @@ class _ProxyListener:
     program can take the port.
     """
 
-    def __init__(self, proxy: FaultInjectingProxy, target: Address) -> None:
+    def __init__(self, proxy: FaultInjectingProxy, target: TcpAddress) -> None:
         self._proxy = proxy
         self.target = target
         self._holder = socket.socket()
@@ -284,7 +284,7 @@ class _ProxyListener:
 
 async def _serve(spec: Mapping[str, Mapping[str, Any]]) -> None:
     proxies = {
-        name: FaultInjectingProxy(Address(*options["to"]), kafka=bool(options["kafka"])) for name, options in spec.items()
+        name: FaultInjectingProxy(TcpAddress(*options["to"]), kafka=bool(options["kafka"])) for name, options in spec.items()
     }
     for proxy in proxies.values():
         await proxy.restore()
@@ -311,7 +311,7 @@ async def _obey(proxy: FaultInjectingProxy, verb: str, how: str, port: str) -> b
     elif verb == "silence" and how in get_args(Direction):
         proxy.silent = cast(Direction, how)
     elif verb == "turn" and port.isdecimal():
-        proxy.turn(Address(how, int(port)))
+        proxy.turn(TcpAddress(how, int(port)))
     elif verb == "restore":
         await proxy.restore()
     else:
@@ -322,7 +322,7 @@ async def _obey(proxy: FaultInjectingProxy, verb: str, how: str, port: str) -> b
 class ProxyProcessController:
     """Starts the process that runs the demo's TCP proxies, and sends it commands such as ``cut`` and ``restore``."""
 
-    def __init__(self, to: Mapping[str, Address], *, kafka: Collection[str] = ()) -> None:
+    def __init__(self, to: Mapping[str, TcpAddress], *, kafka: Collection[str] = ()) -> None:
         spec = json.dumps({name: {"to": address, "kafka": name in kafka} for name, address in to.items()})
         self._process = subprocess.Popen(
             [sys.executable, "-m", "bothends.demo.proxies", spec],
@@ -333,7 +333,7 @@ class ProxyProcessController:
         first = self._answer()
         if not first:
             raise OSError("the proxies could not start; see above")
-        self.addresses = {name: Address(*address) for name, address in json.loads(first).items()}
+        self.addresses = {name: TcpAddress(*address) for name, address in json.loads(first).items()}
 
     def cut(self, name: str) -> None:
         self._command(f"cut {name}")
@@ -347,7 +347,7 @@ class ProxyProcessController:
     def silence(self, name: str, direction: Direction) -> None:
         self._command(f"silence {name} {direction}")
 
-    def turn(self, name: str, to: Address) -> None:
+    def turn(self, name: str, to: TcpAddress) -> None:
         self._command(f"turn {name} {to.host} {to.port}")
 
     def restore(self, name: str) -> None:

@@ -21,7 +21,7 @@ from pathlib import Path
 
 from bothends.brokers.contract import Lag, queues_for
 from bothends.demo import names
-from bothends.demo.audit import LoggedEffect, audit
+from bothends.demo.audit import DemoEffectLogRow, audit
 from bothends.demo.csv_files import InvalidOrders
 from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
@@ -29,11 +29,11 @@ from bothends.demo.fault_injector import DemoFaultInjector, Kind, lost_positions
 from bothends.demo.gateway import read_charges
 from bothends.demo.losses import EventLossScenario, ledger_of
 from bothends.demo.names import APP
-from bothends.demo.operator import OperatorGaveUp, SimulatedOperator
+from bothends.demo.operator import OperatorGaveUp, SimulatedDemoOperator
 from bothends.demo.orders import Order
 from bothends.demo.processes import DemoProcessGroup, terminate_with_parent
-from bothends.demo.producer import DemoOrderSource, ProducerOrderShard
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.producer import DemoOrderShard, DemoOrderSource
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.demo.report import DemoProgressDisplay, DemoResult
 from bothends.demo.shop import Connection as ShopConnection
 from bothends.stores.connection import Connection
@@ -119,7 +119,7 @@ class _DemoRun:
         self._gateway: subprocess.Popen[str] | None = None
         self._producers: list[subprocess.Popen[bytes]] = []
         self._counting: dict[str, ShopConnection] = {}
-        self._last = PendingWorkCounts()
+        self._last = DemoBacklogCounts()
         self._marks: dict[str, str] = {}
         self._stuck_s = STUCK_S
         lost = lost_positions(options.source.seed, len(orders)) if options.faults == "loss" else []
@@ -188,11 +188,11 @@ class _DemoRun:
             for slot in sweep(self._options.database):
                 self._report.note(f"dropped {slot}: a demo that was killed had left this replication slot")
 
-    def _start_proxies(self) -> dict[str, Address]:
+    def _start_proxies(self) -> dict[str, TcpAddress]:
         """Starts the proxies if outages are planned. Otherwise all processes connect directly."""
         if self._options.faults not in ("outage", "all"):
             return {}
-        to: dict[str, Address] = {}
+        to: dict[str, TcpAddress] = {}
         for name, url in (("database", self._options.database), ("broker", self._options.broker)):
             if url and (address := address_of(url)):
                 to[name] = address
@@ -254,8 +254,8 @@ class _DemoRun:
         self._result.problems += problems
         return whole
 
-    def _operator(self) -> SimulatedOperator:
-        operator = SimulatedOperator(
+    def _operator(self) -> SimulatedDemoOperator:
+        operator = SimulatedDemoOperator(
             self._deployment, self._fleet, self._environ, self._report, self._due, lambda: self._counts()[1]
         )
         self._late = operator.late
@@ -273,7 +273,7 @@ class _DemoRun:
     def _start_producers(self, begin: int = 0, end: int | None = None, *, among: int = _PRODUCERS) -> None:
         url = self._environ["BOTHENDS_ORDERS_DATABASE_URL"]
         for n in range(among):
-            share = ProducerOrderShard(self._options.source, n, among, url, begin, end)
+            share = DemoOrderShard(self._options.source, n, among, url, begin, end)
             with self._deployment.folder.joinpath("logs", f"producer-{len(self._producers)}.log").open("ab") as log:
                 self._producers.append(
                     subprocess.Popen(
@@ -338,7 +338,7 @@ class _DemoRun:
         for consumer in names.CONSUMERS:
             service = consumer.partition(".")[0]
             rows = deployment.shops[service].effects(self._counting[service], consumer)
-            effects[consumer] = [LoggedEffect(*row) for row in rows]
+            effects[consumer] = [DemoEffectLogRow(*row) for row in rows]
         charges = read_charges(self._ledger) if self._ledger.exists() else []
         sums = deployment.sums()
         late = {name: {row.invoice for row in effects[name] if row.event_id in ids} for name, ids in self._late.items()}
@@ -367,7 +367,7 @@ def _one_reader_each() -> list[tuple[str, str]]:
 
 
 @dataclass(frozen=True)
-class PendingWorkCounts:
+class DemoBacklogCounts:
     """How much work is still pending at each stage of the demo's pipeline.
 
     ``outbox``: events that no broker has confirmed. ``log``: bytes of PostgreSQL's write-ahead log that may still contain
@@ -385,8 +385,8 @@ class PendingWorkCounts:
     def settled(self) -> bool:
         return not (self.outbox or self.log or self.lag or self.parked)
 
-    def __add__(self, other: PendingWorkCounts) -> PendingWorkCounts:
-        return PendingWorkCounts(
+    def __add__(self, other: DemoBacklogCounts) -> DemoBacklogCounts:
+        return DemoBacklogCounts(
             self.outbox + other.outbox,
             self.lag + other.lag,
             self.parked + other.parked,
@@ -396,7 +396,7 @@ class PendingWorkCounts:
         )
 
 
-def count_pending(deployment: DemoDeployment, marks: dict[str, str] | None = None) -> PendingWorkCounts:
+def count_pending(deployment: DemoDeployment, marks: dict[str, str] | None = None) -> DemoBacklogCounts:
     """Counts the waiting work of all stages, in the direction in which events move.
 
     With ``relay_source="message"``, ``marks`` keeps positions of the write-ahead log between the calls. Once a relay has
@@ -404,18 +404,18 @@ def count_pending(deployment: DemoDeployment, marks: dict[str, str] | None = Non
     """
     from bothends.admin.status import consumer_status, outbox_status
 
-    total = PendingWorkCounts()
+    total = DemoBacklogCounts()
     for producer, topic in (("orders", "orders"), ("payments", "payments")):
         store = deployment.store(producer)
         connection = store.connect(name="bothends demo")
         try:
             if deployment.relay_source == "message":  # first, since a relay may move events from the log into the table
                 marks = {} if marks is None else marks
-                total += PendingWorkCounts(log=_unread(store.schema, connection, marks, above=total))
+                total += DemoBacklogCounts(log=_unread(store.schema, connection, marks, above=total))
             outbox = run(outbox_status(store.admin), connection)
         finally:
             connection.close()
-        total += PendingWorkCounts(outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"], dead=outbox["dead"])
+        total += DemoBacklogCounts(outbox=outbox["waiting"] + outbox["held"] + outbox["delayed"], dead=outbox["dead"])
         readers = [consumer for consumer, read in names.CONSUMERS.items() if read == topic]
         for consumer in readers:
             total += _unfinished(deployment, consumer, deployment.topics[topic])
@@ -429,20 +429,20 @@ def count_pending(deployment: DemoDeployment, marks: dict[str, str] | None = Non
             consumer_names = {deployment.groups[consumer] for consumer in readers} | set(readers)
             for row in consumers:
                 if row["consumer"] in consumer_names:
-                    total += PendingWorkCounts(parked=row["parked"], dead=row["dead"])
+                    total += DemoBacklogCounts(parked=row["parked"], dead=row["dead"])
     return total
 
 
-def _unfinished(deployment: DemoDeployment, consumer: str, topic: str) -> PendingWorkCounts:
+def _unfinished(deployment: DemoDeployment, consumer: str, topic: str) -> DemoBacklogCounts:
     broker = deployment.broker_of(consumer)
     group = deployment.groups[consumer]
     if (queues := queues_for(broker, topic)) is None:
-        return PendingWorkCounts(lag=sum(map(behind, broker.lag(group, [topic]))))
+        return DemoBacklogCounts(lag=sum(map(behind, broker.lag(group, [topic]))))
     state = queues.state(group, topic)
-    return PendingWorkCounts(uncounted=1) if state is None or state.waiting is None else PendingWorkCounts(lag=state.waiting)
+    return DemoBacklogCounts(uncounted=1) if state is None or state.waiting is None else DemoBacklogCounts(lag=state.waiting)
 
 
-def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above: PendingWorkCounts) -> int:
+def _unread(schema: str, connection: Connection, marks: dict[str, str], *, above: DemoBacklogCounts) -> int:
     """Returns how many bytes of the write-ahead log the relay still has to read to reach the position in ``marks``, or 1 while
     that position is not set.
 

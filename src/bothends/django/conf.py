@@ -94,9 +94,9 @@ class _DjangoProjectService(Service):
 
     def _framework(self) -> object:
         """Returns the adapter through which the crash explorer uses Django's ORM."""
-        from bothends.django.crash_explorer import DjangoExplorerAdapter
+        from bothends.django.crash_explorer import DjangoCrashCheckerAdapter
 
-        return DjangoExplorerAdapter(configured().alias)
+        return DjangoCrashCheckerAdapter(configured().alias)
 
 
 @cache

@@ -15,8 +15,8 @@ from django.db import connections, transaction
 from django.utils.module_loading import module_has_submodule
 
 
-class DjangoExplorerAdapter:
-    """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.FrameworkAdapter``."""
+class DjangoCrashCheckerAdapter:
+    """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.CheckerOrmAdapter``."""
 
     def __init__(self, alias: str) -> None:
         self._alias = alias

@@ -28,7 +28,7 @@ from bothends.integrations.django_writes import JUDGE, is_setting, is_write, war
 from bothends.service import Consumer, name_of
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.django_connections import alias_of, forget_session, is_behind_pooler, is_left_open, lent, typed
-from bothends.stores.faults import StoreFault, fault_of, within
+from bothends.stores.faults import DatabaseErrorKind, fault_of, within
 from bothends.stores.guard import Guard
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -268,7 +268,7 @@ class DjangoOrm(OrmAdapter):
         return run
 
     def shows_outage(self, error: BaseException) -> bool:
-        faults = (cause for cause in within(error) if fault_of(cause) is StoreFault.UNAVAILABLE)
+        faults = (cause for cause in within(error) if fault_of(cause) is DatabaseErrorKind.UNAVAILABLE)
         return self.in_worker and any(alias_of(fault) == self._alias for fault in faults)
 
     def own(self, scope: HandlerScope, work: Callable[[AdminSteps], Steps[T]]) -> T:

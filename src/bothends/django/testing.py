@@ -8,7 +8,7 @@ from typing import Any, NoReturn, Self
 from asgiref.sync import sync_to_async
 
 from bothends.django.conf import project_service
-from bothends.django.testing_orm import DjangoTestEnvironment
+from bothends.django.testing_orm import DjangoServiceTestHarness
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.testing import harness
@@ -37,8 +37,8 @@ class Harness(harness.Harness):
     ) -> None:
         super().__init__(project_service(), resources=resources, servers=servers, deliver_twice=deliver_twice, guard=guard)
 
-    def _new_stage(self) -> DjangoTestEnvironment:
-        return DjangoTestEnvironment(self._services, self._urls, self._resources, self._servers, guard=self._guard)
+    def _new_stage(self) -> DjangoServiceTestHarness:
+        return DjangoServiceTestHarness(self._services, self._urls, self._resources, self._servers, guard=self._guard)
 
     async def __aenter__(self) -> Self:
         return await sync_to_async(self.__enter__)()

@@ -2,7 +2,7 @@
 
 The handlers' transaction on the test's connection follows the worker's: it begins, commits and rolls back with it.
 
-That database is in memory, and the harness runs its relay and its inbox in it. ``DjangoTestEnvironment`` connects the two.
+That database is in memory, and the harness runs its relay and its inbox in it. ``DjangoServiceTestHarness`` connects the two.
 """
 
 from __future__ import annotations
@@ -217,7 +217,7 @@ def _protecting_test_transaction(connection: Any) -> Iterator[None]:
         block.__exit__(None, None, None)
 
 
-class DjangoTestEnvironment(HarnessEnvironment):
+class DjangoServiceTestHarness(HarnessEnvironment):
     """Runs the Django project's service for one test. Only the thread that opens it may use it, as with Django's connection."""
 
     def _admit(self) -> list[str]:

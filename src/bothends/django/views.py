@@ -18,7 +18,7 @@ from django.http import HttpRequest, HttpResponseBase, RawPostDataException
 from bothends.django.conf import configured, project_service
 from bothends.django.exchange import query_of, response_of
 from bothends.endpoints import http_calls
-from bothends.endpoints.calls import KEY, Caller, IdempotentCall, ReplayableResponse, RequestRefused
+from bothends.endpoints.calls import KEY, Caller, IdempotentIncomingRequest, ReplayableResponse, RequestRefused
 from bothends.errors import ConfigError, HandlerEndedTransaction
 
 __all__ = ["idempotent"]
@@ -126,7 +126,7 @@ def _parsed_form(request: HttpRequest) -> tuple[bytes, int]:
     return json.dumps(parts).encode(), size
 
 
-def _run(request: HttpRequest, call: IdempotentCall, view: Callable[[], Any]) -> HttpResponseBase:
+def _run(request: HttpRequest, call: IdempotentIncomingRequest, view: Callable[[], Any]) -> HttpResponseBase:
     if getattr(request, _RUNNING, False):
         raise ConfigError("this request has its transaction already: use idempotent() once for each view")
     alias = configured().alias

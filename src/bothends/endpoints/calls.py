@@ -47,7 +47,7 @@ class RollBackRequestTransaction(Exception):
     """Raised to leave a transaction's ``with`` block without committing, when the response reports a failure."""
 
 
-class IdempotentCall:
+class IdempotentIncomingRequest:
     """An HTTP or gRPC request with an idempotency key, and the inbox row that deduplicates it. Keys are scoped by ``caller``
     and ``target``, so the same key from another user or for another endpoint is a different request."""
 

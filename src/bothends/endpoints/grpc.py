@@ -15,7 +15,7 @@ from uuid import UUID
 from bothends.endpoints.calls import (
     KEY,
     REPLAYED,
-    IdempotentCall,
+    IdempotentIncomingRequest,
     ReplayableResponse,
     RequestRefused,
     RollBackRequestTransaction,
@@ -94,7 +94,7 @@ class _IdempotencyInterceptorBase:
             raise ConfigError(f"{method} streams, and only a single answer can be stored: remove it from methods=")
         return grpc.unary_unary_rpc_method_handler(partial(run, method, handler), handler.request_deserializer)
 
-    def _call(self, method: str, caller: object, request: Any, context: Any) -> IdempotentCall:
+    def _call(self, method: str, caller: object, request: Any, context: Any) -> IdempotentIncomingRequest:
         if not self._warned and isinstance(caller, str) and caller.startswith(("ipv4:", "ipv6:")) and caller == context.peer():
             self._warned = True
             _log.warning(
@@ -109,7 +109,7 @@ class _IdempotencyInterceptorBase:
             keys = [_text(self._key(request))]
         if hasattr(request, "SerializeToString"):  # not the received bytes, in which a map's entries come in any order
             request = sha256(request.SerializeToString(deterministic=True)).hexdigest()
-        return IdempotentCall(
+        return IdempotentIncomingRequest(
             self._service.inbox, "grpc", caller=caller, target=method, keys=keys, request=request, keep=self._keep
         )
 

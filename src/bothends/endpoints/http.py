@@ -25,7 +25,7 @@ from bothends.endpoints import http_calls
 from bothends.endpoints.calls import (
     KEY,
     Caller,
-    IdempotentCall,
+    IdempotentIncomingRequest,
     ReplayableResponse,
     RequestRefused,
     RollBackRequestTransaction,
@@ -198,7 +198,7 @@ class _HttpRequestTransaction:
     """The database transaction of an idempotent HTTP request. It is held in its own task, so that a cancellation in the
     application cannot interrupt its begin, commit or rollback."""
 
-    def __init__(self, middleware: IdempotencyMiddleware, call: IdempotentCall) -> None:
+    def __init__(self, middleware: IdempotencyMiddleware, call: IdempotentIncomingRequest) -> None:
         self._middleware = middleware
         self._call = call
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()

@@ -10,7 +10,7 @@ from http import HTTPStatus
 from uuid import uuid4
 
 from bothends.core.content_hash import content_hash
-from bothends.endpoints.calls import REPLAYED, IdempotentCall, ReplayableResponse, RequestRefused
+from bothends.endpoints.calls import REPLAYED, IdempotentIncomingRequest, ReplayableResponse, RequestRefused
 from bothends.errors import InvalidEvent
 from bothends.inbox import Inbox
 
@@ -42,11 +42,11 @@ def call(
     fingerprint: list[str],
     required: bool,
     keep: timedelta | None,
-) -> IdempotentCall:
-    """Builds the ``IdempotentCall`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
+) -> IdempotentIncomingRequest:
+    """Builds the ``IdempotentIncomingRequest`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
     ``RequestRefused`` if the key is invalid, or missing although it is required."""
     keys = [key.removeprefix('"').removesuffix('"') for key in keys]
-    return IdempotentCall(
+    return IdempotentIncomingRequest(
         inbox,
         "http",
         caller=caller,

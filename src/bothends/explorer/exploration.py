@@ -21,9 +21,9 @@ from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.project import CheckedProject
 from bothends.explorer.loops.code import StandaloneUserCode
-from bothends.explorer.rehearsal import SandboxRehearsal, SandboxRehearsalRefused
+from bothends.explorer.rehearsal import CheckerSandboxRehearsal, SandboxRehearsalRefused
 from bothends.explorer.search import FaultSearch
-from bothends.explorer.simulations import Simulation
+from bothends.explorer.simulations import CheckerSimulation
 from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.jobs import job_of
 from bothends.service import Service
@@ -109,7 +109,7 @@ def explore(
         raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
     options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
-    rehearsal = SandboxRehearsal(is_wanted=rehearse)
+    rehearsal = CheckerSandboxRehearsal(is_wanted=rehearse)
     try:
         with ExitStack() as stack:
 
@@ -148,7 +148,7 @@ def _name_of(service: object) -> str:
 
 
 def _search(
-    simulation: Simulation, name: str | None, depth: int, budget: int, options: BaselineOptions, repeat_is_new: bool
+    simulation: CheckerSimulation, name: str | None, depth: int, budget: int, options: BaselineOptions, repeat_is_new: bool
 ) -> Report:
     with _opened(simulation):
         consumers = {consumer.name: consumer for service in simulation.services for consumer in service.consumers.values()}
@@ -157,13 +157,13 @@ def _search(
         return search.report(name or own_name)
 
 
-def _scout(simulation: Simulation) -> None:
+def _scout(simulation: CheckerSimulation) -> None:
     with KERNEL.passing_on(), _opened(simulation):
         simulation.run({})
 
 
 @contextmanager
-def _opened(simulation: Simulation) -> Iterator[None]:
+def _opened(simulation: CheckerSimulation) -> Iterator[None]:
     with ExitStack() as stack:
         for service in simulation.services:
             stack.enter_context(service.outbox.kept())
@@ -179,7 +179,7 @@ def _of_services(
     database: str | None,
     own: StandaloneUserCode | None,
     scratch_file: Callable[[], str],
-) -> Simulation:
+) -> CheckerSimulation:
     for included in dict.fromkeys(module for service in services for module in service.include):
         importlib.import_module(included)
     if own is None and not any(consumer.handlers for service in services for consumer in service.consumers.values()):
@@ -202,7 +202,7 @@ def _of_services(
         )
     if (own or framework) and url in (None, "sqlite://"):
         url = scratch_file()
-    simulation = Simulation(services, prepare, url=url, own=own, framework=framework)
+    simulation = CheckerSimulation(services, prepare, url=url, own=own, framework=framework)
     return simulation
 
 
@@ -213,13 +213,13 @@ def _of_function(
     then: Callable[[], object] | None,
     stand_ins: Sequence[object],
     scratch_file: Callable[[], str],
-    rehearsal: SandboxRehearsal,
-) -> Simulation:
+    rehearsal: CheckerSandboxRehearsal,
+) -> CheckerSimulation:
     """Builds the simulation for a plain function. A trial run, which stops where the function connects, finds the database to
     copy."""
     caller = caller_of(function, calls)
     project = CheckedProject(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
-    scout = Simulation(
+    scout = CheckerSimulation(
         project.services,
         project.prepare,
         url=scratch_file(),

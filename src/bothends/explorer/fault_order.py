@@ -6,21 +6,21 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 
-from bothends.explorer.world.boundaries import FAULTS, RELAY, BoundaryKind, Fault, FaultBoundary
+from bothends.explorer.world.boundaries import FAULTS, RELAY, Fault, FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS, GETS
 from bothends.explorer.world.statements import touches_timer
 from bothends.testing.stand_ins import RepeatedCallEffect
 
 _RANKS = {
-    BoundaryKind.COMMIT: 0,
-    BoundaryKind.CALL: 0,
-    BoundaryKind.ACK: 1,
-    BoundaryKind.DELIVER: 1,
-    BoundaryKind.RECEIVE: 1,
-    BoundaryKind.POLL: 1,
-    BoundaryKind.STORE: 1,
-    BoundaryKind.DUE: 1,
-    BoundaryKind.PUBLISH: 2,
+    FaultPointKind.COMMIT: 0,
+    FaultPointKind.CALL: 0,
+    FaultPointKind.ACK: 1,
+    FaultPointKind.DELIVER: 1,
+    FaultPointKind.RECEIVE: 1,
+    FaultPointKind.POLL: 1,
+    FaultPointKind.STORE: 1,
+    FaultPointKind.DUE: 1,
+    FaultPointKind.PUBLISH: 2,
 }
 
 
@@ -43,7 +43,7 @@ def singles(
     }
     for boundary in boundaries:
         if boundary.consumer not in lossy and boundary.message != AFTERWARDS:
-            is_version = boundary.kind is BoundaryKind.DELIVER and (boundary.consumer, boundary.message) in versions
+            is_version = boundary.kind is FaultPointKind.DELIVER and (boundary.consumer, boundary.message) in versions
             for fault in (*_faults(boundary), *([Fault.OVERTAKEN] if is_version else [])):
                 ranked.append((_rank(boundary), boundary.number, FaultCandidate(boundary.number, fault)))
             if boundary.kind in GETS and (boundary.consumer, boundary.message) in timed:
@@ -58,9 +58,9 @@ def _faults(boundary: FaultBoundary) -> Iterator[Fault]:
     A crash before a boundary equals one after the process's previous boundary, so it is only tried there. Receiving a
     record changes nothing, so a crash after it also equals the one before.
     """
-    if boundary.number == 0 and boundary.kind is not BoundaryKind.DUE:
+    if boundary.number == 0 and boundary.kind is not FaultPointKind.DUE:
         yield Fault.CRASH_BEFORE
-    if boundary.kind not in (BoundaryKind.DELIVER, BoundaryKind.DUE, BoundaryKind.PAUSE):
+    if boundary.kind not in (FaultPointKind.DELIVER, FaultPointKind.DUE, FaultPointKind.PAUSE):
         yield Fault.CRASH_AFTER
     is_request = boundary.call is not None and boundary.call.scope and boundary.durable
     if is_request:
@@ -71,7 +71,7 @@ def _faults(boundary: FaultBoundary) -> Iterator[Fault]:
             yield Fault.FAILS
         return
     for fault in FAULTS[boundary.kind]:
-        if boundary.kind is not BoundaryKind.SQL or boundary.users:
+        if boundary.kind is not FaultPointKind.SQL or boundary.users:
             yield fault
     # HTTP clients report these faults differently from a lost connection, so code may handle that and overlook these.
     if is_request:

@@ -58,7 +58,7 @@ class _SandboxRehearsalResult:
     """Why the rehearsal does not show what the code would do. Empty if it does."""
 
 
-class SandboxRehearsal:
+class CheckerSandboxRehearsal:
     """Runs an exploration's work in a sandboxed child process first, before it runs in this process. Nothing is rehearsed
     unless ``is_wanted``, or if the kernel already guards this process."""
 

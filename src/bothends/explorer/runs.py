@@ -17,10 +17,10 @@ from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.redrive import redrive_dead
-from bothends.explorer.databases.saved_states import ERRORS, SavedRunState, texts
-from bothends.explorer.loops.code import FunctionCallRunner, StandaloneCodeRunner, StandaloneUserCode
-from bothends.explorer.loops.loop import ConsumerLoopRunner
-from bothends.explorer.timers import SimulatedTimers
+from bothends.explorer.databases.saved_states import ERRORS, CheckerStateSnapshot, texts
+from bothends.explorer.loops.code import StandaloneUserCode, TaskDeliverySimulator, UserConsumerCodeRunner
+from bothends.explorer.loops.loop import CheckerConsumerLoopRunner
+from bothends.explorer.timers import SimulatedTimerDriver
 from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault, FaultBoundary
 from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
 from bothends.explorer.world.jobs import SimulatedJobSchedule
@@ -28,13 +28,13 @@ from bothends.explorer.world.meetings import (
     AFTERWARDS,
     ConsumerMessagePair,
     FixedDeliveryOrderPlan,
-    MemoryResetPlan,
     MessageRacePlan,
+    ProcessRestartFaultPlan,
 )
-from bothends.explorer.world.memory import ProcessMemorySnapshot
+from bothends.explorer.world.memory import UserModuleStateSnapshot
 from bothends.explorer.world.outside import OutsideCallRecorder
-from bothends.explorer.world.queues import FollowUpTaskTracker, due_s
-from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.queues import CheckerPostFaultTaskTracker, due_s
+from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.workers import SimulatedConsumer, SimulatedRelay, defined_at
 from bothends.features.jobs.planning import plan as plan_job
 from bothends.service import Consumer, Service
@@ -62,10 +62,10 @@ class SharedRunContext(SimulationContext, Protocol):
     services: Sequence[Service]
     jobs: list[Consumer]
     own: StandaloneUserCode | None
-    own_run: StandaloneCodeRunner | None
+    own_run: UserConsumerCodeRunner | None
     then: Callable[[], object] | None
     database: ScratchDatabase
-    memory: ProcessMemorySnapshot
+    memory: UserModuleStateSnapshot
     detailed: bool
     usual: Sequence[FaultBoundary] | None
     ignore: Sequence[str]
@@ -82,11 +82,11 @@ class RunAbandoned(BaseException):
 
 
 @dataclass(frozen=True, slots=True)
-class PostPublishCheckpoint:
+class SimulatedRunCheckpoint:
     """A checkpoint of a run after the relay's first pass, when only the database and the broker hold data. Later runs can
     resume from it."""
 
-    recording: RunRecording
+    recording: FaultInjectingRunRecorder
     log: FaultInjectingBrokerLog
     copy: Any
     passed_s: float
@@ -100,9 +100,9 @@ class SimulatedRun:
     def __init__(
         self,
         simulation: SharedRunContext,
-        recording: RunRecording,
+        recording: FaultInjectingRunRecorder,
         outside: OutsideCallRecorder,
-        published: PostPublishCheckpoint | None,
+        published: SimulatedRunCheckpoint | None,
         late_s: float,
     ) -> None:
         self._simulation = simulation
@@ -130,14 +130,14 @@ class SimulatedRun:
             if isinstance(plan, MessageRacePlan) and plan.task is not None and not plan.is_of_follow_up
             else simulation.usual
         )
-        self._follow_ups = None if usual is None else FollowUpTaskTracker(outside, usual, simulation.ignore)
+        self._follow_ups = None if usual is None else CheckerPostFaultTaskTracker(outside, usual, simulation.ignore)
         self._follow_before_s = math.inf if simulation.then is None else _AFTERWARDS_S
         jobs = () if isinstance(plan, FixedDeliveryOrderPlan) and not plan.jobs else simulation.jobs
         self._timetable = SimulatedJobSchedule(jobs, recording, self._clock, self._plan_job, late_s)
-        self._timers = SimulatedTimers(self._database, self._clock, recording)
+        self._timers = SimulatedTimerDriver(self._database, self._clock, recording)
         recording.passed_s = lambda: simulation.clock.passed_s
         recording.fire_timers = self._timers.fire_all
-        if isinstance(plan, MemoryResetPlan):
+        if isinstance(plan, ProcessRestartFaultPlan):
             recording.between_attempts = simulation.memory.forget
         self._consumers = [
             consumer
@@ -151,9 +151,9 @@ class SimulatedRun:
         if (own := simulation.own) is not None:
             changed = simulation.memory.changed if simulation.detailed else list
             simulation.own_run = (
-                ConsumerLoopRunner(own, simulation, changed, self._broker)
+                CheckerConsumerLoopRunner(own, simulation, changed, self._broker)
                 if own.is_loop
-                else FunctionCallRunner(own, simulation, changed)
+                else TaskDeliverySimulator(own, simulation, changed)
             )
 
     def play(self, published: Callable[[SimulatedRun], None] | None) -> None:
@@ -252,7 +252,7 @@ class SimulatedRun:
         with self._simulation.with_another_loop():
             if plan.task is not None:
                 self._run_task(plan)
-            elif isinstance(runner, FunctionCallRunner) and plan.other.consumer == runner.code.name:
+            elif isinstance(runner, TaskDeliverySimulator) and plan.other.consumer == runner.code.name:
                 runner.deliver_beside(plan.other.message)
             else:
                 next(intake for intake in self._intakes if intake.consumer.name == plan.other.consumer).deliver_beside(
@@ -337,7 +337,7 @@ class SimulatedRun:
             return False
         recording.consumer = runner.code.name
         recording.message = ""
-        if isinstance(runner, FunctionCallRunner) and self._order and self._order[0].consumer == runner.code.name:
+        if isinstance(runner, TaskDeliverySimulator) and self._order and self._order[0].consumer == runner.code.name:
             runner.prefer(self._order.popleft().message)
         if moved := runner.work():
             self._simulation.end_users_process()
@@ -440,7 +440,7 @@ class SimulatedRun:
 
     # The end
 
-    def saved_state(self) -> SavedRunState:
+    def saved_state(self) -> CheckerStateSnapshot:
         saved_state = self._database.saved_state(self._consumers, self._broker, self._outside.calls)
         saved_state.rows.pop("django_session", None)  # a client that got no answer has no cookie, and begins another
         saved_state.put(ERRORS, ("in", "error"), map(texts, self._errors))

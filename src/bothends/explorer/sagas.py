@@ -16,7 +16,7 @@ from bothends.core.redaction import Redactor
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import FindingStoryLine
-from bothends.explorer.rehearsal import SandboxRehearsal, as_reason
+from bothends.explorer.rehearsal import CheckerSandboxRehearsal, as_reason
 from bothends.features.sagas.search import SagaCheckResult, SagaFlaw, search_from_row, search_from_samples
 from bothends.service.sagas.definition import SagaDefinition
 from bothends.service.sagas.machine import SagaEventSignal, SagaReplySignal
@@ -126,7 +126,7 @@ def _build_report(saga: SagaDefinition, outcome: SagaCheckResult, findings: list
         unchecked=tuple(unchecked),
         states=outcome.states,
     )
-    return SandboxRehearsal(is_wanted=False).with_guard(report)
+    return CheckerSandboxRehearsal(is_wanted=False).with_guard(report)
 
 
 def _as_finding(saga: SagaDefinition, flaw: SagaFlaw, *, shows_content: bool = True) -> Finding:

@@ -7,7 +7,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from bothends.explorer import progress
-from bothends.explorer.databases.saved_states import ERRORS, SavedRunState, VaryingColumnMasks, masks_of
+from bothends.explorer.databases.saved_states import ERRORS, CheckerStateSnapshot, VaryingColumnMasks, masks_of
 from bothends.explorer.fault_order import FaultCandidate, pairs, singles
 from bothends.explorer.findings.baseline import AcceptedHarmsBaseline
 from bothends.explorer.findings.calls import effect_of, is_effect
@@ -22,11 +22,11 @@ from bothends.explorer.findings.refusals import GuardRefusalTracker, LongLivedTh
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
-from bothends.explorer.findings.traits import RemedyTrait, traits_of_simulation
+from bothends.explorer.findings.traits import RemedySelectionCriteria, traits_of_simulation
 from bothends.explorer.findings.trials import DiagnosticRuns
 from bothends.explorer.findings.undisturbed import failures, refused, wrong_calls
-from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, SimulatedRunResult, Simulation
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.simulations import A_MOMENT_S, ANOTHER_DAY_S, CheckerSimulation, SimulatedRunResult
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.meetings import (
     COPY,
     GETS,
@@ -49,7 +49,7 @@ _OF_ONE_REQUEST = frozenset({Fault.DELAYED_COPY, Fault.CRASH_MEETS, Fault.CRASH_
 class FaultSearch:
     """Tries faults and races on a simulation, one run at a time within ``budget``, and builds the report."""
 
-    simulation: Simulation
+    simulation: CheckerSimulation
     consumers: Mapping[str, Consumer]
     depth: int
     budget: int
@@ -62,7 +62,7 @@ class FaultSearch:
     references: ReferenceRunComparer = field(init=False)
     trials: DiagnosticRuns = field(init=False)
     refusals: GuardRefusalTracker = field(init=False)
-    traits: RemedyTrait = field(init=False)
+    traits: RemedySelectionCriteria = field(init=False)
     assessor: RunDamageAssessor = field(init=False)
     ledger: FindingCollector = field(init=False)
     _in_a_row: dict[tuple[object, ...], SimulatedRunResult] = field(default_factory=dict)
@@ -173,7 +173,7 @@ class FaultSearch:
         return self._make_masks(ending, noise, A_MOMENT_S)
 
     def _make_masks(self, ending: SimulatedRunResult, noise: SimulatedRunResult, noise_s: float) -> VaryingColumnMasks:
-        def repeat(plan: Plan) -> SavedRunState:
+        def repeat(plan: Plan) -> CheckerStateSnapshot:
             return self._watch(plan, noise_s=noise_s)[0].saved_state
 
         return masks_of(ending.saved_state, noise.saved_state, self.simulation.start, repeat)
@@ -243,7 +243,7 @@ class FaultSearch:
         firsts = sound + wrong
         for (number, fault), _ in firsts if self.references.masks.varying else ():  # else nothing depends on the date
             b = recording.boundaries[number]
-            if fault is Fault.CRASH_AFTER and b.durable and b.message and b.kind is not BoundaryKind.ACK and self._may_run():
+            if fault is Fault.CRASH_AFTER and b.durable and b.message and b.kind is not FaultPointKind.ACK and self._may_run():
                 self._try({number: Fault.CRASH_FOR_A_DAY})
         for first, boundaries in firsts:
             for second in pairs(first, boundaries, self._lossy):
@@ -313,7 +313,7 @@ class FaultSearch:
         yield self.undisturbed, None
         gets = [b for b in self.undisturbed.recording.boundaries if b.kind in GETS and b.consumer not in self._lossy]
         kinds = {
-            (b.consumer, b.message) if b.kind is BoundaryKind.RECEIVE else ConsumerMessagePair(b.consumer, b.message).kind
+            (b.consumer, b.message) if b.kind is FaultPointKind.RECEIVE else ConsumerMessagePair(b.consumer, b.message).kind
             for b in gets
         }
         for b in gets if len(kinds) > 1 else ():
@@ -449,7 +449,7 @@ def _tables(verdict: RunVerdict) -> set[str]:
     return {difference.table for difference in verdict.differences}
 
 
-def _steps(ending: SimulatedRunResult) -> list[tuple[BoundaryKind, str]]:
+def _steps(ending: SimulatedRunResult) -> list[tuple[FaultPointKind, str]]:
     return [(b.kind, effect_of(b)) for b in ending.recording.boundaries]
 
 

@@ -18,21 +18,21 @@ from types import ModuleType
 from typing import Any
 
 from bothends.explorer import databases
-from bothends.explorer.databases.saved_states import SavedRunState
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot
 from bothends.explorer.files.functions import SimulatedFileSystem
 from bothends.explorer.functions.project import CheckedProject
-from bothends.explorer.loops.code import StandaloneCodeRunner, StandaloneUserCode
+from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
 from bothends.explorer.loops.sqlite import SqliteConnectionRedirector, files_of
-from bothends.explorer.runs import DAY_S, PostPublishCheckpoint, RunAbandoned, SimulatedRun
+from bothends.explorer.runs import DAY_S, RunAbandoned, SimulatedRun, SimulatedRunCheckpoint
 from bothends.explorer.world import libraries
-from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary, Plan
+from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
 from bothends.explorer.world.clock import EPOCH_S, ClockAdvancingSelector, SimulatedClock, installed
-from bothends.explorer.world.frameworks import FrameworkAdapter
+from bothends.explorer.world.frameworks import CheckerOrmAdapter
 from bothends.explorer.world.invariants import InvariantViolation, violation_of
-from bothends.explorer.world.memory import ProcessMemorySnapshot, modules_of
+from bothends.explorer.world.memory import UserModuleStateSnapshot, modules_of
 from bothends.explorer.world.outside import OutsideCallRecorder
-from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.threads import scheduling
 from bothends.explorer.world.workers import is_outage
 from bothends.service import Consumer, Service
@@ -55,8 +55,8 @@ ANOTHER_DAY_S, A_MOMENT_S = 40 * DAY_S + 4_321.0, 7.3
 class SimulatedRunResult:
     """The result of one simulated run: its recording and its final state."""
 
-    recording: RunRecording
-    saved_state: SavedRunState
+    recording: FaultInjectingRunRecorder
+    saved_state: CheckerStateSnapshot
     violation: InvariantViolation | None = None
     """The violation that the user's invariant reported."""
     runaway: str | None = None
@@ -64,7 +64,7 @@ class SimulatedRunResult:
 
 
 @dataclass(slots=True)
-class Simulation:
+class CheckerSimulation:
     """Runs ``services`` on one database (``url``). ``prepare`` gets a session and creates the start state, once. Each run
     begins with a copy of it.
 
@@ -78,7 +78,7 @@ class Simulation:
     seed: int = 0
     modules: Sequence[str] = ()
     own: StandaloneUserCode | None = None
-    framework: FrameworkAdapter | None = None
+    framework: CheckerOrmAdapter | None = None
     project: CheckedProject | None = None
     """Set if code is checked without a case. It is the ``framework`` too."""
     then: Callable[[], object] | None = None
@@ -91,13 +91,13 @@ class Simulation:
     """Outside calls that the guard refused in the trial run. A client that was refused there may not try again."""
     start_s: float = EPOCH_S
     clock: SimulatedClock = field(default_factory=SimulatedClock)
-    recording: RunRecording = field(default_factory=lambda: RunRecording({}))
+    recording: FaultInjectingRunRecorder = field(default_factory=lambda: FaultInjectingRunRecorder({}))
     files: SimulatedFileSystem = field(default_factory=SimulatedFileSystem)
 
     guard: SideEffectGuard = field(init=False)
     open_before: Sequence[str] = field(init=False, default=())
     """Files and connections that were open before the exploration."""
-    start: SavedRunState = field(init=False)
+    start: CheckerStateSnapshot = field(init=False)
     """The state with which each run begins."""
     ignored: set[str] = field(init=False, default_factory=set)
     """The names in ``ignore`` that matched something in some run."""
@@ -106,12 +106,12 @@ class Simulation:
     usual: Sequence[FaultBoundary] | None = field(init=False, default=None)
     """The steps of the undisturbed run, once the search has them."""
     detailed: bool = field(init=False, default=False)
-    own_run: StandaloneCodeRunner | None = field(init=False, default=None)
+    own_run: UserConsumerCodeRunner | None = field(init=False, default=None)
     _own_sqlite: SqliteConnectionRedirector | None = field(init=False, default=None)
     _begin: Any = field(init=False, default=None)
-    _published: PostPublishCheckpoint | None = field(init=False, default=None)
+    _published: SimulatedRunCheckpoint | None = field(init=False, default=None)
     database: databases.ScratchDatabase = field(init=False)
-    memory: ProcessMemorySnapshot = field(init=False)
+    memory: UserModuleStateSnapshot = field(init=False)
     _states: list[tuple[Any, dict[str, Any]]] = field(init=False, default_factory=list)
     _runners: dict[bool, asyncio.Runner] = field(init=False, default_factory=dict)
     """Event loops, by whether they serve the second of two simultaneous messages."""
@@ -119,7 +119,7 @@ class Simulation:
     _files: frozenset[str] = field(init=False, default=frozenset())
 
     @contextmanager
-    def opened(self) -> Iterator[Simulation]:
+    def opened(self) -> Iterator[CheckerSimulation]:
         """Creates the tables of bothends and the start state, and keeps a copy of it."""
         user_code = self.own
         project = self.project
@@ -151,10 +151,10 @@ class Simulation:
             self._standing_in(user_modules, database.stores[0].url),
         ):
             self.database = database
-            self.memory = ProcessMemorySnapshot(user_modules, self.services, functions)
+            self.memory = UserModuleStateSnapshot(user_modules, self.services, functions)
             with (self.framework or database).session() as session:
                 self.prepare(session, database)
-            self.memory = ProcessMemorySnapshot(user_modules, self.services, functions)
+            self.memory = UserModuleStateSnapshot(user_modules, self.services, functions)
             self._states = [(port, port.state()) for port in self.memory.ports]
             self.start = database.saved_state((), FaultInjectingBroker(FaultInjectingBrokerLog(self.recording)), ())
             self._begin = database.keep()
@@ -229,7 +229,7 @@ class Simulation:
     def _pause(self) -> None:
         recording = self.recording
         if recording.running and not (self.own is not None and self.own.is_loop):
-            recording.arrive(BoundaryKind.PAUSE, "awaits asyncio.sleep", users=True)
+            recording.arrive(FaultPointKind.PAUSE, "awaits asyncio.sleep", users=True)
             recording.take_turns()
 
     # One run
@@ -243,7 +243,7 @@ class Simulation:
         noise = noise_s > 0
         self.recording.over = True
         self.detailed, self.guard.is_disturbed = detailed, bool(plan)
-        self.recording = recording = RunRecording(plan, detailed=detailed, is_users=self.is_users)
+        self.recording = recording = FaultInjectingRunRecorder(plan, detailed=detailed, is_users=self.is_users)
         if self.project is not None:
             recording.most = _STEPS_MAX
         self._chance.seed(self.seed + (1_000_003 if noise else 0))
@@ -299,9 +299,9 @@ class Simulation:
         copy = self.database.keep()
         if copy is None:
             return
-        recording = RunRecording({})
+        recording = FaultInjectingRunRecorder({})
         recording.resume(run.recording)
-        self._published = PostPublishCheckpoint(
+        self._published = SimulatedRunCheckpoint(
             recording,
             run.log.copy(recording),
             copy,
@@ -313,7 +313,7 @@ class Simulation:
     def _ask_invariant(self) -> InvariantViolation | None:
         if (invariant := self.invariant) is None:
             return None
-        self.recording = RunRecording({})  # its connections are not those of a dead process
+        self.recording = FaultInjectingRunRecorder({})  # its connections are not those of a dead process
         with (self.framework or self.database).session() as session:
             return violation_of(invariant, lambda: self.call(invariant, session))
 

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from bothends.explorer.databases import ScratchDatabase
 from bothends.explorer.world.clock import SimulatedClock
-from bothends.explorer.world.recorder import BOUNDARIES_MAX, RunRecording
+from bothends.explorer.world.recorder import BOUNDARIES_MAX, FaultInjectingRunRecorder
 from bothends.stores import Store
 from bothends.stores.timers.timer_rows import TimerName
 
@@ -32,10 +32,10 @@ class _PendingTimer(NamedTuple):
     generation: int
 
 
-class SimulatedTimers:
+class SimulatedTimerDriver:
     """Fires the timers of one simulated run, and advances the clock to them."""
 
-    def __init__(self, database: ScratchDatabase, clock: SimulatedClock, recording: RunRecording) -> None:
+    def __init__(self, database: ScratchDatabase, clock: SimulatedClock, recording: FaultInjectingRunRecorder) -> None:
         self._database = database
         self._clock = clock
         self._recording = recording

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from bothends.engine.relay.hooks import RelayHooks
     from bothends.engine.relay.pipeline import PublishPipeline
     from bothends.engine.worker import Worker
-    from bothends.engine.worker.hooks import ConsumerUpgradeHook, RunPlanner
+    from bothends.engine.worker.hooks import ConsumerUpgradeHook, ScheduledMessagePlanner
     from bothends.engine.worker.host import WorkerHost
     from bothends.features.lost_events.verifier import DeliveryVerifier
     from bothends.features.outages.gate import OutageGate
@@ -57,11 +57,11 @@ def import_features() -> None:
 def relay_hooks(store: Store, pipeline: PublishPipeline, *, fires_timers: bool = True) -> RelayHooks:
     """Returns the hooks through which a relay keeps published events, sends their manifests, and fires timers."""
     from bothends.features.lost_events.relay_hooks import VerificationRelayHooks
-    from bothends.features.timers.firing import RelayTimerSchedule, TimerFiring
+    from bothends.features.timers.firing import DueTimerFirer, RelayTimerSchedule
 
     hooks = VerificationRelayHooks(store, pipeline)
     if fires_timers:
-        hooks.schedule = RelayTimerSchedule(TimerFiring(store.timers, pipeline.settings.lease_s), pipeline.run)
+        hooks.schedule = RelayTimerSchedule(DueTimerFirer(store.timers, pipeline.settings.lease_s), pipeline.run)
     return hooks
 
 
@@ -110,7 +110,7 @@ def configure_consumer(
     ``is_stopping`` is for ``LimitGate``. Simulations give an ``outages`` gate of their own, and may ignore limits.
     """
     from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
-    from bothends.engine.handling.transactions.hooks import CancelledMessageHook, TransactionHook
+    from bothends.engine.handling.transactions.hooks import HandlerTransactionHook, SkipCancelledMessagesHook
     from bothends.features.limits.gate import limit_gates
     from bothends.features.outages.gate import OutageGate
     from bothends.features.requests.replies import RequestReplyHook
@@ -118,7 +118,7 @@ def configure_consumer(
     from bothends.features.timers.in_handlers import HandlerRunTimers
     from bothends.integrations import django_writes
 
-    hooks: list[TransactionHook] = [] if consumer.find_cancelled is None else [CancelledMessageHook()]
+    hooks: list[HandlerTransactionHook] = [] if consumer.find_cancelled is None else [SkipCancelledMessagesHook()]
     if consumer.commands:
         hooks += [RequestReplyHook(), SagaStepWithdrawalHook()]
     return ConsumerConfig(
@@ -139,7 +139,7 @@ def configure_consumer(
     )
 
 
-def make_planner(config: ConsumerConfig, now_s: Callable[[], float]) -> RunPlanner | None:
+def make_planner(config: ConsumerConfig, now_s: Callable[[], float]) -> ScheduledMessagePlanner | None:
     """Returns the planner of a job's runs, or None for any other consumer."""
     from bothends.features.jobs.planning import JobRunPlanner
 
@@ -158,9 +158,9 @@ def upgrade(
     consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
 ) -> ConsumerUpgradeHook:
     """Returns the object with which a worker carries a consumer's data over from the first release."""
-    from bothends.features.first_release.carry_over import LegacyConsumerMigration
+    from bothends.features.first_release.carry_over import FirstReleaseConsumerUpgrade
 
-    return LegacyConsumerMigration(consumer, name, row, store, connection, broker)
+    return FirstReleaseConsumerUpgrade(consumer, name, row, store, connection, broker)
 
 
 def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:

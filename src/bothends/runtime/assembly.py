@@ -29,7 +29,7 @@ from bothends.engine.relay.events import TopicBecameUnavailable
 from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import ConfigError
 from bothends.features import wiring
-from bothends.features.timers.debezium import DebeziumTimers
+from bothends.features.timers.debezium import DebeziumTimerFiringLoop
 from bothends.runtime.child_link import ChildStatusReport
 from bothends.runtime.counters import MessageCountLogger
 from bothends.runtime.meter import MetricsRecorder
@@ -37,7 +37,7 @@ from bothends.runtime.probes import HealthProbes
 from bothends.runtime.purger import RetentionPurger
 from bothends.runtime.replacement import WorkerProcessRecycler
 from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
-from bothends.runtime.topic_maker import TopicCreator
+from bothends.runtime.topic_maker import StartupTopicCreator
 from bothends.service import Consumer, Service
 from bothends.service.application import LoadedApplication, OutboxWithServices
 from bothends.service.lifespans import call_lifespan
@@ -88,7 +88,7 @@ class RelayAndWorkerBuilder:
             for service in app.services
             if app.settings[service.name].create_topics and (url := app.settings[service.name].broker_url)
         ]
-        self._topics = TopicCreator(steps) if steps else None
+        self._topics = StartupTopicCreator(steps) if steps else None
 
     @contextlib.asynccontextmanager
     async def threads(self, assignment: Mapping[str, Any]) -> AsyncIterator[ComponentThreadGroup]:
@@ -345,7 +345,7 @@ class RelayAndWorkerBuilder:
         for service in dict.fromkeys(consumer.service for consumer in consumers if consumer.service.debezium):
             settings = self._app.settings[service.name]
             host = self.host(settings, service.schema)
-            timers = DebeziumTimers(host.store, host.connect_briefly, settings.lease_s)
+            timers = DebeziumTimerFiringLoop(host.store, host.connect_briefly, settings.lease_s)
             by_host.setdefault(host, BackgroundComponent(f"timers {service.name}", timers.run, helps=True))
         return list(by_host.values())
 

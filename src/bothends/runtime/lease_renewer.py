@@ -30,7 +30,7 @@ class WorkerLeaseLocation(NamedTuple):
     lease_s: float
 
 
-class SupervisorLeaseRenewer:
+class ChildProcessLeaseRenewer:
     """Renews the leases of one child process on its behalf, with one thread for each of its databases. A thread has a
     connection only while it renews. Only the supervisor's loop may call the methods, which never wait."""
 
@@ -70,7 +70,7 @@ class SupervisorLeaseRenewer:
 
     def _stand_in(self, database: WorkerLeaseLocation) -> None:
         """Renews the child process's leases four times in each lease period, until renewing is switched off."""
-        from bothends.stores.faults import StoreFault, fault_of
+        from bothends.stores.faults import DatabaseErrorKind, fault_of
         from bothends.stores.leased import renew_all
         from bothends.stores.steps import run
 
@@ -84,7 +84,7 @@ class SupervisorLeaseRenewer:
                 run(renew_all(store, database.worker, database.lease_s), connection)
             except Exception as error:
                 # On SQLite the handler's transaction may hold the file. Then nobody can take a lease either.
-                if self._is_wanted() and not has_warned and fault_of(error) is not StoreFault.CONTENTION:
+                if self._is_wanted() and not has_warned and fault_of(error) is not DatabaseErrorKind.CONTENTION:
                     has_warned = True
                     self._warn(error)
                 if connection is not None:

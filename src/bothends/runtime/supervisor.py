@@ -24,7 +24,7 @@ from bothends.base.system.processes import children, is_stopped, reap_orphans
 from bothends.core.backoff import Backoff
 from bothends.core.stop_times import whole_stop_s
 from bothends.runtime.child_link import DONE, MAY_RETIRE, RETIRES, ChildStatusReport, SpareProcess, spawn, split
-from bothends.runtime.lease_renewer import SupervisorLeaseRenewer, WorkerLeaseLocation
+from bothends.runtime.lease_renewer import ChildProcessLeaseRenewer, WorkerLeaseLocation
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import MetricsAccumulator, text
 
@@ -79,7 +79,7 @@ class _SupervisedProcess:
     unread: bytes = b""
     report: ChildStatusReport = field(default_factory=ChildStatusReport)
     page: SharedDeadlineMemory | None = None
-    stand_in: SupervisorLeaseRenewer | None = None
+    stand_in: ChildProcessLeaseRenewer | None = None
     computed_at: float = 0.0
     """When the child was last found silent while a handler was within its deadline."""
     computes: bool = False
@@ -357,7 +357,7 @@ class Supervisor:
                 continue
             child.report = report
             if report.leased and child.stand_in is None:
-                child.stand_in = SupervisorLeaseRenewer(
+                child.stand_in = ChildProcessLeaseRenewer(
                     child.assignment.name, [WorkerLeaseLocation(*database) for database in report.leased]
                 )
             self._tally.add((tuple(series), numbers) for series, numbers in report.counted)

@@ -20,7 +20,7 @@ _TOPIC_AWAY = frozenset({"no_leader", "slow_metadata", "unknown_partition"})
 """Error reasons that point at a topic, but also occur while a node of the broker is starting."""
 
 
-class TopicCreator:
+class StartupTopicCreator:
     """Creates topics and queues at start-up. Each of ``steps`` is a broker's URL, and an idempotent function that creates
     something there."""
 

@@ -154,19 +154,19 @@ def topics_of(texts: SqlBuilder, service: str, name: str) -> Steps[set[str]]:
     return {topic for (topics,) in result.rows for topic in json.loads(topics)}
 
 
-class ConsumerReadingHistory(NamedTuple):
+class ConsumerStartAndTopics(NamedTuple):
     start: str
     """The ``start`` with which the consumer began, which never changes."""
     topics: list[str]
     """Every topic that it has read."""
 
 
-def reading_history(texts: SqlBuilder, consumer: int) -> Steps[ConsumerReadingHistory]:
+def reading_history(texts: SqlBuilder, consumer: int) -> Steps[ConsumerStartAndTopics]:
     """Returns a consumer's original start position and every topic that it has read. Both are empty if the consumer has no
     row."""
     result = yield texts.sql("select start_at, topic_ids from {s}.consumers where id = :id", id=consumer)
     return next(
-        (ConsumerReadingHistory(start, list(json.loads(ids))) for start, ids in result.rows), ConsumerReadingHistory("", [])
+        (ConsumerStartAndTopics(start, list(json.loads(ids))) for start, ids in result.rows), ConsumerStartAndTopics("", [])
     )
 
 

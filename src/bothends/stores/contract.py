@@ -52,10 +52,10 @@ from bothends.stores.timers.timer_rows import TimerSteps
 
 if TYPE_CHECKING:
     from bothends.base.codecs.outbox_rows import OutboxRow
-    from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, LaneProgress, OutboxRowToHold
+    from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, OutboxRowToHold, RelayCheckpoint
     from bothends.stores.connection import AsyncConnection, Connection
     from bothends.stores.guard import Guard
-    from bothends.stores.log_tables import BrokerTables
+    from bothends.stores.log_tables import BrokerTableClient
     from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
     from bothends.stores.postgresql.wal.replication import ReplicationConnection
     from bothends.stores.steps import SqlExecutor, Steps
@@ -128,7 +128,7 @@ class OutboxReaderSteps(Protocol):
         row is due later, or TOO_LARGE if its body has more than BODY_MAX bytes. Such a body is None, and must not be read."""
 
     def settle(
-        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+        self, me: int, segments: Sequence[RelayCheckpoint], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
     ) -> Steps[bool]:
         """Records that the rows in ``pages`` of these segments are done, so that they are never fetched again, and counts the
         published ones. A store either deletes exactly these rows, or stores ``hwm`` and ``snapshot`` as the new cursor of the
@@ -231,7 +231,7 @@ class Store(ABC):
         """Returns the database settings that can break a delivery guarantee. Only reads, and needs no special privileges."""
         return []
 
-    def log_tables(self, time_left: Callable[[float], float]) -> BrokerTables:
+    def log_tables(self, time_left: Callable[[float], float]) -> BrokerTableClient:
         """Returns access to the tables in which this database serves as a broker, without any I/O yet. ``time_left`` gets a
         timeout in seconds and returns it, shortened to the caller's deadline. Raises ConfigError if the store has no such
         tables."""

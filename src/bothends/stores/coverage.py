@@ -47,7 +47,7 @@ class HandlerCoveragePeriod(NamedTuple):
     """When the handler was removed; None while it exists."""
 
 
-class TopicCoverage(NamedTuple):
+class TopicHandlerPeriods(NamedTuple):
     """The coverage of one topic by one consumer, as its workers recorded it when they started."""
 
     stretches: Mapping[str, HandlerCoveragePeriod]
@@ -58,7 +58,7 @@ class TopicCoverage(NamedTuple):
     """When the consumer subscribed to the topic, the broker still had every record after this time. None if that is unknown."""
 
 
-class TopicReadingStart(NamedTuple):
+class TopicReadingStartTime(NamedTuple):
     """When a consumer began to read a topic, or was last moved forward in it."""
 
     at: float
@@ -66,7 +66,7 @@ class TopicReadingStart(NamedTuple):
     """Events before this time have no inbox row, because an operator skipped them or because the consumer wrote none."""
 
 
-class LostPositionRecovery(NamedTuple):
+class LostOffsetReplayRange(NamedTuple):
     """The records that a consumer reads again because the broker has lost its position: those of ``partitions`` up to the time
     ``until``."""
 
@@ -74,7 +74,7 @@ class LostPositionRecovery(NamedTuple):
     partitions: Sequence[int]
 
 
-class ConsumerEventCoverage(NamedTuple):
+class ConsumerCoveredPeriods(NamedTuple):
     """The record from which a consumer's coverage is computed: for each topic and event type, the time after which the consumer
     must have handled every event."""
 
@@ -84,13 +84,13 @@ class ConsumerEventCoverage(NamedTuple):
     first_start: float
     declared: str
     """The consumer's ``start=`` option at its first start, which later releases cannot change."""
-    starts: Mapping[str, TopicReadingStart]
-    topics: Mapping[str, TopicCoverage]
+    starts: Mapping[str, TopicReadingStartTime]
+    topics: Mapping[str, TopicHandlerPeriods]
     ignored: Mapping[str, float]
     """By event type, when a worker last skipped an event for lack of a handler."""
 
-    def start(self, topic: str) -> TopicReadingStart:
-        return self.starts.get(topic, TopicReadingStart(self.first_start))
+    def start(self, topic: str) -> TopicReadingStartTime:
+        return self.starts.get(topic, TopicReadingStartTime(self.first_start))
 
     def stretch(self, topic: str, type_: str) -> HandlerCoveragePeriod | None:
         return self.topics[topic].stretches.get(type_) if topic in self.topics else None
@@ -122,7 +122,7 @@ class ConsumerEventCoverage(NamedTuple):
         start = self.start(topic)
         # Workers without a usable inbox keep moving ``start`` forward, so use the consumer's first start instead.
         if topic in self.topics and not self.topics[topic].provable:
-            start = TopicReadingStart(self.first_start)
+            start = TopicReadingStartTime(self.first_start)
         chosen = NEVER if self.declared in ("", "earliest", "latest") else datetime.fromisoformat(self.declared).timestamp()
         return max(chosen, start.skipped_until, start.at if self.declared == "latest" else NEVER)
 
@@ -131,12 +131,12 @@ class ConsumerEventCoverage(NamedTuple):
         stretches = self.topics[topic].stretches if topic in self.topics else {}
         return {type_: period.ended for type_, period in stretches.items() if period.ended is not None}
 
-    def before_the_end(self) -> ConsumerEventCoverage:
+    def before_the_end(self) -> ConsumerCoveredPeriods:
         """Returns the coverage that applies to events published before their handler was removed. Events that workers ignored
         after the removal say nothing about the earlier ones, so they are left out."""
         return self._replace(ignored={})
 
-    def without(self, topic: str, types: Container[str]) -> TopicCoverage:
+    def without(self, topic: str, types: Container[str]) -> TopicHandlerPeriods:
         """Returns the topic's coverage with the handlers of ``types`` marked as removed now."""
         stretches = {
             type_: period._replace(after=self.clocked(topic, type_), ended=self.now_s)
@@ -147,14 +147,14 @@ class ConsumerEventCoverage(NamedTuple):
         return self.topics[topic]._replace(stretches=stretches)
 
 
-def answered(texts: SqlBuilder, consumer: int) -> Steps[ConsumerEventCoverage]:
+def answered(texts: SqlBuilder, consumer: int) -> Steps[ConsumerCoveredPeriods]:
     """Reads the consumer's coverage from the database."""
     result = yield texts.sql(
         "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
     )
     now_s, purged_until, age_s, declared = result.rows[0] if result.rows else (0.0, 0.0, 0.0, "")
     by_topic = yield from _read(texts, meta.ANSWERS, consumer)
-    return ConsumerEventCoverage(
+    return ConsumerCoveredPeriods(
         now_s,
         purged_until,
         now_s - float(age_s),
@@ -165,10 +165,10 @@ def answered(texts: SqlBuilder, consumer: int) -> Steps[ConsumerEventCoverage]:
     )
 
 
-def _reading(row: dated_rows.TimestampedMetaRow) -> TopicCoverage:
+def _reading(row: dated_rows.TimestampedMetaRow) -> TopicHandlerPeriods:
     """Builds a topic's coverage from its row in ``meta``. Caps ``oldest`` at the time of the row, because it is a record's
     timestamp, which any producer may have set."""
-    coverage = TopicCoverage(
+    coverage = TopicHandlerPeriods(
         {type_: HandlerCoveragePeriod(*fields[:6]) for type_, fields in row.fields[0].items()}, *row.fields[1:3]
     )
     return coverage if coverage.oldest is None else coverage._replace(oldest=min(coverage.oldest, row.at_s))
@@ -182,7 +182,7 @@ def _read(texts: SqlBuilder, kind: str, consumer: int) -> Steps[dict[str, dated_
 # Where coverage starts
 
 
-def note_reading(texts: SqlBuilder, consumer: int, topic: str, reading: TopicCoverage) -> Steps[None]:
+def note_reading(texts: SqlBuilder, consumer: int, topic: str, reading: TopicHandlerPeriods) -> Steps[None]:
     """Replaces the coverage that is stored for a consumer and topic. Runs in the caller's transaction, which must hold the
     registration lock."""
     yield from dated_rows.write(texts, meta.topic_row(meta.ANSWERS, consumer, topic), reading)
@@ -191,7 +191,7 @@ def note_reading(texts: SqlBuilder, consumer: int, topic: str, reading: TopicCov
 def note_start(texts: SqlBuilder, consumer: int, topic: str, *, skipped: bool = False, ahead_s: float = 0.0) -> Steps[None]:
     """Records that the consumer reads the topic from ``ahead_s`` seconds after now, unless a later time is recorded. With
     ``skipped``, earlier events count as skipped on purpose."""
-    previous = (yield from _starts(texts, consumer)).get(topic, TopicReadingStart(0.0))
+    previous = (yield from _starts(texts, consumer)).get(topic, TopicReadingStartTime(0.0))
     at = (yield texts.sql("select {unix}")).rows[0][0] + ahead_s
     until = max(previous.skipped_until, at if skipped else NEVER)
     yield from dated_rows.write(
@@ -199,19 +199,19 @@ def note_start(texts: SqlBuilder, consumer: int, topic: str, *, skipped: bool = 
     )
 
 
-def _starts(texts: SqlBuilder, consumer: int) -> Steps[dict[str, TopicReadingStart]]:
+def _starts(texts: SqlBuilder, consumer: int) -> Steps[dict[str, TopicReadingStartTime]]:
     """Returns when the consumer began to read each topic. A topic that it has read since its first start has no entry, unless
     the broker has given that topic an id."""
     return {topic: _start(row.at_s, *row.fields[:3]) for topic, row in (yield from _read(texts, meta.READS, consumer)).items()}
 
 
-def _start(written: float, skipped: bool, at: float, until: float | None = None) -> TopicReadingStart:
-    """Builds a ``TopicReadingStart`` from the stored fields, and caps implausible future times. Release 0.2.0 writes no
+def _start(written: float, skipped: bool, at: float, until: float | None = None) -> TopicReadingStartTime:
+    """Builds a ``TopicReadingStartTime`` from the stored fields, and caps implausible future times. Release 0.2.0 writes no
     ``until``, and copies the time from a dismissed manifest without checking it."""
     if at > written and not plausible_time(at, written):
         at = written
         until = until and min(until, written)
-    return TopicReadingStart(at, (at if until is None else until) if skipped else NEVER)
+    return TopicReadingStartTime(at, (at if until is None else until) if skipped else NEVER)
 
 
 def note_no_inbox(texts: SqlBuilder, consumer: int, topics: Sequence[str]) -> Steps[None]:
@@ -286,19 +286,19 @@ def note_recovery(
 ) -> Steps[None]:
     """Records that the broker has lost the consumer's position in the partitions ``lost``. Removes from that record the
     partitions ``chosen``, which an operator has since rewound on purpose."""
-    previous = (yield from recoveries(texts, consumer)).get(topic, LostPositionRecovery(NEVER, ()))
+    previous = (yield from recoveries(texts, consumer)).get(topic, LostOffsetReplayRange(NEVER, ()))
     if lost or not set(previous.partitions).isdisjoint(chosen):
         until = (yield from last_read(texts, consumer)) if lost else previous.until
         partitions = sorted({*previous.partitions, *lost}.difference(chosen))
         yield from dated_rows.write(
-            texts, meta.topic_row(meta.RECOVERED, consumer, topic), LostPositionRecovery(until, partitions)
+            texts, meta.topic_row(meta.RECOVERED, consumer, topic), LostOffsetReplayRange(until, partitions)
         )
 
 
-def recoveries(texts: SqlBuilder, consumer: int) -> Steps[dict[str, LostPositionRecovery]]:
+def recoveries(texts: SqlBuilder, consumer: int) -> Steps[dict[str, LostOffsetReplayRange]]:
     """Returns, by topic, the partitions that the consumer reads again because the broker lost its position."""
     rows = yield from _read(texts, meta.RECOVERED, consumer)
-    return {topic: LostPositionRecovery(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}
+    return {topic: LostOffsetReplayRange(*row.fields[:2]) for topic, row in rows.items() if row.fields[1]}
 
 
 def has_unverified_events(texts: SqlBuilder, consumer: int) -> Steps[bool]:

@@ -12,7 +12,7 @@ from bothends.core.error_texts import attribute_of
 from bothends.errors import PublishError, StoreUnavailable
 
 
-class StoreFault(enum.Enum):
+class DatabaseErrorKind(enum.Enum):
     UNAVAILABLE = "unavailable"
     """The database cannot be reached or is shutting down. No message is to blame."""
     CONTENTION = "contention"
@@ -53,7 +53,7 @@ def sqlstate_of(error: BaseException) -> str | None:
     return code if isinstance(code, str) else None
 
 
-def fault_of(error: BaseException) -> StoreFault | None:
+def fault_of(error: BaseException) -> DatabaseErrorKind | None:
     """Classifies a database driver's error as an outage, contention, a timeout or other. Returns None if no driver raised
     ``error``."""
     error = unwrapped(error)
@@ -67,14 +67,14 @@ def fault_of(error: BaseException) -> StoreFault | None:
         # No SQLSTATE: the server never answered (connection refused, reset, closed in between).
         names = {c.__name__ for c in type(error).__mro__}
         gone = names & {"OperationalError", "InterfaceError", "PoolTimeout", "ConnectionDoesNotExistError"}
-        return StoreFault.UNAVAILABLE if gone else StoreFault.OTHER
+        return DatabaseErrorKind.UNAVAILABLE if gone else DatabaseErrorKind.OTHER
     if code in _CONTENTION or (code == "0A000" and _is_outdated_plan(error)):
-        return StoreFault.CONTENTION
+        return DatabaseErrorKind.CONTENTION
     if code in _TIMED_OUT:
-        return StoreFault.TIMED_OUT
+        return DatabaseErrorKind.TIMED_OUT
     if code in _UNAVAILABLE or code.startswith("08"):
-        return StoreFault.UNAVAILABLE
-    return StoreFault.OTHER
+        return DatabaseErrorKind.UNAVAILABLE
+    return DatabaseErrorKind.OTHER
 
 
 def _is_outdated_plan(error: BaseException) -> bool:
@@ -91,7 +91,7 @@ def within(error: BaseException) -> Iterator[BaseException]:
         errors += [part for part in parts if part is not None][: _WITHIN_MAX - len(errors)]
 
 
-def fault_within(error: BaseException) -> StoreFault | None:
+def fault_within(error: BaseException) -> DatabaseErrorKind | None:
     """Classifies the first database driver error in the exception chain of ``error``, since applications raise their own errors
     from it. Returns None if there is none."""
     return next((fault for cause in within(error) if (fault := fault_of(cause)) is not None), None)
@@ -101,7 +101,7 @@ def cannot_work(error: BaseException) -> bool:
     """Returns whether ``error`` shows an outage of a database that still accepts statements, such as a full disk. Connection
     errors do not count, as they are then about a foreign server; nor does a limit such as ``temp_file_limit``, which is about
     one statement."""
-    return fault_within(error) is StoreFault.UNAVAILABLE and not any(
+    return fault_within(error) is DatabaseErrorKind.UNAVAILABLE and not any(
         (sqlstate_of(cause) or "").startswith(("08", "53400")) for cause in within(error)
     )
 
@@ -116,7 +116,7 @@ def is_refusal(error: BaseException) -> bool:
     driver_error = next((cause for cause in within(error) if fault_of(cause) is not None), None)
     return (
         driver_error is not None
-        and fault_of(driver_error) is StoreFault.OTHER
+        and fault_of(driver_error) is DatabaseErrorKind.OTHER
         and not (sqlstate_of(driver_error) or "").startswith(_PASSING)
     )
 
@@ -132,11 +132,11 @@ def is_full(error: BaseException) -> bool:
     return sqlstate_of(error) == "53100" or attribute_of(error, "sqlite_errorcode") == sqlite3.SQLITE_FULL
 
 
-def _sqlite_fault(error: sqlite3.Error) -> StoreFault:
+def _sqlite_fault(error: sqlite3.Error) -> DatabaseErrorKind:
     code = getattr(error, "sqlite_errorcode", None)
     primary = code & 0xFF if isinstance(code, int) else None  # the extended code keeps the primary one in its low byte
     if primary in _SQLITE_CONTENTION:
-        return StoreFault.CONTENTION
+        return DatabaseErrorKind.CONTENTION
     if primary in _SQLITE_UNAVAILABLE:
-        return StoreFault.UNAVAILABLE
-    return StoreFault.OTHER
+        return DatabaseErrorKind.UNAVAILABLE
+    return DatabaseErrorKind.OTHER

@@ -142,8 +142,8 @@ class GroupRows:
         self._texts = texts
 
     def impatient(self) -> Self:
-        """Returns a copy of these step functions whose statements soon fail with ``StoreFault.CONTENTION`` instead of waiting
-        for a row lock. It is for a connection that serves many groups."""
+        """Returns a copy of these step functions whose statements soon fail with ``DatabaseErrorKind.CONTENTION`` instead of
+        waiting for a row lock. It is for a connection that serves many groups."""
         other = copy.copy(self)
         other._patience = self._impatience
         return other

@@ -20,7 +20,7 @@ LAPSES_MAX = 2
 run."""
 
 
-class RegisteredConsumer(NamedTuple):
+class RegisteredConsumerRow(NamedTuple):
     id: int
     start_at: str
     """The position at which the consumer begins to read, as declared at its first start."""

@@ -64,7 +64,7 @@ class PartitionRecordPage(NamedTuple):
     """Offset, time in milliseconds, key, value and headers."""
 
 
-class BrokerTables(Protocol):
+class BrokerTableClient(Protocol):
     """Access to the tables in which a database serves as a broker, over one connection and for one thread at a time. The first
     use opens the connection, and so does the next one after an error. The methods are those of ``brokers.log.log.Records``.
     They raise PublishError, and ConfigError for a wrong URL or an unknown format."""

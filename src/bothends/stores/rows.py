@@ -41,7 +41,7 @@ class BlockedKey(NamedTuple):
     delay_s: float
 
 
-class StoredMessage(NamedTuple):
+class ParkedOrDeadMessage(NamedTuple):
     """A parked message or dead letter, with the columns that the tables ``parked`` and ``dead_letters`` share. ``position`` is
     None until the database assigns one; it stays the same through redrives, and the messages of a key are retried in its order.
     ``source`` and ``id`` are empty if the message could not be decoded."""

@@ -27,7 +27,7 @@ from bothends.stores import meta
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import AdminSteps, quoted_schema
-from bothends.stores.faults import StoreFault, fault_of, fault_within, sqlstate_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of, fault_within, sqlstate_of
 from bothends.stores.migration_files import Migration, carry_over, migrations, statements, with_schema
 from bothends.stores.operations.queries import COUNT_MAX, SCAN_MAX, counted
 from bothends.stores.schema_detection import DetectedSchemaState, columns_file, shape_of, tables_absent_from_first_release
@@ -161,7 +161,7 @@ def need(store: Store, *, connection: Connection | None = None) -> None:
 def schema_mismatch_error(store: Store, error: BaseException, connect: ConnectionFactory | None = None) -> ConfigError | None:
     """Checks whether a statement's ``error`` is explained by tables of the wrong version, and if so returns the ConfigError
     that ``need`` raises. Waiting would not help then, so it must not be taken for an outage."""
-    if fault_within(error) is StoreFault.OTHER:
+    if fault_within(error) is DatabaseErrorKind.OTHER:
         try:
             with closing((connect or store.connect)(name="bothends schema")) as connection:
                 need(store, connection=connection)
@@ -282,7 +282,7 @@ def apply(store: Store, target: int | None = None, *, connection: Connection | N
                 runs = isinstance(error, _RelaysStillRunning) or sqlstate_of(error) == _WORKERS_RUN
                 if runs and tries_left:
                     reason = "a relay or worker of the earlier release has not ended"
-                elif fault_of(error) is StoreFault.CONTENTION:
+                elif fault_of(error) is DatabaseErrorKind.CONTENTION:
                     reason = "another transaction uses a table"
                 elif refusal := _refusal(error):
                     raise ConfigError(f"nothing was changed in {mask(store.url)}: {refusal}") from error

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.steps import Steps, run
 
 T = TypeVar("T")
@@ -26,7 +26,7 @@ def in_transaction(connection: Connection, make: Callable[[], Steps[T]]) -> T:
             return answer
         except Exception as error:
             connection.rollback()
-            if fault_of(error) is not StoreFault.CONTENTION or n == _TRIES - 1:
+            if fault_of(error) is not DatabaseErrorKind.CONTENTION or n == _TRIES - 1:
                 raise
             time.sleep(random.uniform(0, 0.01 * 2**n))
         except BaseException:

@@ -36,7 +36,7 @@ class RefusingRequestCaller:
         self.ask(request)
 
 
-class HarnessRequestCaller:
+class HarnessRequestReplyClient:
     """Implements ``Service.ask`` in a harness: sends the request, runs relays and workers until they are idle, and returns the
     reply.
 

@@ -189,7 +189,7 @@ def _watch_kafka(guard: SideEffectGuard, put: Put) -> None:
 
         return make
 
-    references = list(_held({*client_classes, *derived, _GuardedKafkaClient}, client_classes))
+    references = list(_held({*client_classes, *derived, _NetworkGuardedKafkaClient}, client_classes))
     for subclass in derived:
         put(subclass, "__init__", asking(subclass.__init__))
     watched = {
@@ -200,15 +200,15 @@ def _watch_kafka(guard: SideEffectGuard, put: Put) -> None:
         if isinstance(value, type):
             put(module, name, watched[value])
         elif is_user_file(getattr(module, "__file__", None) or "<"):
-            put(module, name, _GuardedKafkaClient(value, refuse))
+            put(module, name, _NetworkGuardedKafkaClient(value, refuse))
 
 
 def opened_client(value: object) -> object:
     """Returns the real Kafka client if ``value`` is a guard's proxy for it, otherwise None."""
-    return value._client if type(value) is _GuardedKafkaClient else None
+    return value._client if type(value) is _NetworkGuardedKafkaClient else None
 
 
-class _GuardedKafkaClient:
+class _NetworkGuardedKafkaClient:
     """Wraps a Kafka client that was created before the guard started, and checks with the guard before each method call."""
 
     def __init__(self, client: Any, refuse: Callable[[], None]) -> None:

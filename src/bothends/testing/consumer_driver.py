@@ -13,11 +13,11 @@ from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.delivery import Delivery, read
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker, WokenKeys
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler, WokenKeys
 from bothends.features import wiring
 from bothends.features.jobs.planning import plan
 from bothends.features.sagas.deadlines import SagaDeadlineEmitter
@@ -39,7 +39,7 @@ _MARGIN_S = 0.001
 """The resolution of SQLite's clock, in seconds."""
 
 
-class _InterruptibleRunner(SyncHandlerRunner):
+class _InterruptibleHandlerRunner(SyncHandlerRunner):
     """A handler runner that lets Ctrl-C stop a test. Handlers run on the test's thread, so they receive the
     ``KeyboardInterrupt``; it is re-raised once their transaction has been rolled back."""
 
@@ -105,11 +105,11 @@ class HarnessConsumerDriver:
             outages=self.outages,
             obeys_limits=obeys_limits,
         )
-        self._waker = WaitQueueWaker(self.plan)
+        self._waker = ParkedKeyScheduler(self.plan)
         self.has_lines = False
         """Whether any key was in a wait queue at the last check for retries."""
         check_middleware(self.plan)
-        runner_class = AsyncHandlerRunner if consumer.is_async else _InterruptibleRunner
+        runner_class = AsyncHandlerRunner if consumer.is_async else _InterruptibleHandlerRunner
         self.runner: SyncHandlerRunner | AsyncHandlerRunner = runner_class(self.plan, resources=resources)
         self._subscription: Subscription = broker.subscribe(
             consumer.name,
@@ -134,25 +134,25 @@ class HarnessConsumerDriver:
             records.sort(key=lambda record: self.consumer.bands.index(record.origin.topic))
         return records
 
-    def read(self, records: Sequence[Record]) -> list[NewMessageBatch]:
+    def read(self, records: Sequence[Record]) -> list[FetchedBatchProcessor]:
         """Makes batches as a worker would, to be run one after another."""
         deliveries = [read(self.consumer, record) for record in records]
         size = self.consumer.batch_max
-        return [NewMessageBatch(self.plan, deliveries[at : at + size]) for at in range(0, len(deliveries), size)]
+        return [FetchedBatchProcessor(self.plan, deliveries[at : at + size]) for at in range(0, len(deliveries), size)]
 
     def settle(self, deliveries: Sequence[Delivery]) -> None:
         """Acknowledges finished messages, after their batch has run."""
         assert all(delivery.outcome is not None for delivery in deliveries)
         self._subscription.ack([delivery.record.origin for delivery in deliveries])
 
-    def due(self) -> list[ParkedKeyRetry]:
+    def due(self) -> list[ParkedKeyRetryTransaction]:
         """Returns one retry for each key that is due."""
         self._plan_job()
         self._wake_lines()
         leases: list[BlockedKeyLease] = self.database.run(
             self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
         )
-        return [ParkedKeyRetry(self.plan, lease) for lease in leases]
+        return [ParkedKeyRetryTransaction(self.plan, lease) for lease in leases]
 
     def fire_deadlines(self) -> bool:
         """Fires a saga's due deadlines, once all records are handled. Returns whether any was due."""

@@ -28,7 +28,7 @@ _AS_FUNCTION = {
 _BODY_MAX = 100_000_000
 
 
-class FakeServerProtocol(Protocol):
+class FakeCurlHttpServer(Protocol):
     """A fake HTTP server that can answer an intercepted pycurl request."""
 
     def answer(self, verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer: ...
@@ -38,7 +38,7 @@ class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
     """A pycurl handle that sends requests to the fake server that ``find`` returns. Without ``find`` it is an ordinary
     handle."""
 
-    find: ClassVar[Callable[[str, int], FakeServerProtocol | None] | None] = None
+    find: ClassVar[Callable[[str, int], FakeCurlHttpServer | None] | None] = None
     """A function that returns the fake server for a host and port, or None."""
 
     def __init__(self) -> None:
@@ -91,7 +91,7 @@ class Curl(pycurl.Curl):  # type: ignore[misc]  # pycurl has no types
     def perform_rs(self) -> str:
         return self.perform_rb().decode()
 
-    def _ask(self, server: FakeServerProtocol, path: str) -> None:
+    def _ask(self, server: FakeCurlHttpServer, path: str) -> None:
         options = self._options
         lines = [_text(line).partition(":") for line in options.get(pycurl.HTTPHEADER) or ()]
         default = [("content-type", "application/x-www-form-urlencoded")] if self._verb == "POST" else []

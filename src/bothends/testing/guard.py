@@ -94,14 +94,14 @@ class RefusedSideEffect:
     where: SourceLocation | None
 
 
-class _ActiveGuardHolder:
+class _ActiveIoGuardHolder:
     """Holds the process's active guard. Python's audit hook cannot be removed, so all guards share a single hook."""
 
     now: SideEffectGuard | None = None
     hooked = False
 
 
-GUARDS = _ActiveGuardHolder()
+GUARDS = _ActiveIoGuardHolder()
 
 
 def is_user_file(file: str) -> bool:

@@ -19,7 +19,7 @@ from bothends.engine.handling.transactions.commands import Commands
 from bothends.errors import ConfigError
 from bothends.message import Record
 from bothends.service import Service
-from bothends.testing.callers import HarnessRequestCaller
+from bothends.testing.callers import HarnessRequestReplyClient
 from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import Snapshot, difference, memory_url
 from bothends.testing.environment import Dead, HarnessEnvironment
@@ -118,7 +118,7 @@ class Harness:
     def _enter(self, stage: HarnessEnvironment) -> Self:
         self._opened = stage
         for service in self._services:  # closing the test environment restores the real caller
-            service.caller = HarnessRequestCaller(stage.database_of(service), stage.clock, self.settle, self.settle_async)
+            service.caller = HarnessRequestReplyClient(stage.database_of(service), stage.clock, self.settle, self.settle_async)
         return self
 
     # Inspecting results

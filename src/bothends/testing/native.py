@@ -23,7 +23,7 @@ _OF_A_LOOP = "create_connection create_unix_connection create_datagram_endpoint 
 _PORTS = {"http": 80, "https": 443}
 
 
-class _NativeLibraryPatcher:
+class _NativeNetworkGuardPatcher:
     """Patches C libraries so that they check with the guard before they connect. It is also a ``sys.meta_path`` finder, so that
     it can patch libraries that are imported later."""
 
@@ -82,7 +82,7 @@ def native_watched(guard: SideEffectGuard, put: Put) -> Iterator[None]:
     if not guard.strict:
         yield
         return
-    watcher = _NativeLibraryPatcher(guard, put)
+    watcher = _NativeNetworkGuardPatcher(guard, put)
     for name, watch in _LIBRARIES.items():
         if (module := sys.modules.get(name)) is not None:
             watch(watcher, module)
@@ -96,7 +96,7 @@ def native_watched(guard: SideEffectGuard, put: Put) -> Iterator[None]:
             ]  # an import may be reading the old list
 
 
-def _pycurl(watcher: _NativeLibraryPatcher, pycurl: Any) -> None:
+def _pycurl(watcher: _NativeNetworkGuardPatcher, pycurl: Any) -> None:
     def ask(curl: Any = None, *_: object) -> None:
         watcher.call("pycurl", _server_in(curl.getinfo(pycurl.EFFECTIVE_URL) or "") if curl is not None else "")
 
@@ -113,7 +113,7 @@ def _server_in(url: str) -> str:
         return ""
 
 
-def _grpc(watcher: _NativeLibraryPatcher, grpc: Any) -> None:
+def _grpc(watcher: _NativeNetworkGuardPatcher, grpc: Any) -> None:
     def ask(channel: Any, *_: object) -> None:
         target = getattr(channel, "target", "")
         target = target() if callable(target) else target
@@ -124,21 +124,21 @@ def _grpc(watcher: _NativeLibraryPatcher, grpc: Any) -> None:
     watcher.ask_before(getattr(core, "AioChannel", None), "call", ask)
 
 
-def _driver(name: str, watcher: _NativeLibraryPatcher, module: Any) -> None:
+def _driver(name: str, watcher: _NativeNetworkGuardPatcher, module: Any) -> None:
     watcher.ask_before(module, "_connect" if name == "psycopg2" else "connect Connect", lambda *_: watcher.call(name))
 
 
-def _methods(library: str, owner: str, names: str, watcher: _NativeLibraryPatcher, module: Any) -> None:
+def _methods(library: str, owner: str, names: str, watcher: _NativeNetworkGuardPatcher, module: Any) -> None:
     watcher.ask_before(getattr(module, owner, None), names, lambda *_: watcher.call(library))
 
 
-def _multiprocessing(watcher: _NativeLibraryPatcher, module: Any) -> None:
+def _multiprocessing(watcher: _NativeNetworkGuardPatcher, module: Any) -> None:
     """Refuses every process that ``multiprocessing`` starts. The audit hook only sees the forked ones."""
     refuse = partial(watcher.guard.refuse, SideEffectKind.WRITE, "another process (multiprocessing)", _RECORDED)
     watcher.ask_before(module.BaseProcess, "start", lambda *_: refuse())
 
 
-_LIBRARIES: dict[str, Callable[[_NativeLibraryPatcher, Any], None]] = {
+_LIBRARIES: dict[str, Callable[[_NativeNetworkGuardPatcher, Any], None]] = {
     "pycurl": _pycurl,
     "grpc": _grpc,
     "curl_cffi.curl": partial(_methods, "curl_cffi", "Curl", "perform"),

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.gates import WaitQueueCapacity
+from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
 from bothends.features.outages.gate import OutageFailure, OutageGate
 from bothends.stores.steps import Steps
 
@@ -43,5 +43,5 @@ class HarnessOutageGate(OutageGate):
             self.futile_runs = 0
         return super().note_successes(config, part)
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         return {} if self.has_given_up else (yield from super().find_room(config, lines))

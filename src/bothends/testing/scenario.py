@@ -55,7 +55,7 @@ class _ScenarioConsumerQueue:
     waiting: deque[_PendingScenarioMessage] = dataclasses.field(default_factory=deque)
 
 
-class _EnvironmentWithoutLimits(HarnessEnvironment):
+class _HarnessWithoutRateLimits(HarnessEnvironment):
     """A test environment that ignores rate and concurrency limits, so only the scenario's script decides when a message
     runs."""
 
@@ -89,7 +89,7 @@ class Scenario:
         self._service = service
         self._failures: Counter[str] = Counter()
         played = _with_failures(service, self._failures)
-        self._stage = stage = _EnvironmentWithoutLimits(
+        self._stage = stage = _HarnessWithoutRateLimits(
             [played],
             {service.name: database if database is not None else memory_url()},
             {service.name: resources} if resources is not None else {},

@@ -101,7 +101,7 @@ class ExternalCallRecorder(Protocol):
     ) -> Awaitable[Any]: ...
 
 
-class _ActiveRecorderHolder:
+class _ActiveCallRecorderHolder:
     """Holds the process's active call recorder, so that stand-ins can find it from any module and thread.
 
     There is at most one, since the explorer's ``clock.installed`` allows only one exploration at a time.
@@ -110,7 +110,7 @@ class _ActiveRecorderHolder:
     now: ExternalCallRecorder | None = None
 
 
-WATCHING = _ActiveRecorderHolder()
+WATCHING = _ActiveCallRecorderHolder()
 
 
 def make_call(call: RecordedExternalCall, do: Callable[[], Any] = lambda: None) -> Any:

@@ -28,7 +28,7 @@ from bothends.base.ids import derived_id
 from bothends.base.timers import SetTimerArguments
 from bothends.engine.handling.running.once import KEY_MAX, NAME_MAX, effect_key
 from bothends.errors import EffectNotAllowed
-from bothends.inbox import MustAwaitCoroutine
+from bothends.inbox import BoolRejectingCoroutine
 from bothends.message import Message
 from bothends.testing.unit_timers import InMemoryTimers, TimerRecordingMixin
 
@@ -111,7 +111,7 @@ class _HandlerContextRecorder:
     def cancel_timer(self, name: str, source: str | None = None) -> Any:
         self._require_transaction("timers")
         done = self._perform(lambda: self.timers.cancel(name))
-        return MustAwaitCoroutine(done, "timers.cancel") if self.is_async else done
+        return BoolRejectingCoroutine(done, "timers.cancel") if self.is_async else done
 
     def _perform(self, call: Callable[[], object]) -> Any:
         async def when_awaited() -> object:
@@ -207,7 +207,7 @@ class _HandlerContextRecorder:
         return self._db
 
 
-class _AsyncContextRecorder(_HandlerContextRecorder):
+class _AsyncHandlerContextRecorder(_HandlerContextRecorder):
     is_async = True
 
     async def begin(self) -> Any:
@@ -308,7 +308,7 @@ class AsyncRecordingContext(TimerRecordingMixin, AsyncContext[D]):
     effects: dict[str, object]
     replies: list[object]
 
-    def __init__(self, recorder: _AsyncContextRecorder, *, message: Message, attempt: int, resources: Any) -> None:
+    def __init__(self, recorder: _AsyncHandlerContextRecorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
         self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
@@ -383,7 +383,7 @@ def async_context(
     """Makes the context for one call of an asynchronous handler, with the parameters of ``context``."""
     envelope = message if message is not None else _MESSAGE
     return AsyncRecordingContext(
-        _AsyncContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
+        _AsyncHandlerContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
     )
 
 

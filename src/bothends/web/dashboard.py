@@ -20,7 +20,7 @@ from bothends.admin.console import AdminSession
 from bothends.core.command_texts import what_and_fix
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound, TooSlow
 from bothends.errors import Blame, BothendsError, MissingExtra, hint
-from bothends.stores.faults import StoreFault, fault_of, sqlstate_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of, sqlstate_of
 from bothends.telemetry import logs
 from bothends.telemetry.metrics import CONTENT_TYPE
 from bothends.web import formats, inputs
@@ -240,7 +240,7 @@ def _status_and_message(error: Exception) -> tuple[int, str]:
     _log.error("request_failed", exc_info=error)
     if sqlstate_of(error) == "42501":  # insufficient privilege
         return 500, "the dashboard's role lacks a right in the database; `bothends schema sql --grants relay=ROLE` prints them"
-    if fault_of(error) not in (None, StoreFault.OTHER):
+    if fault_of(error) not in (None, DatabaseErrorKind.OTHER):
         return 503, "the database does not answer; try again in a moment"
     return 500, "the dashboard has failed; its log has the details"
 

@@ -21,7 +21,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused, TooSlow
 from bothends.errors import ConfigError, hint
 from bothends.features.lost_events import resend_request
 from bothends.features.lost_events.resend import RATE, ResendOptions, resend
-from bothends.features.lost_events.resend_selection import ResendSelection
+from bothends.features.lost_events.resend_selection import SelectedResendEvents
 from bothends.service.application import LoadedApplication
 from bothends.stores.contract import AdminSteps
 from bothends.stores.lost_events.resends import has_resend_after, latest_audit
@@ -49,7 +49,7 @@ class ResendTooLarge(OperatorCommandRefused):
         self.command = command
 
 
-class _DryRunMoment(NamedTuple):
+class _ResendDryRunCutoff(NamedTuple):
     """The moment of a resend's dry run: the id of the latest audit row, and the database's Unix time in milliseconds."""
 
     audit: int
@@ -105,7 +105,7 @@ def send(visit: DashboardRequestContext, asked: inputs.ResendAct) -> dict[str, A
         raise ConfigError("seen is not that of a dry run; take it from `GET /api/resend`")
     options = _parse_options(asked)
     database = _database(visit, asked)
-    seen = _DryRunMoment(*map(int, asked.seen.split(".")))
+    seen = _ResendDryRunCutoff(*map(int, asked.seen.split(".")))
     command = _command(asked, options)
     count = 0
     with _select_events(visit, asked, options, seen) as selection:
@@ -167,8 +167,8 @@ def _command(asked: inputs.Resend, options: ResendOptions) -> str:
 
 @contextmanager
 def _select_events(
-    visit: DashboardRequestContext, asked: inputs.Resend, options: ResendOptions, seen: _DryRunMoment
-) -> Iterator[ResendSelection]:
+    visit: DashboardRequestContext, asked: inputs.Resend, options: ResendOptions, seen: _ResendDryRunCutoff
+) -> Iterator[SelectedResendEvents]:
     """Yields the selection of kept events to resend. Durations count back from the dry run, and later events are left out, so
     that the dry run and the resend select the same events."""
     database = _database(visit, asked)
@@ -232,6 +232,6 @@ def _within(
     return run(limited(steps(), database.connection, limit_s), database.connection)
 
 
-def _now(admin: AdminSteps) -> Steps[_DryRunMoment]:
+def _now(admin: AdminSteps) -> Steps[_ResendDryRunCutoff]:
     audit, now_s = yield from latest_audit(admin)
-    return _DryRunMoment(audit, math.ceil(now_s * 1000))
+    return _ResendDryRunCutoff(audit, math.ceil(now_s * 1000))

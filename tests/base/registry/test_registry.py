@@ -26,7 +26,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_tools import protoc
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Service, event, running
-from bothends.admin.contracts import EventContractCheck, compare
+from bothends.admin.contracts import EventContractCheckResult, compare
 from bothends.base.codecs.cloudevents import pack_headers
 from bothends.base.codecs.confluent import format_of, subject_of
 from bothends.base.codecs.outbox_rows import outbox_row
@@ -396,7 +396,7 @@ def test_maps_unions_times_and_bytes_arrive(desk: Desk, registry_url: str, topic
     assert seen == [sent]
 
 
-def contract(cls: Any, folder: Path, compat: SchemaCompatibilityMode) -> EventContractCheck:
+def contract(cls: Any, folder: Path, compat: SchemaCompatibilityMode) -> EventContractCheckResult:
     def handler(_: Any) -> None: ...
 
     service, handler.__module__ = Service("orders"), "none"

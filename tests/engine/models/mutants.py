@@ -16,7 +16,7 @@ from bothends.engine.worker.dispatcher import KeyOrderDispatcher
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame
 from bothends.features.lost_events.later_events import ResendHeaderCompleter
-from bothends.features.lost_events.manifest_writer import ManifestWriter
+from bothends.features.lost_events.manifest_writer import EventManifestWriter
 from bothends.stores.lost_events.resend_plan import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.hosts import SqliteSessionTerminator
@@ -161,7 +161,9 @@ OF_RESENDS = [
         "later",
         lambda plain: lambda self, event, place: islice(plain(self, event, place), 1),
     ),
-    Mutant("a manifest is not added to the outbox", ManifestWriter, "_add_to_outbox", lambda plain: lambda self, topic: None),
+    Mutant(
+        "a manifest is not added to the outbox", EventManifestWriter, "_add_to_outbox", lambda plain: lambda self, topic: None
+    ),
 ]
 
 OF_LOANS = [

@@ -17,9 +17,9 @@ import msgspec
 
 from bothends import Limit, Permanent, Retry, Unavailable, event
 from bothends.core.times import rfc3339
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import discard
 from bothends.features.limits.gate import limit_gates
@@ -195,7 +195,7 @@ class Player:
         desk = self.desk
         pending = desk.read(*(self.build_record(offset, one) for offset, one in enumerate(self.stream.sent, 1)))
         for size, is_read_anew, is_retried in self.stream.batches:
-            runner.drive(NewMessageBatch(desk.config, pending[:size]).commands())
+            runner.drive(FetchedBatchProcessor(desk.config, pending[:size]).commands())
             pending = [delivery for delivery in pending if delivery.outcome is None]
             if not pending:
                 return
@@ -218,7 +218,7 @@ class Player:
         self.now_s += STEP_S
         desk.forward(STEP_S)
         desk.run(desk.config.failure_gate.refresh(desk.config))
-        desk.run(WaitQueueWaker(desk.config).wake_all_lines())
+        desk.run(ParkedKeyScheduler(desk.config).wake_all_lines())
         desk.retry_keys(forward_s=0.01, runner=runner)
 
 

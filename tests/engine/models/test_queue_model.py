@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueLost, QueueReceiveSettings
 from bothends.brokers.queue.leased import AHEAD_MIN, LeasedQueueReader
-from bothends.brokers.queue.memory import MemoryQueue, MemoryQueueServer
+from bothends.brokers.queue.memory import MemoryQueueClient, MemoryQueueServer
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.queue_brokers import events
 
@@ -40,7 +40,7 @@ class World:
     def answer(self, index=0, fate="answered"):
         call, future = self.calls.pop(index % len(self.calls))
         self.requests += 1
-        result = None if fate == "request lost" else call(MemoryQueue(self.server, PLACE))
+        result = None if fate == "request lost" else call(MemoryQueueClient(self.server, PLACE))
         future.set_result(result) if fate == "answered" else future.set_exception(AWAY)
 
     def answer_all(self):

@@ -14,7 +14,7 @@ from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.system.wakeup import RelayWakeUpListener
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
-from bothends.engine.relay.events import PublishingPaused, RecordsPublished, RelaySourceChanged
+from bothends.engine.relay.events import PublishingPausedNotice, RecordsPublished, RelaySourceChanged
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.errors import Blame
 from bothends.message import Record
@@ -234,7 +234,7 @@ def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: py
     running = reading(rig, wal_budget_mb=0)
     rig.broker.down.set()
     say(rig, "t", b"k", b"0")
-    rig.until(lambda: running.saw(PublishingPaused))
+    rig.until(lambda: running.saw(PublishingPausedNotice))
     rig.connection.execute(Sql("alter table bothends.outbox add constraint no_two check (body <> '2')", rows=False))
     say(rig, "t", b"k", b"1")
     say(rig, "t", b"k", b"2")

@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import EVERY_LANE, LaneProgress
+from bothends.core.relay_rules import EVERY_LANE, RelayCheckpoint
 from bothends.engine.relay import Relay
 from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelayLeaseLost, RelayRegistered
 from bothends.engine.relay.pipeline import RelayFencedOff
@@ -184,7 +184,7 @@ def test_a_zombie_can_mark_nothing_after_another_has_taken_over(rig: Rig) -> Non
     relay = rig.start()
     expire(rig, zombie)
     rig.until(rig.drained)
-    segment = LaneProgress(EVERY_LANE, 10**9, "" if rig.sqlite else "1:1:", 2, ([(0, seq) for seq in seqs],))
+    segment = RelayCheckpoint(EVERY_LANE, 10**9, "" if rig.sqlite else "1:1:", 2, ([(0, seq) for seq in seqs],))
     held = steps.held
     assert run(steps.rows.settle(zombie, [segment], [], []), connection) is False
     assert run(held.release(zombie, seqs), connection) is False

@@ -13,7 +13,7 @@ from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.engine.relay.events import (
     EventRejectedByBroker,
-    PublishingPaused,
+    PublishingPausedNotice,
     PublishingResumed,
     RelayRegistered,
     TopicBecameAvailable,
@@ -121,7 +121,7 @@ def test_an_outage_costs_no_attempt_and_keeps_the_order(rig: Rig) -> None:
     for n in range(1, 1000):
         rig.connection.execute(rig.insert("t", b"k%d" % (n % 5), b"%d" % n))
     rig.connection.commit()
-    rig.until(lambda: relay.saw(PublishingPaused))
+    rig.until(lambda: relay.saw(PublishingPausedNotice))
     rig.until(lambda: rig.sql(f"select state from {rig.table('relays')}") == [("paused",)])
     handed_over = sum(map(len, rig.broker.sent))
     assert handed_over <= 1 + 4 * 100, "it claimed on although the broker was away"
@@ -143,7 +143,7 @@ def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Ri
     rig.broker.judge = lambda record: refuse(Blame.BROKER, "fatal") if failing.is_set() else None
     rig.add("t", b"k", b"1", b"2", b"3")
     relay = rig.start()
-    rig.until(lambda: len(relay.saw(PublishingPaused)) >= 2)
+    rig.until(lambda: len(relay.saw(PublishingPausedNotice)) >= 2)
     failing.clear()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"1", b"2", b"3"]
@@ -200,8 +200,8 @@ def test_a_broker_that_is_away_costs_no_turns(rig: Rig, monkeypatch: pytest.Monk
     rig.broker.silent.set()
     rig.broker.down.set()
     rig.add("t", b"k", b"1")
-    rig.until(lambda: relay.saw(PublishingPaused))
-    rig.until(lambda: len(relay.saw(PublishingPaused)) > 4)
+    rig.until(lambda: relay.saw(PublishingPausedNotice))
+    rig.until(lambda: len(relay.saw(PublishingPausedNotice)) > 4)
     assert 0 < turns[3] + turns[4] < 300, "in two pauses of 0.1 s"
     rig.broker.silent.clear()
     rig.broker.down.clear()

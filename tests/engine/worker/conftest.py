@@ -17,13 +17,13 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
-from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Command, Commands
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, read
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.features import wiring
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
@@ -116,7 +116,7 @@ def go_on(commands: Commands[None], command: Command, runner: SyncHandlerRunner)
         return
 
 
-class Fenced(HandlerRunPermit):
+class Fenced(HandlerFencingCheck):
     """Forbids commits while ``fence()`` is true, as a worker's permit does when a partition was taken away."""
 
     def __init__(self, fence: Callable[[], bool]) -> None:
@@ -225,7 +225,7 @@ class Desk:
         deliveries = self.read(*records)
         at = runner or self.runner()
         try:
-            at.drive(NewMessageBatch(at.config, deliveries).commands())
+            at.drive(FetchedBatchProcessor(at.config, deliveries).commands())
         finally:
             if runner is None:
                 at.close()
@@ -238,7 +238,7 @@ class Desk:
         done: list[tuple[str, str]] = []
         try:
             for lease in self.run(self.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100)):
-                retry = ParkedKeyRetry(self.config, lease)
+                retry = ParkedKeyRetryTransaction(self.config, lease)
                 at.drive(retry.commands())
                 done += [(d.name[1], d.outcome.value) for d in retry.done if d.outcome]
         finally:

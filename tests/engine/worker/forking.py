@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.stores import open_store
 from tests.engine.worker.conftest import Desk, Placed
 
@@ -54,14 +54,14 @@ def main(url: str, how: str, kind: str) -> None:
         asyncio.run(_drive(desk, deliveries))
     else:
         runner = desk.runner()
-        runner.drive(NewMessageBatch(runner.config, deliveries).commands())
+        runner.drive(FetchedBatchProcessor(runner.config, deliveries).commands())
         runner.close()
     print([d.outcome.value for d in deliveries if d.outcome], children, desk.effects(), flush=True)
 
 
 async def _drive(desk: Desk, deliveries: Any) -> None:
     runner = AsyncHandlerRunner(desk.config)
-    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
 
 

@@ -9,10 +9,10 @@ import pytest
 from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.core.consuming import HandlerTimeout
-from bothends.engine.handling.running.permit import HandlerRunPermit
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.engine.handling.transactions.verdict import UnattributedFailure
 from bothends.errors import StoreUnavailable
 from bothends.stores.inbox_types import UnfinishedHandlerRun
@@ -21,7 +21,7 @@ from tests.engine.worker.working import publish, time_out, working
 from tests.waiting import HANG_S, until
 
 
-class TooLate(HandlerRunPermit):
+class TooLate(HandlerFencingCheck):
     """Takes the work away at the end of each run of these messages."""
 
     def __init__(self, *ids):
@@ -43,7 +43,7 @@ def abandon(desk, batch, permit):
 
 def test_a_timeout_is_stored_before_the_next_handler_can_hang(desk: Desk) -> None:
     desk.declare(lambda event, ctx: desk.note(ctx), retry=Retry(attempts=1))
-    batch = NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "c")))
+    batch = FetchedBatchProcessor(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "c")))
     abandon(desk, batch, TooLate("1", "2"))
     abandon(desk, batch, TooLate("1", "2"))
     assert desk.rows("message_id, reason", "dead_letters") == [("1", "handler_timeout")]
@@ -89,7 +89,7 @@ def test_a_stuck_handlers_session_is_ended_although_its_successor_gets_no_connec
                 assert until(lambda: desk.rows("reason", "dead_letters")) == [("handler_timeout",)]
             finally:
                 may_return.set()
-                until(lambda: not worker._slots.late_threads.by_slot)
+                until(lambda: not worker._slots.abandoned_threads.by_slot)
 
 
 def test_a_start_marker_that_a_stop_during_an_outage_leaves_makes_no_suspect(desk: Desk, monkeypatch) -> None:
@@ -123,7 +123,7 @@ def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_lette
     desk.config.suspects.load([UnfinishedHandlerRun(0, "dead", '[["orders","1"]]', False, 0, False)])
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1))
-    retry = ParkedKeyRetry(desk.config, lease)
+    retry = ParkedKeyRetryTransaction(desk.config, lease)
     commit = retry._check_and_commit
 
     def unanswered(*arguments, **options):

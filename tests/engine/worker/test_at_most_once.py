@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
 from bothends.engine.worker.work import WorkStall
@@ -77,7 +77,9 @@ def test_a_deadlock_is_no_reason_to_run_again(desk: Desk) -> None:
 def test_a_database_that_went_away_under_the_run_is_no_reason_to_run_again(desk: Desk) -> None:
     runs = counting(desk, lambda ctx: ctx.connection.execute("select pg_terminate_backend(pg_backend_pid())"))
     runner = desk.runner()
-    batch = NewMessageBatch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")))
+    batch = FetchedBatchProcessor(
+        runner.config, desk.read(desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c"))
+    )
     with pytest.raises(StoreUnavailable):
         runner.drive(batch.commands())
     runner.drive(batch.commands())  # as its thread does when the database is back
@@ -91,19 +93,19 @@ def test_a_parked_message_whose_commit_got_no_answer_is_no_dead_letter(desk: Des
     desk.declare(lambda event, ctx: fail(ctx))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["parked", "parked"]
     runs = counting(desk, fail)
-    commit, unanswered = ParkedKeyRetry._check_and_commit, [StoreUnavailable("the answer was lost")]
+    commit, unanswered = ParkedKeyRetryTransaction._check_and_commit, [StoreUnavailable("the answer was lost")]
 
-    def commit_unanswered_once(self: ParkedKeyRetry, *args: Any, **options: Any) -> Any:
+    def commit_unanswered_once(self: ParkedKeyRetryTransaction, *args: Any, **options: Any) -> Any:
         marker_id = self.marker.id
         yield from commit(self, *args, **options)
         if unanswered:
             self.marker.id = marker_id  # it is cleared only after an answer
             raise unanswered.pop()
 
-    monkeypatch.setattr(ParkedKeyRetry, "_check_and_commit", commit_unanswered_once)
+    monkeypatch.setattr(ParkedKeyRetryTransaction, "_check_and_commit", commit_unanswered_once)
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=LEASE_S, most=1))
-    retry = ParkedKeyRetry(desk.config, lease)
+    retry = ParkedKeyRetryTransaction(desk.config, lease)
     with closing(desk.runner()) as runner:
         with pytest.raises(StoreUnavailable):
             runner.drive(retry.commands())
@@ -122,7 +124,7 @@ def kill_before_commit(monkeypatch: pytest.MonkeyPatch, work: Callable[[], objec
         raise Killed
 
     with monkeypatch.context() as patch:
-        patch.setattr(HandlerTransaction, "_check_and_commit", die)
+        patch.setattr(TransactionalWorkItem, "_check_and_commit", die)
         with pytest.raises(Killed):
             work()
 

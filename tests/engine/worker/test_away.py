@@ -15,7 +15,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.engine.worker import Worker
 from bothends.features import wiring
 from bothends.telemetry import outages
@@ -29,7 +29,7 @@ only_sqlite = pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 @pytest.fixture
 def proxies(kafka_url: str) -> Iterator[ProxyProcessController]:
     there = urlsplit(kafka_url)
-    proxies = ProxyProcessController({"kafka": Address(str(there.hostname), there.port or 9092)}, kafka=["kafka"])
+    proxies = ProxyProcessController({"kafka": TcpAddress(str(there.hostname), there.port or 9092)}, kafka=["kafka"])
     yield proxies
     proxies.close()
 

@@ -10,7 +10,7 @@ from bothends import Permanent, Retry, Transient
 from bothends.base.ids import derived_id
 from bothends.core.consuming import HandlerTimeout
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand
 from bothends.engine.worker.events import failed_together
 from bothends.stores import Store
@@ -63,7 +63,7 @@ def test_a_failed_call_is_made_again_one_by_one_and_only_the_bad_one_is_charged(
     calls: CALLS = []
     desk.declare_batch(noting(desk, calls, frozenset({"bad"})), retry=Retry(attempts=3))
     records = [desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c"), desk.record("4", "bad")]
-    batch = NewMessageBatch(desk.config, desk.read(*records))
+    batch = FetchedBatchProcessor(desk.config, desk.read(*records))
     runner = desk.runner()
     runner.drive(batch.commands())
     runner.close()
@@ -245,7 +245,7 @@ def test_stopped_anywhere_and_delivered_again_it_takes_effect_once(desk: Desk) -
         records = [desk.record(f"{step}-{n}", f"o{n}") for n in range(3)]
         runner = desk.runner()
         runner.connect()
-        commands = NewMessageBatch(desk.config, desk.read(*records)).commands()
+        commands = FetchedBatchProcessor(desk.config, desk.read(*records)).commands()
         command: Any = next(commands)
         try:
             for _ in range(step - 1):
@@ -262,7 +262,7 @@ def test_stopped_anywhere_and_delivered_again_it_takes_effect_once(desk: Desk) -
 def test_a_stuck_batch_is_given_up_and_each_runs_alone(desk: Desk) -> None:
     calls: CALLS = []
     desk.declare_batch(noting(desk, calls))
-    batch = NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
+    batch = FetchedBatchProcessor(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
     batch.time_out(batch.deliveries, HandlerTimeout("stuck"))
     runner = desk.runner()
     runner.drive(batch.commands())
@@ -278,7 +278,7 @@ def test_a_suspect_runs_alone(desk: Desk) -> None:
     records = [desk.record("1", "a"), desk.record("2", "b")]
     runner = desk.runner()
     runner.connect()
-    commands = NewMessageBatch(desk.config, desk.read(*records)).commands()
+    commands = FetchedBatchProcessor(desk.config, desk.read(*records)).commands()
     command: Any = next(commands)
     while not isinstance(command, CallHandlerCommand):
         command = commands.send(runner.perform(command))
@@ -309,7 +309,7 @@ async def test_a_failed_batch_of_a_coroutine_is_run_one_by_one(store: Store) -> 
     desk.declare_batch(handler, retry=Retry(attempts=1))
     deliveries = desk.read(desk.record("1", "a"), desk.record("2", "b"), desk.record("3", "bad"))
     runner = AsyncHandlerRunner(desk.config)
-    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["processed", "processed", "dead"]
     assert calls == [["1", "2", "3"], ["1"], ["2"], ["3"], ["1"], ["2"], ["3"]]

@@ -58,7 +58,7 @@ class Group(ExitStack):
         self._patch.setattr("bothends.engine.worker.worker.this_process", lambda _: name)
         worker = self._workers.enter_context(working(desk, self._opened.grouped(desk.store)))
         self._workers.callback(self.may_end.set)
-        until(lambda: not seat_of(worker).answer.wanting)
+        until(lambda: not membership_of(worker).answer.wanting)
         return worker
 
     def publish(self, **keys: str | None) -> None:
@@ -78,28 +78,28 @@ def group(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Group]:
         yield made
 
 
-def seat_of(worker: Worker) -> GroupMembership:
+def membership_of(worker: Worker) -> GroupMembership:
     subscription: Any = worker._subscription
-    seat: GroupMembership = subscription.seat
-    return seat
+    membership: GroupMembership = subscription.membership
+    return membership
 
 
 def keeps_its_partition(worker: Worker) -> bool:
     """Also looks at the group's answer, since giving a partition up can take seconds."""
-    answer = seat_of(worker).answer
+    answer = membership_of(worker).answer
     return bool(answer.held) and not answer.surplus
 
 
 def wait_for_heartbeats(worker: Worker) -> None:
-    seat, times = seat_of(worker), set()
-    until(lambda: times.add(seat.answered_at) or len(times) > 5)
+    membership, times = membership_of(worker), set()
+    until(lambda: times.add(membership.answered_at) or len(times) > 5)
 
 
 def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
     desk = group.desk
     first = group.start(concurrency=3)
     group.publish(done="c", long1="a", long2=None, long3=None, after="a", other="b", keyless=None)
-    until(lambda: seat_of(first).load is GroupMemberLoad.BLOCKED)
+    until(lambda: membership_of(first).load is GroupMemberLoad.BLOCKED)
     wait_for_heartbeats(first)
     assert (group.epoch(), keeps_its_partition(first)) == (1, True), "a single worker keeps its partitions"
 
@@ -110,7 +110,7 @@ def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
     assert (desk.effects(), assigned(first), lag(desk, group.broker)) == (["done", "other", "keyless", "later"], set(), 7)
 
     group.may_end.set()
-    until(lambda: lag(desk, group.broker) == 0 and seat_of(first).load is GroupMemberLoad.FREE)
+    until(lambda: lag(desk, group.broker) == 0 and membership_of(first).load is GroupMemberLoad.FREE)
     assert sorted(group.begun) == sorted(desk.effects()) == sorted({*desk.effects(), "long1", "long2", "long3", "after"})
     assert desk.effects().index("long1") < desk.effects().index("after")
 
@@ -126,11 +126,11 @@ def test_a_free_worker_takes_what_waits_behind_long_runs(group: Group) -> None:
 def test_nothing_moves_while_all_workers_are_busy(group: Group) -> None:
     first, second = group.start(), group.start()
     group.publish(long1=None, long2=None, waits=None)
-    until(lambda: (seat_of(first).load, seat_of(second).load) == (GroupMemberLoad.ASIDE, GroupMemberLoad.BLOCKED))
+    until(lambda: (membership_of(first).load, membership_of(second).load) == (GroupMemberLoad.ASIDE, GroupMemberLoad.BLOCKED))
     wait_for_heartbeats(second)
-    decisions = [seat_of(one).decided_from for one in (first, second)]
+    decisions = [membership_of(one).decided_from for one in (first, second)]
     wait_for_heartbeats(second)
-    assert all(seat_of(one).decided_from is before for one, before in zip((first, second), decisions, strict=True))
+    assert all(membership_of(one).decided_from is before for one, before in zip((first, second), decisions, strict=True))
     assert (group.epoch(), keeps_its_partition(second), group.begun) == (2, True, ["long1", "long2"])
 
 
@@ -155,4 +155,4 @@ def test_a_run_that_no_claim_protects_keeps_its_partition(group: Group, options:
     group.publish(long=None, waits=None)
     until(lambda: group.begun)
     wait_for_heartbeats(second)
-    assert (seat_of(first).load, group.epoch(), group.begun) == (GroupMemberLoad.FREE, 1, ["long"])
+    assert (membership_of(first).load, group.epoch(), group.begun) == (GroupMemberLoad.FREE, 1, ["long"])

@@ -14,9 +14,9 @@ from sqlalchemy.ext.asyncio import async_sessionmaker
 from sqlalchemy.orm import sessionmaker
 
 from bothends import Retry
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released
 from bothends.errors import StoreUnavailable
 from bothends.stores import open_store
@@ -77,7 +77,7 @@ class Slow:
                 await connection.driver.create_function("going", 0, self._going)
             for delivery in deliveries:
                 with suppress(Released):
-                    await runner.drive(NewMessageBatch(desk.config, [delivery]).commands())
+                    await runner.drive(FetchedBatchProcessor(desk.config, [delivery]).commands())
             assert runner.connection is connection
         finally:
             over.set()
@@ -287,7 +287,7 @@ async def deliver_until_done(desk, work, is_async):
 
 
 async def until_done(desk, is_async):
-    batch, outages = NewMessageBatch(desk.config, desk.read(desk.record("1"))), 0
+    batch, outages = FetchedBatchProcessor(desk.config, desk.read(desk.record("1"))), 0
     runner = AsyncHandlerRunner(desk.config) if is_async else desk.runner()
     try:
         while batch.deliveries[0].outcome is None:
@@ -466,7 +466,7 @@ async def test_a_statement_that_is_cancelled_while_the_database_is_away_costs_no
             with {"anyio": anyio.fail_after, "anyio, and goes on": anyio.move_on_after}.get(by, nullcontext)(0):
                 await ctx.connection.execute("select 1")
 
-    with closing(ProxyProcessController({"database": Address(parts.hostname, parts.port)})) as proxies:
+    with closing(ProxyProcessController({"database": TcpAddress(parts.hostname, parts.port)})) as proxies:
         there = proxies.addresses["database"]
         desk.store = open_store(parts._replace(netloc=f"{parts.username}@{there.host}:{there.port}").geturl())
         desk.declare(handler, timeout_s=TIMEOUT_S, retry=Retry(attempts=1))

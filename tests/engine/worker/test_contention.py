@@ -11,7 +11,7 @@ import pytest
 
 from bothends import Retry
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, Released
 from bothends.errors import StoreUnavailable
 from bothends.stores.connection import Connection
@@ -79,7 +79,7 @@ def test_a_batch_that_meets_a_lock_goes_on_one_by_one_and_counts_nothing(desk: D
     other = psycopg.connect(desk.store.url)
     other.execute("update stock set amount = amount where sku = %s", (f"{name}-b",))
     runner = desk.runner()
-    batch = NewMessageBatch(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
+    batch = FetchedBatchProcessor(runner.config, desk.read(desk.record("1", "a"), desk.record("2", "b")))
     met = threading.Event()
     original = batch.blame.handle_lock_conflict
 
@@ -152,7 +152,7 @@ def test_when_the_first_of_two_copies_rolls_back_the_second_is_handled(desk: Des
     record = desk.record("1")
     first, second = desk.runner(), desk.runner()
     first.connect()
-    commands = NewMessageBatch(first.config, desk.read(record)).commands()
+    commands = FetchedBatchProcessor(first.config, desk.read(record)).commands()
     command = next(commands)
     while not isinstance(command, CallHandlerCommand):  # its inbox row is written, not committed
         command = commands.send(first.perform(command))
@@ -170,7 +170,7 @@ def test_when_the_first_of_two_copies_rolls_back_the_second_is_handled(desk: Des
 
 def desk_deliver(desk: Desk, record: Any, runner: SyncHandlerRunner) -> list[str]:
     deliveries = desk.read(record)
-    runner.drive(NewMessageBatch(runner.config, deliveries).commands())
+    runner.drive(FetchedBatchProcessor(runner.config, deliveries).commands())
     return [d.outcome.value if d.outcome else "open" for d in deliveries]
 
 
@@ -187,7 +187,7 @@ def test_a_connection_that_is_ended_in_a_handler_charges_nobody_and_the_batch_go
 
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
-    batch = NewMessageBatch(runner.config, desk.read(*(desk.record(str(n), f"k{n}") for n in range(4))))
+    batch = FetchedBatchProcessor(runner.config, desk.read(*(desk.record(str(n), f"k{n}") for n in range(4))))
     with pytest.raises(StoreUnavailable):
         runner.drive(batch.commands())
     runner.drive(batch.commands())
@@ -218,7 +218,7 @@ def test_a_transaction_that_the_server_ended_for_silence_counts_as_a_timeout_the
 
     desk.declare(handler)
     runner = desk.runner()
-    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
+    batch = FetchedBatchProcessor(runner.config, desk.read(desk.record("1")))
     for _ in range(times):
         with pytest.raises(StoreUnavailable):
             runner.drive(batch.commands())
@@ -242,7 +242,7 @@ def test_a_transaction_ended_for_silence_counts_as_a_timeout_if_the_handler_aske
     desk.connection.execute(Sql(f"create or replace {function}", rows=False))
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
-    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
+    batch = FetchedBatchProcessor(runner.config, desk.read(desk.record("1")))
     for _ in range(2):
         with pytest.raises(StoreUnavailable):
             runner.drive(batch.commands())
@@ -260,7 +260,7 @@ def test_a_fence_releases_before_the_commit(desk: Desk) -> None:
 
     desk.declare(handler)
     runner = desk.runner(fence=lambda: given_up[0])
-    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
+    batch = FetchedBatchProcessor(runner.config, desk.read(desk.record("1")))
     with pytest.raises(Released):
         runner.drive(batch.commands())
     runner.close()
@@ -276,7 +276,7 @@ def test_a_worker_whose_marker_was_taken_commits_nothing(desk: Desk) -> None:
     desk.declare(handler)
     runner = desk.runner()
     runner.connect()
-    commands = NewMessageBatch(runner.config, desk.read(desk.record("1"))).commands()
+    commands = FetchedBatchProcessor(runner.config, desk.read(desk.record("1"))).commands()
     command = next(commands)
     answer = runner.perform(command)
     while not isinstance(answer, SqlResult) or not answer.rows:
@@ -297,7 +297,7 @@ def test_a_file_that_stays_locked_is_nobodys_fault(desk: Desk) -> None:
     runner.connect()
     assert runner.connection is not None
     runner.connection.execute(Sql("pragma busy_timeout = 0"))
-    batch = NewMessageBatch(runner.config, desk.read(desk.record("1")))
+    batch = FetchedBatchProcessor(runner.config, desk.read(desk.record("1")))
     desk.connection.begin()
     for _ in range(2):
         with pytest.raises(StoreUnavailable):

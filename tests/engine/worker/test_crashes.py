@@ -9,9 +9,9 @@ import pytest
 
 from bothends import Retry
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from tests.engine.worker.conftest import Booked, Desk, Placed
 
 
@@ -60,7 +60,7 @@ def test_every_window_of_a_batch(desk: Desk) -> None:
 
     desk.declare(handler, retry=Retry(attempts=2))
     records = [desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "bad"), desk.record("4", "c")]
-    deaths = each_death(desk, lambda runner: NewMessageBatch(runner.config, desk.read(*records)).commands())
+    deaths = each_death(desk, lambda runner: FetchedBatchProcessor(runner.config, desk.read(*records)).commands())
     assert deaths > 12
     assert desk.deliver(*records) == ["duplicate"] * 4
     assert sorted(desk.effects()) == ["1", "4"]
@@ -87,7 +87,7 @@ def test_every_window_of_a_drain(desk: Desk) -> None:
     def retry(runner: SyncHandlerRunner) -> Commands[None]:
         desk.forward(400)  # the dead worker's lease ends, the next retry is due
         leases = desk.run(desk.store.inbox.lease_due(desk.config.number, "d", lease_s=4.0, most=10))
-        return ParkedKeyRetry(runner.config, leases[0]).commands() if leases else iter_nothing()
+        return ParkedKeyRetryTransaction(runner.config, leases[0]).commands() if leases else iter_nothing()
 
     deaths = each_death(desk, retry)
     assert deaths > 0
@@ -114,7 +114,7 @@ def test_every_window_of_an_effects_handler(desk: Desk, begins: bool) -> None:
 
     desk.declare(handler, effects=True)
     record = desk.record("1")
-    each_death(desk, lambda runner: NewMessageBatch(runner.config, desk.read(record)).commands())
+    each_death(desk, lambda runner: FetchedBatchProcessor(runner.config, desk.read(record)).commands())
     assert desk.deliver(record) == ["duplicate"]
     assert desk.effects() == (["1"] if begins else [])
     assert desk.sql(f"select count(*) from {desk.table('outbox')} where source = :s", s=desk.service.name) == [(1,)]

@@ -12,7 +12,7 @@ import psycopg
 import pytest
 
 import bothends
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.stores import Store
 from tests.engine.worker.conftest import Desk, Placed
 
@@ -65,7 +65,7 @@ def test_a_delivery_has_a_budget(pg_store: Store, handler: Callable[..., None], 
         for number in range(WARM_UP):
             desk.deliver(desk.record(str(number)), runner=runner)
         record = desk.record("counted")
-        counted_trips, calls = count(lambda: runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands()))
+        counted_trips, calls = count(lambda: runner.drive(FetchedBatchProcessor(runner.config, desk.read(record)).commands()))
         assert ("counted", "p") in desk.rows("id, cast(state as text)", "inbox")
         assert counted_trips == round_trips
         assert calls <= calls_max

@@ -13,8 +13,8 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.engine.handling.running import async_runner
-from bothends.engine.handling.running.permit import HandlerRunPermit
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.work import WorkStall
@@ -259,7 +259,7 @@ async def test_a_coroutine_counts_its_own_processor_time_and_not_that_of_other_t
 
     monkeypatch.setattr(async_runner, "time", SimpleNamespace(thread_time=lambda: used_s[0]))
     runner = async_runner.AsyncHandlerRunner(desk.declare(handler).config)
-    await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, desk.read(desk.record("1"))).commands())
     await runner.close()
     assert (used_s[0], runner.cpu_s) == (1, int(own))
 
@@ -268,7 +268,7 @@ async def test_a_coroutine_that_gets_on_keeps_the_others_from_helping(desk):
     flight, now_s, helped = flight_with("abcdefgh", alone=True), [0.0], []
     work = flight.hand_out(0, 4, 0.0)
 
-    class Entering(HandlerRunPermit):
+    class Entering(HandlerFencingCheck):
         def enter(self, culprits):
             flight.enter(work, culprits, 100.0 + now_s[0])
             return True
@@ -279,7 +279,7 @@ async def test_a_coroutine_that_gets_on_keeps_the_others_from_helping(desk):
         helped.append(flight.hand_out(1, 4, now_s[0]))
 
     runner = async_runner.AsyncHandlerRunner(desk.declare(handler).config, permit=Entering())
-    await runner.drive(NewMessageBatch(desk.config, desk.read(*map(desk.record, "123"))).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, desk.read(*map(desk.record, "123"))).commands())
     await runner.close()
     assert helped == [None] * 3
 

@@ -9,10 +9,10 @@ import pytest
 
 from bothends import NotSent, Permanent, Retry, Unavailable
 from bothends.admin.console import AdminDatabase
-from bothends.admin.keys import ConsumerWithReplyOutbox
+from bothends.admin.keys import ConsumerReplyOutboxPair
 from bothends.base.codecs.requests import FailureReply
 from bothends.engine.handling.transactions.commands import Released
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.engine.repairs.audit import AuditActor
 from bothends.features.limits.dropping import ParkedMessageDropper
 from bothends.service.sagas.machine import _status_after
@@ -34,7 +34,7 @@ def drop(desk, value=None, between=lambda: None):
     """Returns the number of dropped messages, and why which were left."""
     database = AdminDatabase(desk.service.name, desk.store, desk.connection)
     command = ParkedMessageDropper(
-        database, desk.consumer.name, ConsumerWithReplyOutbox(desk.consumer, desk.store.outbox), value
+        database, desk.consumer.name, ConsumerReplyOutboxPair(desk.consumer, desk.store.outbox), value
     )
     before = parked(desk)
     planned = command.dry_run(lambda _: None)
@@ -104,7 +104,7 @@ def test_a_leased_key_stays_and_a_worker_whose_lease_has_run_out_cannot_commit(d
     desk.forward(2 * LEASE_S)
     assert drop(desk, "1") == (1, {})
     with closing(desk.runner()) as runner, pytest.raises(Released):
-        runner.drive(ParkedKeyRetry(desk.config, lease).commands())
+        runner.drive(ParkedKeyRetryTransaction(desk.config, lease).commands())
     assert after(desk, HOUR_S) == ["b1"]
 
 

@@ -6,7 +6,7 @@ from contextlib import closing
 import pytest
 
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released
 from bothends.errors import StoreUnavailable
 from tests.engine.worker.test_handlers_settings import POSTGRESQL
@@ -43,11 +43,11 @@ async def test_a_worker_that_is_stopped_in_the_call(desk, worker):
     calls, record = [], desk.record("1")
     runner = AsyncHandlerRunner(desk.declare(handler, effects=True).config)
     with pytest.raises(Released):
-        await runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands())
+        await runner.drive(FetchedBatchProcessor(runner.config, desk.read(record)).commands())
     await runner.close()
     end_lease(desk)
     runner = AsyncHandlerRunner(desk.new_config(desk.config.number, worker))
-    await runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands())
+    await runner.drive(FetchedBatchProcessor(runner.config, desk.read(record)).commands())
     await runner.close()
     assert_held(desk, calls)
 

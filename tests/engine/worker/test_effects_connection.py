@@ -10,7 +10,7 @@ import pytest
 from bothends import AsyncContext, Context
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction
 from tests.engine.worker.conftest import Desk, Placed
 
@@ -105,7 +105,7 @@ async def test_a_coroutine_keeps_no_connection_from_reading_either(desk: Desk) -
     desk.declare(handler, effects=True)
     runner = AsyncHandlerRunner(desk.config)
     deliveries = desk.read(desk.record("1"))
-    await runner.drive(NewMessageBatch(runner.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(runner.config, deliveries).commands())
     await runner.close()
     assert [delivery.outcome for delivery in deliveries] == [DeliveryOutcome.PROCESSED]
     assert desk.effects() == ["early"]

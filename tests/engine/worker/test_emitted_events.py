@@ -11,7 +11,7 @@ import pytest
 from bothends import Retry
 from bothends.admin import consumers
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.repairs.audit import AuditActor
 from tests.engine.worker.conftest import Booked, Desk, Placed
 from tests.engine.worker.test_savepoints import emitted
@@ -40,7 +40,9 @@ def test_events_are_published_in_the_order_in_which_coroutines_add_them(desk: De
 
     async def work() -> None:
         runner = AsyncHandlerRunner(desk.config)
-        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands())
+        await runner.drive(
+            FetchedBatchProcessor(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands()
+        )
         await runner.close()
 
     desk.declare(handler)

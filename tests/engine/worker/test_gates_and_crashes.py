@@ -8,13 +8,13 @@ from dataclasses import replace
 import pytest
 
 from bothends import Permanent, Retry
-from bothends.engine.handling.running.permit import HandlerRunPermit
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, NotBegun
-from bothends.engine.handling.transactions.delivery import WaitQueuePlacement
+from bothends.engine.handling.transactions.delivery import ParkMessageDecision
 from bothends.engine.handling.transactions.gates import AdmissionGate
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.repairs.redrive import redrive
 from bothends.errors import StoreUnavailable
 from bothends.features.limits.gate import limit_gates
@@ -38,7 +38,7 @@ class Overtaken(Free):
     def set_aside(self, config, deliveries):
         yield from ()
         for delivery in deliveries if self.is_full else ():
-            delivery.waiting = WaitQueuePlacement("full")
+            delivery.waiting = ParkMessageDecision("full")
 
     def confirm(self, config, part, marker):
         yield from ()
@@ -52,12 +52,12 @@ def survives(desk, number, records=(), gates=None):
     config = replace(config, gates=limit_gates(desk.consumer) if gates is None else gates)
     config.suspects.load(desk.run(config.open_runs()))
     if records:
-        works = [NewMessageBatch(config, desk.read(*records))]
+        works = [FetchedBatchProcessor(config, desk.read(*records))]
     else:
         desk.forward(HOUR_S)
-        desk.run(WaitQueueWaker(config).wake_all_lines())
+        desk.run(ParkedKeyScheduler(config).wake_all_lines())
         leases = desk.run(desk.store.inbox.lease_due(config.number, "worker", lease_s=LEASE_S, most=100))
-        works = [ParkedKeyRetry(config, lease) for lease in leases]
+        works = [ParkedKeyRetryTransaction(config, lease) for lease in leases]
     with closing(Life(config)) as runner:
         runner.connect()
         try:
@@ -103,7 +103,7 @@ def test_a_suspect_that_loses_its_slot_before_each_run_does_not_kill_for_ever(de
     assert (deaths, desk.rows("reason, crashes", "dead_letters"), desk.rows("id", "runs")) == (3, [("worker_lost", 2)], [])
 
 
-class Stopping(HandlerRunPermit):
+class Stopping(HandlerFencingCheck):
     is_stopping = False
 
     def may_begin(self):
@@ -117,7 +117,7 @@ def test_at_most_once_gives_back_no_message_that_has_run_although_an_old_circuit
     shop.restart()
     assert shop.config.failure_gate.is_active()
     permit = Stopping()
-    batch = NewMessageBatch(shop.config, desk.read(desk.record("b", "b")))
+    batch = FetchedBatchProcessor(shop.config, desk.read(desk.record("b", "b")))
     with closing(desk.runner(shop.config, permit=permit)) as runner:
         runner.connect()
         commands = batch.commands()

@@ -16,7 +16,7 @@ from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released
 from bothends.stores import Store, open_store
 from bothends.stores.steps import Sql, SqlResult
@@ -35,7 +35,7 @@ def desk(pg_store: Store) -> Iterator[Desk]:
     desk.close()
 
 
-def settle(runner: SyncHandlerRunner, batch: NewMessageBatch) -> list[str]:
+def settle(runner: SyncHandlerRunner, batch: FetchedBatchProcessor) -> list[str]:
     """What a thread does: the same batch again while the database cannot be used."""
     for _ in range(4):
         try:
@@ -77,10 +77,10 @@ def test_what_a_handler_leaves_running_is_its_own_failure(desk: Desk, what: str)
     desk.declare(handler)
     runner = desk.runner()
     records = [desk.record("1", "a"), desk.record("2", "bad"), desk.record("3", "c")]
-    assert settle(runner, NewMessageBatch(runner.config, desk.read(*records))) == ["processed", "parked", "processed"]
+    assert settle(runner, FetchedBatchProcessor(runner.config, desk.read(*records))) == ["processed", "parked", "processed"]
     assert len(left) == 2  # behind another message, and alone
     assert desk.effects() == ["1", "3"]
-    assert settle(runner, NewMessageBatch(runner.config, desk.read(desk.record("4", "d")))) == ["processed"]
+    assert settle(runner, FetchedBatchProcessor(runner.config, desk.read(desk.record("4", "d")))) == ["processed"]
     runner.close()
 
 
@@ -130,7 +130,7 @@ def test_a_cancelled_coroutine_costs_no_connection_and_leaves_no_start_marker(de
         connection = runner.connection
         try:
             with pytest.raises(Released):
-                await runner.drive(NewMessageBatch(runner.config, desk.read(desk.record("1", "a"))).commands())
+                await runner.drive(FetchedBatchProcessor(runner.config, desk.read(desk.record("1", "a"))).commands())
             assert runner.connection is connection
             assert connection.usable()
         finally:
@@ -150,8 +150,11 @@ def test_a_setting_that_stays_does_not_stop_the_worker(desk: Desk, setting: str)
 
     desk.declare(handler)
     runner = desk.runner()
-    assert settle(runner, NewMessageBatch(runner.config, desk.read(desk.record("1", "bad")))) in (["processed"], ["parked"])
-    assert settle(runner, NewMessageBatch(runner.config, desk.read(desk.record("2", "a")))) == ["processed"]
+    assert settle(runner, FetchedBatchProcessor(runner.config, desk.read(desk.record("1", "bad")))) in (
+        ["processed"],
+        ["parked"],
+    )
+    assert settle(runner, FetchedBatchProcessor(runner.config, desk.read(desk.record("2", "a")))) == ["processed"]
     runner.close()
 
 
@@ -199,14 +202,14 @@ def test_a_run_that_is_cancelled_among_our_statements_leaves_nothing_open(desk: 
             return found
 
         setattr(connection, when, cancelled)
-        task = asyncio.ensure_future(runner.drive(NewMessageBatch(runner.config, desk.read(*records)).commands()))
+        task = asyncio.ensure_future(runner.drive(FetchedBatchProcessor(runner.config, desk.read(*records)).commands()))
         await asyncio.wait([task])
         assert task.cancelled() or task.exception() is not None
         assert not connection.in_transaction()
         setattr(connection, when, asked)
         for record in (desk.record("9", "c"), *records):
             deliveries = desk.read(record)
-            await runner.drive(NewMessageBatch(runner.config, deliveries).commands())
+            await runner.drive(FetchedBatchProcessor(runner.config, deliveries).commands())
             assert [d.outcome.value for d in deliveries if d.outcome] == ["processed"]
         await runner.close()
 

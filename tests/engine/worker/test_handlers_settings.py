@@ -15,7 +15,7 @@ from psycopg.types.string import TextLoader
 
 from bothends import Retry
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from tests.engine.worker.conftest import Desk, Placed
 from tests.waiting import until
 
@@ -252,7 +252,7 @@ def test_our_own_rows_do_not_pass_a_handlers_settings_while_it_runs(desk: Desk, 
 async def drive(desk: Desk, *records: Any) -> None:
     runner = AsyncHandlerRunner(desk.config)
     deliveries = desk.read(*records)
-    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["processed"] * len(records)
 

@@ -13,7 +13,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.worker import fetch_limits, slot
-from bothends.engine.worker.fetch_limits import FetchBufferLimits
+from bothends.engine.worker.fetch_limits import FetchBufferLimiter
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.message import Record, RecordPosition
 from bothends.stores import Store
@@ -28,7 +28,7 @@ A, B, C = Partition("t", 0), Partition("t", 1), Partition("u", 0)
 
 def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1000)
-    flight = FetchBufferLimits(records_max=20, partition_max=5)
+    flight = FetchBufferLimiter(records_max=20, partition_max=5)
     for _ in range(5):
         flight.add(A, 1)
     assert (flight.fill_ratio(A, 4), flight.fill_ratio(A, 1), flight.fill_ratio(B, 4)) == (1.0, 0.25, 0.0)
@@ -42,7 +42,7 @@ def test_a_partition_is_full_by_number_or_by_bytes(monkeypatch: pytest.MonkeyPat
 
 def test_a_poll_asks_for_what_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fetch_limits, "BYTES_MAX", 1_000_000)
-    flight = FetchBufferLimits(10_000, 10_000)
+    flight = FetchBufferLimiter(10_000, 10_000)
     assert flight.max_records_to_poll() == 15
     for _ in range(50):
         flight.add(A, 100)

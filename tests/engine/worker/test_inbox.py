@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from bothends import Permanent, Retry
 from bothends.base.codecs.resent import ResentEventHeader
 from bothends.base.ids import derived_id
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.message import Record
 from tests.engine.worker.conftest import Booked, Desk, Placed
 
@@ -319,7 +319,7 @@ def test_an_effects_handler_is_not_called_for_a_duplicate_a_waiting_key_or_a_dou
     deliveries = desk.read(*records)
     deliveries[-1].resent = ResentEventHeader("", first=0.0, sent=0.0)
     runner = desk.runner()
-    runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     runner.close()
     assert [one.outcome.value for one in deliveries if one.outcome] == ["processed", "duplicate", "parked", "parked", "dead"]
     assert called == ["1", "2"]

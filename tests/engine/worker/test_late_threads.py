@@ -19,7 +19,7 @@ from bothends import Retry
 from bothends.base.system.interrupts import Interrupted, interrupt
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.middleware import wrap_in_middleware
-from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
 from bothends.engine.worker import Worker
 from bothends.errors import StoreUnavailable
 from tests.engine.worker.conftest import TOPIC, Desk, Placed
@@ -43,7 +43,7 @@ def broker(desk: Desk) -> Iterator[MemoryBroker]:
 
 def wait_for_checks(worker: Worker, count: int = 2) -> None:
     """Returns when the clock thread has looked at the worker's only late thread so many more times."""
-    [late] = until(lambda: list(worker._slots.late_threads.by_slot.values()))
+    [late] = until(lambda: list(worker._slots.abandoned_threads.by_slot.values()))
     for _ in range(count):
         until(lambda before=late.checked_at_s: late.checked_at_s > before)
 
@@ -65,9 +65,9 @@ def test_the_line_after_a_late_call_does_not_run(desk: Desk, broker: MemoryBroke
     with working(desk, broker) as worker:
         until(lambda: seen)
         time_out(worker)
-        until(lambda: any(late.is_interrupted for late in list(worker._slots.late_threads.by_slot.values())))
+        until(lambda: any(late.is_interrupted for late in list(worker._slots.abandoned_threads.by_slot.values())))
         answered.set()
-        until(lambda: desk.rows("reason", "dead_letters") and not worker._slots.late_threads.by_slot)
+        until(lambda: desk.rows("reason", "dead_letters") and not worker._slots.abandoned_threads.by_slot)
     assert (seen, desk.rows("reason", "dead_letters")) == (["called"], [("handler_timeout",)])
 
 
@@ -101,7 +101,7 @@ def test_an_interrupt_waits_until_the_thread_is_back_in_its_handler(desk: Desk, 
         time_out(worker)
         wait_for_checks(worker, 1)
         answered.set()
-        until(lambda: not worker._slots.late_threads.by_slot)
+        until(lambda: not worker._slots.abandoned_threads.by_slot)
     assert seen == ["called", "finished", "interrupted"]
 
 
@@ -236,8 +236,8 @@ def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
 ) -> None:
     handler, is_silent = Hanging(desk), [True]
 
-    def watch(_: object) -> Callable[[], UnresponsiveSide]:
-        found = UnresponsiveSide.DATABASE if is_silent else UnresponsiveSide.NONE
+    def watch(_: object) -> Callable[[], UnresponsiveWorkerOrDatabase]:
+        found = UnresponsiveWorkerOrDatabase.DATABASE if is_silent else UnresponsiveWorkerOrDatabase.NONE
         return lambda: found
 
     monkeypatch.setattr("bothends.engine.worker.clock_thread.DatabaseClock.watch_for_silence", watch)

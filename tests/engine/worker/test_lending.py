@@ -315,7 +315,7 @@ def test_an_abandoned_handler_keeps_no_connection_from_others(process: Process, 
     time_out(process.workers[stuck])
     assert until(lambda: stuck.rows("reason", "dead_letters")) == [("handler_timeout",)]
     waits.gate.set()
-    until(lambda: not process.workers[stuck]._slots.late_threads.by_slot)
+    until(lambda: not process.workers[stuck]._slots.abandoned_threads.by_slot)
     process.send(other, 1, first=1)
     until(lambda: handled(other) == 2)
     assert waits.pids[0] not in pids

@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from bothends.engine.handling.transactions import wait_queue_waker
-from bothends.engine.handling.transactions.delivery import WaitQueuePlacement
-from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.delivery import ParkMessageDecision
+from bothends.engine.handling.transactions.gates import AdmissionGate, ParkedKeyReleaseQuota
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.stores.schema import apply
 from tests.engine.worker.conftest import Desk, prepared
 
@@ -28,11 +28,11 @@ class Door(AdmissionGate):
         yield from ()
         for delivery in deliveries:
             if delivery.name[1] in self.shut:
-                delivery.waiting = WaitQueuePlacement(f"door:{delivery.name[1][0]}")
+                delivery.waiting = ParkMessageDecision(f"door:{delivery.name[1][0]}")
 
     def find_room(self, config, lines):
         yield from ()
-        return dict.fromkeys(lines, WaitQueueCapacity(self.room, 1.0))
+        return dict.fromkeys(lines, ParkedKeyReleaseQuota(self.room, 1.0))
 
 
 def behind(door, desk, *, effects=False):
@@ -47,7 +47,7 @@ def behind(door, desk, *, effects=False):
 
 
 def wake(desk):
-    return desk.run(WaitQueueWaker(desk.config).wake_all_lines()).keys
+    return desk.run(ParkedKeyScheduler(desk.config).wake_all_lines()).keys
 
 
 @pytest.mark.parametrize("effects", [False, True])
@@ -85,7 +85,7 @@ def test_lines_are_looked_at_in_turns(desk, monkeypatch):
     door = behind(Door(*"abcde"), desk)
     desk.deliver(*(desk.record(id, id) for id in "abcde"))
     door.room = 1
-    waker = WaitQueueWaker(desk.config)
+    waker = ParkedKeyScheduler(desk.config)
     assert [desk.run(waker.wake_next_lines()).keys for _ in range(4)] == [2, 2, 1, 0]
 
 

@@ -12,7 +12,7 @@ import pytest
 
 from bothends import Retry
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.telemetry import logs
 from tests.engine.worker.conftest import Desk, Placed
 
@@ -82,7 +82,7 @@ async def test_lines_of_a_coroutine_have_its_message(desk: Desk, stream: io.Stri
 
     async def deliver(runner: AsyncHandlerRunner, id: str) -> None:
         record = desk.record(id, f"k{id}", headers=[("ce_correlationid", f"c-{id}".encode())])
-        await runner.drive(NewMessageBatch(runner.config, desk.read(record)).commands())
+        await runner.drive(FetchedBatchProcessor(runner.config, desk.read(record)).commands())
         await runner.close()
 
     for runner, id in zip(runners, "12", strict=True):

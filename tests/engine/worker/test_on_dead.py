@@ -17,9 +17,9 @@ from bothends.base.codecs.resent import NAMES
 from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, CommitCommand, ControlCommand, Released
 from bothends.engine.handling.transactions.on_dead import CRASHES_MAX
 from bothends.engine.repairs.audit import AuditActor
@@ -249,7 +249,7 @@ def test_a_coroutine_is_guarded_as_a_handler_is(desk: Desk, ending: str) -> None
 
     async def deliver() -> None:
         runner = AsyncHandlerRunner(desk.config)
-        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
+        await runner.drive(FetchedBatchProcessor(desk.config, desk.read(desk.record("1"))).commands())
         await runner.close()
 
     desk.declare(handler).consumer.on_dead(Placed)(rejected)
@@ -320,7 +320,7 @@ def test_a_message_that_kills_its_workers_gets_its_call(desk: Desk, kills: int, 
 def test_every_window_commits_both_or_neither(desk: Desk, inbox: bool) -> None:
     def start(runner: SyncHandlerRunner) -> Any:
         assert bool(desk.effects()) == bool(emitted(desk)) == bool(reports(desk))
-        return NewMessageBatch(runner.config, desk.read(record)).commands()
+        return FetchedBatchProcessor(runner.config, desk.read(record)).commands()
 
     declare(desk, inbox=inbox)
     record = desk.record("1")
@@ -377,7 +377,7 @@ def test_a_commit_without_an_answer_neither_repeats_nor_loses_the_call(desk: Des
 
 
 def test_it_finishes_a_run_whose_partition_has_moved(desk: Desk) -> None:
-    class Moved(HandlerRunPermit):
+    class Moved(HandlerFencingCheck):
         def may_begin(self) -> bool:
             return not runs
 

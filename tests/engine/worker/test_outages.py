@@ -20,10 +20,10 @@ from bothends import Retry
 from bothends.brokers.contract import Broker
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.memory import MemoryBroker
-from bothends.demo.proxies import Address, ProxyProcessController
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CommitCommand
-from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
 from bothends.engine.worker.clock_thread import DatabaseClock
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame, PublishError, StoreUnavailable
@@ -86,7 +86,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
     """Requests do not get through in the middle of a handler: it runs out of time, and the server ends its transaction for
     silence. If the broker is cut off too, one poll lasts all that time, while the process still notes that it runs."""
     parts = urlsplit(desk.store.url)
-    proxies = ProxyProcessController({"database": Address(str(parts.hostname), parts.port or 5432)})
+    proxies = ProxyProcessController({"database": TcpAddress(str(parts.hostname), parts.port or 5432)})
     there = proxies.addresses["database"]
     url = parts._replace(netloc=f"{parts.username}@{there.host}:{there.port}").geturl()
     begun, go, pids = threading.Event(), threading.Event(), [0]
@@ -128,7 +128,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
             proxies.silence("database", "requests")
             go.set()
             watched = clocks[-1].watch_for_silence()
-            until(lambda: watched() is UnresponsiveSide.DATABASE)
+            until(lambda: watched() is UnresponsiveWorkerOrDatabase.DATABASE)
             for _ in range(2):  # the second note of the process was begun in the silence
                 noted_s = clocks[-1]._process._last_s
                 until(lambda noted_s=noted_s: clocks[-1]._process._last_s > noted_s)
@@ -341,7 +341,7 @@ def test_the_server_ends_a_transaction_whose_worker_says_nothing(desk: Desk) -> 
     runner = desk.runner()
     runner.connect()
     assert runner.connection is not None
-    commands = NewMessageBatch(runner.config, desk.read(desk.record("1"))).commands()
+    commands = FetchedBatchProcessor(runner.config, desk.read(desk.record("1"))).commands()
     command = next(commands)
     while not isinstance(command, CommitCommand):  # frozen just before it
         command = commands.send(runner.perform(command))

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 
 from bothends import Retry
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.commands import Released
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
@@ -54,7 +54,7 @@ def test_live_messages_never_overtake_a_key_that_is_being_retried(desk: Desk) ->
         assert desk.deliver(desk.record(f"a{at}", "k"), desk.record(f"b{at}", "k")) == ["parked", "parked"]
         broken[0] = False
         desk.forward(400)
-        commands = ParkedKeyRetry(desk.config, lease(desk)[0]).commands()
+        commands = ParkedKeyRetryTransaction(desk.config, lease(desk)[0]).commands()
         count, pending, ended = 0, [desk.record(f"c{at}", "k")], False
         command = next(commands)
         while not ended:
@@ -80,7 +80,7 @@ def test_live_messages_never_overtake_a_key_that_is_being_retried(desk: Desk) ->
 
 def try_deliver(desk: Desk, records: list[Any], runner: Any) -> bool:
     """One try to deliver without waiting for locks; False where one is held."""
-    batch = NewMessageBatch(desk.config, desk.read(*records))
+    batch = FetchedBatchProcessor(desk.config, desk.read(*records))
     batch._choose_lock_timeout_ms = lambda part: 20  # type: ignore[method-assign]
     batch.blame.handle_lock_conflict = give_up  # type: ignore[method-assign]
     try:
@@ -107,9 +107,9 @@ def test_a_worker_whose_lease_was_taken_commits_nothing(desk: Desk) -> None:
     assert second.epoch == first.epoch + 1
     runner = desk.runner()
     with pytest.raises(Released):
-        runner.drive(ParkedKeyRetry(desk.config, first).commands())
+        runner.drive(ParkedKeyRetryTransaction(desk.config, first).commands())
     assert desk.effects() == []
-    retry = ParkedKeyRetry(desk.config, second)
+    retry = ParkedKeyRetryTransaction(desk.config, second)
     runner.drive(retry.commands())
     runner.close()
     assert desk.effects() == ["1", "2"]

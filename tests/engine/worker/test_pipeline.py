@@ -14,7 +14,7 @@ from sqlalchemy.orm import sessionmaker
 from bothends import ConfigError, Retry, Service
 from bothends.brokers import open_broker
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.commands import ControlCommand, Released
 from bothends.stores import Store
@@ -221,7 +221,7 @@ async def test_a_failed_or_slow_write_of_a_coroutine_is_charged_to_its_own_messa
     declare(pg, handler, timeout_s=HANG_S)
     runner, timed_out = AsyncHandlerRunner(pg.config), set[Any]()
     driving = asyncio.create_task(
-        runner.drive(NewMessageBatch(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands())
+        runner.drive(FetchedBatchProcessor(pg.config, pg.read(*[pg.record(id, id) for id in IDS])).commands())
     )
     while (found := await asyncio.to_thread(until, lambda: sleeping() - timed_out or driving.done())) is not True:
         timed_out.update(found)
@@ -280,7 +280,7 @@ def test_released_anywhere_it_leaves_no_write_for_the_next_transaction(pg: Desk)
         runner.connect()
         for steps in range(10):
             ids = [f"{steps}{letter}" for letter in "abcd"]
-            commands = NewMessageBatch(pg.config, pg.read(*[pg.record(id, id) for id in ids])).commands()
+            commands = FetchedBatchProcessor(pg.config, pg.read(*[pg.record(id, id) for id in ids])).commands()
             command = next(commands)
             for _ in range(steps):
                 command = commands.send(runner.perform(command))

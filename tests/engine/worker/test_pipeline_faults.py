@@ -10,7 +10,7 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers import open_broker
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.postgresql.pipeline import HandlerWritePipeline
@@ -69,7 +69,7 @@ def test_a_connection_that_is_lost_amid_the_writes_costs_no_attempt(pg: Desk) ->
             text, (pg.service.name, event.order, event.order in deadly, ctx.connection.info.backend_pid)
         ),
     )
-    batch = NewMessageBatch(pg.config, pg.read(*[pg.record(id, id) for id in IDS]))
+    batch = FetchedBatchProcessor(pg.config, pg.read(*[pg.record(id, id) for id in IDS]))
     with contextlib.closing(pg.runner()) as runner:
         with pytest.raises(StoreUnavailable):
             runner.drive(batch.commands())
@@ -120,7 +120,7 @@ def test_writes_that_are_only_too_slow_together_do_not_end_the_process(
         with working(pg, broker, transaction_s=1000, retire_process=retirement) as worker:
             until(lambda: pg.effects() == IDS)
             assert not retirement.is_asked
-            until(lambda: not worker._slots.late_threads.by_slot)
+            until(lambda: not worker._slots.abandoned_threads.by_slot)
 
 
 def test_messages_that_waited_behind_a_retry(pg: Desk) -> None:

@@ -13,7 +13,7 @@ from sqlalchemy.orm import sessionmaker
 from bothends import Retry, Service
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.errors import StoreUnavailable
 from bothends.stores import open_store
 from bothends.stores.connection import is_pooled
@@ -118,7 +118,7 @@ def test_what_a_coroutine_leaves_reaches_no_other_client(desk):
         runner = AsyncHandlerRunner(desk.config)
         try:
             for delivery in deliveries:
-                await runner.drive(NewMessageBatch(runner.config, [delivery]).commands())
+                await runner.drive(FetchedBatchProcessor(runner.config, [delivery]).commands())
         finally:
             await runner.close()
 

@@ -11,7 +11,7 @@ import pytest
 
 from bothends import AsyncContext, Context
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from tests.engine.worker.conftest import Desk, Placed
 
 
@@ -23,7 +23,7 @@ def deliver(desk: Desk, *records: Any) -> list[str]:
 
     async def drive() -> None:
         runner = AsyncHandlerRunner(desk.config)
-        await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+        await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
         await runner.close()
 
     asyncio.run(drive())
@@ -131,7 +131,7 @@ async def test_middleware_that_does_not_await_the_handler_is_an_error_that_says_
     tasks: list[asyncio.Future[Any]] = []
     runner = AsyncHandlerRunner(desk.config, resources=tasks)
     deliveries = desk.read(desk.record("1", "a"))
-    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
     assert [d.outcome.value for d in deliveries if d.outcome] == ["parked"]
     ((error,),) = desk.rows("error", "parked")

@@ -25,7 +25,7 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.engine.worker import heartbeat
-from bothends.engine.worker.heartbeat import LongCallRecorder
+from bothends.engine.worker.heartbeat import LongHandlerCallRecorder
 from bothends.service.application import observed
 from bothends.stores.common.running import RunningCallNote
 from tests.engine.worker.conftest import TOPIC, Desk
@@ -150,9 +150,9 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
     gate = Gate()
     desk.declare(getattr(gate, kind), timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
-    turns, store = list[None](), LongCallRecorder.store_changes
+    turns, store = list[None](), LongHandlerCallRecorder.store_changes
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(LongCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
+        patch.setattr(LongHandlerCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
         with held(desk, broker, gate, **BATCHES):
             assert [len(json.loads(names)) for (names,) in desk.rows("messages", "runs")] == [3]
             turns.clear()
@@ -162,8 +162,8 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
 
 
 def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    gate, turns, store = Gate(), list[None](), LongCallRecorder.store_changes
-    monkeypatch.setattr(LongCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
+    gate, turns, store = Gate(), list[None](), LongHandlerCallRecorder.store_changes
+    monkeypatch.setattr(LongHandlerCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):

@@ -12,7 +12,7 @@ import pytest
 
 from bothends import NOT_DONE, event
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.stores.rows import ExternalCallKey
 from tests.engine.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.engine.worker.test_sessions import deliver_async
@@ -113,7 +113,7 @@ async def test_a_task_that_a_failed_gather_leaves_behind_has_no_effect(desk: Des
 
     waits = asyncio.Event()
     runner = AsyncHandlerRunner(desk.declare(handler, effects=how == "once").config)
-    await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, desk.read(desk.record("1"))).commands())
     go.set()
     [ended] = await asyncio.gather(*tasks, return_exceptions=True)
     await runner.close()
@@ -140,7 +140,7 @@ async def test_a_call_that_has_not_begun_when_its_handler_ends_is_not_made(desk:
     desk.run(
         desk.store.effects.start(ExternalCallKey(desk.config.number, *delivery.name, "pay"), key="k", worker="dead", lease_s=0)
     )
-    await runner.drive(NewMessageBatch(desk.config, [delivery]).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, [delivery]).commands())
     go.set()
     [ended] = await asyncio.gather(*tasks, return_exceptions=True)
     await runner.close()

@@ -17,7 +17,7 @@ from sqlalchemy.orm import sessionmaker
 from bothends import Retry
 from bothends.base.ids import derived_id
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from tests.engine.worker.conftest import Booked, Desk, Placed
 
 pytestmark = pytest.mark.filterwarnings("error:.*session.commit")
@@ -226,7 +226,7 @@ ASYNC_WAYS: dict[str, Callable[[Any], Any]] = {"text": async_text, "a session": 
 async def run(desk: Desk, *records: Any) -> list[str]:
     runner = AsyncHandlerRunner(desk.config)
     deliveries = desk.read(*records)
-    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
     return [d.outcome.value for d in deliveries if d.outcome]
 

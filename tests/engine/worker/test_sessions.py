@@ -15,7 +15,7 @@ from bothends import AsyncContext, ConfigError, Context, EffectNotAllowed, Retry
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from tests.engine.worker.conftest import Booked, Desk, Placed
 from tests.engine.worker.working import move_loop_clock
 from tests.waiting import HANG_S
@@ -221,7 +221,7 @@ def test_middleware_wraps_each_run_the_first_one_outermost(desk: Desk) -> None:
 async def deliver_async(desk: Desk, *records: Any, runner: AsyncHandlerRunner | None = None) -> list[str]:
     at = runner or AsyncHandlerRunner(desk.config)
     deliveries = desk.read(*records)
-    await at.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await at.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     if runner is None:
         await at.close()
     return [d.outcome.value if d.outcome else "open" for d in deliveries]

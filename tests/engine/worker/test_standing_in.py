@@ -8,8 +8,13 @@ import psycopg
 import pytest
 
 from bothends.core.consuming import HandlerTimeout
-from bothends.engine.handling.transactions.verdict import UnattributedFailure, UnresponsiveSide, may_be_excused, verdict_at_end
-from bothends.runtime.lease_renewer import SupervisorLeaseRenewer, WorkerLeaseLocation
+from bothends.engine.handling.transactions.verdict import (
+    UnattributedFailure,
+    UnresponsiveWorkerOrDatabase,
+    may_be_excused,
+    verdict_at_end,
+)
+from bothends.runtime.lease_renewer import ChildProcessLeaseRenewer, WorkerLeaseLocation
 from bothends.stores.leased import renew_all
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Sql, run
@@ -53,7 +58,7 @@ def test_the_leases_of_one_worker_are_renewed(desk: Desk, worker: str, after: fl
 def test_a_stand_in_renews_on_a_connection_of_its_own(desk: Desk) -> None:
     leased_by_a(desk)
     ends = f"select lease_until from {desk.table('effects')}"
-    stand_in = SupervisorLeaseRenewer("work-0", [WorkerLeaseLocation(desk.store.url, desk.store.schema, "a", 2 * LEASE_S)])
+    stand_in = ChildProcessLeaseRenewer("work-0", [WorkerLeaseLocation(desk.store.url, desk.store.schema, "a", 2 * LEASE_S)])
     try:
         before = desk.sql(ends)
         stand_in.renew(True)
@@ -63,7 +68,7 @@ def test_a_stand_in_renews_on_a_connection_of_its_own(desk: Desk) -> None:
 
 
 def test_a_stand_in_that_cannot_ask_for_the_password_says_so_in_advance(caplog: pytest.LogCaptureFixture) -> None:
-    stand_in = SupervisorLeaseRenewer(
+    stand_in = ChildProcessLeaseRenewer(
         "work-0", [WorkerLeaseLocation("postgresql://127.0.0.1:1/shop?password_from=nowhere:token", "bothends", "a", 4.0)]
     )
     try:
@@ -86,9 +91,11 @@ def test_a_workers_sessions_are_renewed_although_its_transaction_has_locked_its_
         assert [one.session for one in set(desk.run(desk.store.sessions.heartbeats())) - before] == [mine]
 
 
-@pytest.mark.parametrize(("silence", "excused"), [(UnresponsiveSide.COMPUTING, True), (UnresponsiveSide.PROCESS, False)])
+@pytest.mark.parametrize(
+    ("silence", "excused"), [(UnresponsiveWorkerOrDatabase.COMPUTING, True), (UnresponsiveWorkerOrDatabase.PROCESS, False)]
+)
 def test_a_transaction_that_was_ended_while_a_handler_computed_is_a_timeout_that_may_be_excused(
-    silence: UnresponsiveSide, excused: bool
+    silence: UnresponsiveWorkerOrDatabase, excused: bool
 ) -> None:
     """As an outage it would cost nothing, and so be repeated for ever."""
     found = verdict_at_end(psycopg.OperationalError("server closed the connection unexpectedly"), silence)

@@ -8,7 +8,7 @@ from typing import Any
 from bothends import Retry
 from bothends.base.system import processes
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspects
 from bothends.stores.inbox_types import UnfinishedHandlerRun
 from tests.engine.worker.conftest import Desk
@@ -42,7 +42,7 @@ def live(desk: Desk, records: list[Any], worker: str) -> list[str] | None:
     config.suspects.load(desk.run(config.open_runs()))
     runner = Life(config)
     deliveries = desk.read(*records)
-    commands = NewMessageBatch(config, deliveries).commands()
+    commands = FetchedBatchProcessor(config, deliveries).commands()
     try:
         runner.connect()
         command = next(commands)

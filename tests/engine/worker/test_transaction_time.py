@@ -18,7 +18,7 @@ import pytest
 
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.commands import Command
 from bothends.engine.handling.transactions.delivery import Delivery
@@ -124,7 +124,7 @@ def test_what_comes_after_the_end_waits_with_it(desk: Desk) -> None:
 def test_no_death_of_a_transaction_that_takes_too_long_loses_or_doubles_an_effect(desk: Desk) -> None:
     timed(desk, 0.06)
     records = [desk.record(str(n), f"k{n}") for n in range(6)]
-    assert each_death(desk, lambda runner: NewMessageBatch(runner.config, desk.read(*records)).commands()) > 5
+    assert each_death(desk, lambda runner: FetchedBatchProcessor(runner.config, desk.read(*records)).commands()) > 5
     while "open" in desk.deliver(*records):
         pass
     assert desk.deliver(*records) == ["duplicate"] * 6
@@ -150,7 +150,7 @@ def _live_until_killed(url: str, service: str) -> None:
     desk.service.name = service
     timed(desk, 0.06)
     runner = _Killed(desk.config)
-    runner.drive(NewMessageBatch(runner.config, desk.read(*_four_records(desk))).commands())
+    runner.drive(FetchedBatchProcessor(runner.config, desk.read(*_four_records(desk))).commands())
 
 
 def test_a_process_that_is_killed_between_the_end_and_its_commit(desk: Desk) -> None:

@@ -12,7 +12,7 @@ from sqlalchemy import text
 from sqlalchemy.ext.asyncio import async_sessionmaker
 
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released
 from bothends.errors import EffectNotAllowed
 from tests.engine.worker.conftest import Booked, Desk, Placed
@@ -76,7 +76,7 @@ FORGETFUL = {
 async def deliver(desk: Desk, *records: Any) -> list[str]:
     deliveries = desk.read(*records)
     runner = AsyncHandlerRunner(desk.config)
-    await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
     await runner.close()
     return [d.outcome.value for d in deliveries if d.outcome]
 
@@ -173,8 +173,8 @@ async def test_a_cancelled_run_leaves_no_blame_for_the_next(desk: Desk) -> None:
     desk.declare(handler)
     runner, following = AsyncHandlerRunner(desk.config), desk.read(desk.record("2", "b"))
     with pytest.raises(Released):
-        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1", "cancelled"))).commands())
-    await runner.drive(NewMessageBatch(desk.config, following).commands())
+        await runner.drive(FetchedBatchProcessor(desk.config, desk.read(desk.record("1", "cancelled"))).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, following).commands())
     await runner.close()
     assert following[0].outcome.value == "processed"
 
@@ -248,7 +248,7 @@ async def test_a_task_that_comes_too_late_is_logged(desk: Desk, caplog: pytest.L
     ended = asyncio.Event()
     desk.declare(handler)
     runner = AsyncHandlerRunner(desk.config)
-    await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
+    await runner.drive(FetchedBatchProcessor(desk.config, desk.read(desk.record("1"))).commands())
     ended.set()
     with pytest.raises(EffectNotAllowed):
         await tasks[0]

@@ -151,7 +151,7 @@ def test_handlers_that_ended_after_their_timeout_do_not_add_up_to_a_restart(desk
     with working(desk, broker, retire_process=retirement, observe=told.append) as worker:
         until(lambda: lag(desk, broker) == 0)
         assert not retirement.is_asked
-        until(lambda: not worker._slots.late_threads.by_slot)
+        until(lambda: not worker._slots.abandoned_threads.by_slot)
     assert desk.rows("reason", "dead_letters") == [("handler_timeout",)] * (ABANDONED_MAX + 1)
 
 
@@ -450,7 +450,7 @@ def test_a_batch_handler_that_is_stuck_or_fails_with_several_goes_on_one_by_one(
     with working(desk, broker, observe=told.append, transaction_s=60) as worker:
         until(lambda: len(desk.effects()) == 4)
         until(lambda: lag(desk, broker) == 0)
-        assert len(worker._slots.late_threads.by_slot) == stuck
+        assert len(worker._slots.abandoned_threads.by_slot) == stuck
         release.set()
     assert calls == [1, 3, 1, 1, 1]
     assert desk.attempts() == [("0", 1), ("1", 1), ("2", 1), ("3", 1)]

@@ -13,7 +13,7 @@ import pytest
 
 from bothends import Retry
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.errors import StoreUnavailable
 from bothends.stores.connection import Connection
 from bothends.stores.steps import Sql
@@ -113,7 +113,9 @@ def test_a_lock_that_a_coroutine_meets_is_no_answer_whatever_it_makes_of_it(desk
 
     async def work() -> None:
         runner = AsyncHandlerRunner(desk.config)
-        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands())
+        await runner.drive(
+            FetchedBatchProcessor(desk.config, desk.read(desk.record("1", "a"), desk.record("2", "b"))).commands()
+        )
         await runner.close()
 
     desk.declare(handler)
@@ -137,7 +139,7 @@ def test_an_outage_costs_no_attempt_though_the_handler_raises_an_error_of_its_ow
 
     desk.declare(handler, retry=Retry(attempts=1))
     runner = desk.runner()
-    work = NewMessageBatch(runner.config, desk.read(desk.record("1", "a")))
+    work = FetchedBatchProcessor(runner.config, desk.read(desk.record("1", "a")))
     with pytest.raises(StoreUnavailable):
         runner.drive(work.commands())
     runner.drive(work.commands())

@@ -16,7 +16,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.core.capacity import ParkingCapacity
 from bothends.core.limits import AppliedLimit, RateAndConcurrencyBounds
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.features.limits.counters import LimitCounters
 from bothends.features.limits.gate import LimitGate, limit_gates
 from bothends.service import check_receivers
@@ -48,7 +48,7 @@ def of(desk, tenant, id, key=None):
 
 def after(desk, seconds):
     desk.forward(seconds)
-    desk.run(WaitQueueWaker(desk.config).wake_all_lines())
+    desk.run(ParkedKeyScheduler(desk.config).wake_all_lines())
     return [id for id, outcome in desk.retry_keys(forward_s=0.01) if outcome == "processed"]
 
 

@@ -10,7 +10,7 @@ import pytest
 from bothends import ForeignJson, Permanent, RetryAfter, Service, event
 from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.brokers import open_broker
-from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
+from bothends.features.lost_events.inbox_comparison import LostEventDetector
 from bothends.stores.lost_events import kept_events
 from bothends.stores.lost_events.received_manifests import receive
 from bothends.stores.steps import run
@@ -255,7 +255,7 @@ def test_a_worker_leaves_alone_what_only_the_next_release_reads(ends, new):
         now_s = run(kept_events.now_s(store.admin), connection) + 1
         manifest = PublishedEventsManifest("shop", topic, "outbox", "epoch", 1, began=now_s, until=now_s, sent=0.0, pages=[])
         in_transaction(connection, lambda: receive(store.admin, 1, [(manifest, [(now_s, {"order.paid": ["p1"]})])], young_s=60))
-        comparison = ManifestInboxComparison(old, 1, ends.name, store, Mock(**{"caught_up_to.return_value": 0}))
+        comparison = LostEventDetector(old, 1, ends.name, store, Mock(**{"caught_up_to.return_value": 0}))
         comparison.compare_round(connection, 0.0)
         assert ends.sql("select count from {s}.manifests") == [(1,)]
         if new == "topic":  # no release reads it any more

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from bothends.base.codecs.manifests import PublishedEventsManifest
-from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
+from bothends.features.lost_events.inbox_comparison import LostEventDetector
 from bothends.stores.lost_events import kept_events, received_manifests
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
@@ -20,9 +20,7 @@ class Backlog:
     def __init__(self, ends, connection, monkeypatch, type_, *, has_positions=True):
         self._connection, admin = connection, ends.stores[1].admin
         self.progress = Mock(has_positions=has_positions, **{"caught_up_to.return_value": 0, "began_late.return_value": False})
-        self._comparison = ManifestInboxComparison(
-            ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.progress
-        )
+        self._comparison = LostEventDetector(ends.app.stock.consumers["count"], 1, ends.name, ends.stores[1], self.progress)
         now_s = run(kept_events.now_s(admin), connection) + 1
         received = [
             (

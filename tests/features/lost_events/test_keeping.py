@@ -11,7 +11,7 @@ import pytest
 
 from bothends.base.codecs import manifests
 from bothends.engine.relay import Relay
-from bothends.engine.relay.events import PublishingPaused, RelayDatabaseUnavailable, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.events import PublishingPausedNotice, RelayDatabaseUnavailable, RelayLanesChanged, RelaySourceChanged
 from bothends.engine.relay.lease import LeasedRelayLoop
 from bothends.engine.relay.records import BODY
 from bothends.errors import StoreUnavailable
@@ -135,7 +135,7 @@ def test_an_outage_of_the_broker_does_not_end_the_keeping(sqlite, monkeypatch):
     rig.until(new.ready.is_set)
     rig.broker.down.set()
     rig.add("orders", b"k", b"0")
-    rig.until(lambda: new.saw(PublishingPaused))
+    rig.until(lambda: new.saw(PublishingPausedNotice))
     old = rig.start(keeps={"test": None}, poll_idle_s=0.5)
     rig.until(old.ready.is_set)
     wait_s(rig, 31.0)

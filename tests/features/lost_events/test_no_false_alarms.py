@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from bothends import Permanent, Retry, RetryAfter, event, upcast
-from bothends.brokers.queue.memory import MemoryQueue, MemoryQueueServer
-from bothends.engine.worker.fetch_limits import QueuePrefetch
+from bothends.brokers.queue.memory import MemoryQueueClient, MemoryQueueServer
+from bothends.engine.worker.fetch_limits import QueuePrefetchSizer
 from bothends.features.lost_events import missing_events
 from tests.features.lost_events.conftest import on_both_stores, on_log_and_queue
 from tests.waiting import HANG_S, until
@@ -44,7 +44,7 @@ def test_events_behind_a_slow_handler_are_not_missing(ends):
 def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
     """A worker asks when its thread is free, and has no work until the answer comes. Most queues tell no backlog's age."""
     given, answers = threading.Event(), threading.Event()
-    take, state, ran = MemoryQueue.take, MemoryQueueServer.state, QueuePrefetch.note_batch
+    take, state, ran = MemoryQueueClient.take, MemoryQueueServer.state, QueuePrefetchSizer.note_batch
 
     def take_slowly(queue, most, wait_s):
         if queue._place.topic != ends.topic or answers.is_set():
@@ -56,11 +56,11 @@ def test_a_backlog_in_a_queue_that_is_slow_to_answer(ends, monkeypatch):
             given.set()
         return [one._replace(record=replace(one.record, timestamp_ms=one.record.timestamp_ms - 60_000)) for one in taken]
 
-    monkeypatch.setattr(MemoryQueue, "take", take_slowly)
+    monkeypatch.setattr(MemoryQueueClient, "take", take_slowly)
     monkeypatch.setattr(MemoryQueueServer, "state", lambda *where: (one := state(*where)) and one._replace(oldest_s=None))
     monkeypatch.setattr("bothends.engine.worker.fetch_limits.ANSWER_S", HANG_S)
     monkeypatch.setattr(
-        QueuePrefetch, "note_batch", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s)
+        QueuePrefetchSizer, "note_batch", lambda demand, count, began_s, now_s: ran(demand, count, began_s - 2.0, now_s)
     )  # slowly
     ends.start()
     ends.add("a1", "b1")

@@ -11,8 +11,8 @@ import pytest
 from bothends import NOT_DONE, ConfigError, Limit, NotSent, Retry, Unavailable
 from bothends.admin import consumers, health, keys, status
 from bothends.core.times import rfc3339
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.repairs.audit import AuditActor
 from bothends.features.limits.gate import limit_gates
 from bothends.features.outages.gate import OutageGate
@@ -62,7 +62,7 @@ class Shop:
     def lease(self):
         desk = self.desk
         desk.run(self.config.failure_gate.refresh(self.config))
-        desk.run(WaitQueueWaker(self.config).wake_next_lines())
+        desk.run(ParkedKeyScheduler(self.config).wake_next_lines())
         return desk.run(desk.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100))
 
     def wait(self, seconds, times=1):
@@ -71,7 +71,7 @@ class Shop:
                 self.now_s += seconds
                 self.desk.forward(seconds)
                 for lease in self.lease():
-                    runner.drive(ParkedKeyRetry(self.config, lease).commands())
+                    runner.drive(ParkedKeyRetryTransaction(self.config, lease).commands())
 
     def dead(self):
         return self.desk.rows("message_id, reason, attempts", "dead_letters")
@@ -291,7 +291,7 @@ def test_a_key_that_loses_the_race_to_be_the_probe_keeps_its_slot(desk):
     for id in "abcdexy":
         shop.deliver(id)
     desk.forward(2)
-    loser = ParkedKeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
+    loser = ParkedKeyRetryTransaction(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
     commands = loser.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects
@@ -335,7 +335,7 @@ def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefg")
     desk.forward(2)
-    retry = ParkedKeyRetry(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
+    retry = ParkedKeyRetryTransaction(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
     commands = retry.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects

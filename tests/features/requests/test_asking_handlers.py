@@ -12,7 +12,7 @@ import pytest
 from bothends import NotSent, Permanent, ReplyTimeout, Retry, Service, command
 from bothends.base.codecs.requests import EncodedReply, dead_letter_failure, failure
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import ExtraConnectionFailed, Released
 from bothends.engine.repairs.redrive import UnknownEffectDecision, redrive
 from bothends.errors import StoreUnavailable
@@ -70,7 +70,7 @@ def test_on_dead_is_not_called_after_a_timeout(desk, style):
 
     async def deliver():
         runner = AsyncHandlerRunner(desk.config)
-        await runner.drive(NewMessageBatch(desk.config, desk.read(desk.record("1"))).commands())
+        await runner.drive(FetchedBatchProcessor(desk.config, desk.read(desk.record("1"))).commands())
         await runner.close()
 
     if style.endswith("coroutine"):

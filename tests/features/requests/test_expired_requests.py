@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from bothends import Permanent, command
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import BeginTransactionCommand, Released
 from bothends.message import Record
 from tests.engine.worker.conftest import TOPIC, Desk
@@ -57,7 +57,7 @@ def test_no_worker_begins_what_another_is_about_to_refuse(desk: Desk) -> None:
     calls = []
     desk.declare(lambda _, ctx: calls.append("charged"), event=Cancel, effects=True)
     set_clock(desk, 11)
-    runner, commands = desk.runner(), NewMessageBatch(desk.config, desk.read(request(desk))).commands()
+    runner, commands = desk.runner(), FetchedBatchProcessor(desk.config, desk.read(request(desk))).commands()
     runner.connect()
     step = next(commands)
     while not isinstance(step, BeginTransactionCommand):

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from bothends import Limit, NotSent, Retry, Unavailable
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import BeginTransactionCommand, CallHandlerCommand, Released
 from bothends.features.limits.gate import limit_gates
 from tests.engine.worker.conftest import go_on
@@ -118,7 +118,7 @@ def test_no_worker_starts_a_copy_of_a_step_that_another_is_withdrawing(desk):
     calls = declare(desk, effects=True)
     set_clock(desk, 11)
     with closing(desk.runner()) as runner:
-        commands = NewMessageBatch(desk.config, desk.read(step(desk))).commands()
+        commands = FetchedBatchProcessor(desk.config, desk.read(step(desk))).commands()
         begin = advance_to(BeginTransactionCommand, runner, commands)
         set_clock(desk, 9)
         assert desk.deliver(step(desk)) == ["processed"]
@@ -129,7 +129,7 @@ def test_no_worker_starts_a_copy_of_a_step_that_another_is_withdrawing(desk):
 def test_no_worker_withdraws_a_copy_of_a_step_that_another_is_running(desk):
     declare(desk, effects=True)
     with closing(desk.runner()) as runner:
-        commands = NewMessageBatch(desk.config, desk.read(step(desk))).commands()
+        commands = FetchedBatchProcessor(desk.config, desk.read(step(desk))).commands()
         call = advance_to(CallHandlerCommand, runner, commands)
         set_clock(desk, 11)
         desk.deliver(step(desk))

@@ -11,7 +11,7 @@ import pytest
 from bothends import ForeignJson, Service, event, running
 from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import from_record
-from bothends.engine.relay.events import PublishingPaused, RelayLanesChanged
+from bothends.engine.relay.events import PublishingPausedNotice, RelayLanesChanged
 from bothends.features.timers.firing import SWEEP_S, TimerFiringSchedule
 from bothends.stores import open_store, restores
 from bothends.stores.schema import apply
@@ -84,7 +84,7 @@ def test_timers_fire_while_the_broker_is_away(sqlite):
     sqlite.until(lambda: relay.saw(RelayLanesChanged))
     sqlite.broker.down.set()
     sqlite.add("t", b"k", b"{}")
-    sqlite.until(lambda: relay.saw(PublishingPaused))
+    sqlite.until(lambda: relay.saw(PublishingPausedNotice))
     set_timers(sqlite, t=SOON)
     sqlite.until(lambda: none_waits(sqlite))
 

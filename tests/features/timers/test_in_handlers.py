@@ -8,7 +8,7 @@ import pytest
 from bothends import Retry, Service
 from bothends.base.ids import derived_id
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from tests.engine.worker.conftest import Booked, Placed
 
 HOUR = timedelta(hours=1)
@@ -31,7 +31,7 @@ def error_of(desk):
 def deliver_async(desk, *records):
     async def work():
         runner = AsyncHandlerRunner(desk.config)
-        await runner.drive(NewMessageBatch(desk.config, deliveries).commands())
+        await runner.drive(FetchedBatchProcessor(desk.config, deliveries).commands())
         await runner.close()
 
     deliveries = desk.read(*records)

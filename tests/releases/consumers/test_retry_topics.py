@@ -10,7 +10,7 @@ from bothends.engine.handling.running.once import effect_key
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
 from bothends.errors import Blame, PositionLost, PublishError
-from bothends.features.first_release.carry_over import LegacyConsumerMigration
+from bothends.features.first_release.carry_over import FirstReleaseConsumerUpgrade
 from bothends.message import Record, RecordPosition
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.operations.audit_log import audit_rows
@@ -31,7 +31,7 @@ def declare(old, **options):
 
 def carry_over(old, connection):
     row = by_name(old.run(recorded(old.store.admin.table)), old.group)
-    return LegacyConsumerMigration(old.consumer, old.group, row, old.store, connection, old.broker).steps()
+    return FirstReleaseConsumerUpgrade(old.consumer, old.group, row, old.store, connection, old.broker).steps()
 
 
 @both_brokers

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from bothends.demo.proxies import Address, ProxyProcessController
+from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import ConfigError
 from bothends.runtime.probes import LOOKS
 from bothends.stores import open_store
@@ -94,7 +94,7 @@ def test_a_dead_loop_is_told_from_a_database_that_is_away(project: Project, pg_d
     (project.folder / "shop.py").write_text(STALLING)
     apply(open_store(pg_database))
     real = urlsplit(pg_database)
-    with closing(ProxyProcessController({"db": Address(real.hostname, real.port or 5432)})) as proxies:
+    with closing(ProxyProcessController({"db": TcpAddress(real.hostname, real.port or 5432)})) as proxies:
         netloc = "{}@{}:{}".format(real.netloc.rpartition("@")[0], *proxies.addresses["db"])
         running = project.start(
             "run",

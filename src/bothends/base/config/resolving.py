@@ -21,7 +21,7 @@ _FILE_MAX = 64 * 1024
 _NORMAL = {"database_url": normal_database, "broker_url": normal_broker, "registry_url": normal_registry}
 
 
-class ConfigurableService(Protocol):
+class DeclaredServiceSettings(Protocol):
     """The part of a ``Service`` that settings are resolved from: its name, and as attributes the settings given in code (see
     ``DECLARED``)."""
 
@@ -29,7 +29,7 @@ class ConfigurableService(Protocol):
     def name(self) -> str: ...
 
 
-def resolve(service: ConfigurableService, flags: Mapping[str, object] | None = None) -> Settings:
+def resolve(service: DeclaredServiceSettings, flags: Mapping[str, object] | None = None) -> Settings:
     """Finds the value of each setting of one service. ``flags`` holds the command-line options (None: not given).
 
     Raises ConfigError for a value out of range, a variable given twice (plain and ``_FILE``), a file that cannot be read, and
@@ -56,7 +56,7 @@ def resolve(service: ConfigurableService, flags: Mapping[str, object] | None = N
     return Settings(service=service.name, origins=origins, **values)
 
 
-def resolve_all(services: Sequence[ConfigurableService], flags: Mapping[str, object] | None = None) -> dict[str, Settings]:
+def resolve_all(services: Sequence[DeclaredServiceSettings], flags: Mapping[str, object] | None = None) -> dict[str, Settings]:
     """Finds the settings of all services of an application, by service name.
 
     Raises ConfigError if a general variable such as ``BOTHENDS_DATABASE_URL`` would replace URLs that differ between the
@@ -199,7 +199,7 @@ def _heading(toml: Mapping[str, Any], table: str) -> str:
     return f"[{'tool.bothends.' if file == 'pyproject.toml' else ''}{table}] in {file}"
 
 
-def unused_tables(services: Iterable[ConfigurableService]) -> list[str]:
+def unused_tables(services: Iterable[DeclaredServiceSettings]) -> list[str]:
     """Returns the TOML tables that match none of ``services``, such as ``[ordres] in bothends.toml``."""
     toml = read_toml()
     names = {service.name for service in services}
@@ -211,7 +211,7 @@ def _suggest_setting(name: str) -> str:
     return f"; is it {close[0]!r}?" if close else "; `bothends config` lists them"
 
 
-def unknown_variables(services: Sequence[ConfigurableService]) -> list[str]:
+def unknown_variables(services: Sequence[DeclaredServiceSettings]) -> list[str]:
     """Returns the environment variables that begin with ``BOTHENDS_`` but set nothing, and then the ``unused_tables``:
     usually misspelt names."""
     known = {"BOTHENDS_APP"} | {f"BOTHENDS_{name.upper()}" for name in DECLARED}

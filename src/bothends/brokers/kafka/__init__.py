@@ -54,7 +54,7 @@ from bothends.brokers.kafka.positions import (
     first_offsets,
     ids_of,
 )
-from bothends.brokers.kafka.publisher import AdaptiveBatchSize, KafkaPublisher
+from bothends.brokers.kafka.publisher import KafkaPublisher, LearnedKafkaBatchLimit
 from bothends.brokers.kafka.records import record_of
 from bothends.brokers.kafka.risks import topic_risks, window_of
 from bothends.brokers.kafka.subscription import KafkaSubscription
@@ -98,7 +98,7 @@ class KafkaBroker:
         settings = with_token(url, common_settings(url, options))
         self._is_hub = event_hubs.is_event_hubs(url, settings["bootstrap.servers"], settings.pop("event_hubs", None))
         self._settings = event_hubs.DEFAULTS | settings if self._is_hub else settings
-        self._batch_size = AdaptiveBatchSize(self._settings.get("batch.size"))
+        self._batch_size = LearnedKafkaBatchLimit(self._settings.get("batch.size"))
         self._open: AdminClient | None = None
         self._opening = threading.Lock()
         self._reader: Consumer | None = None

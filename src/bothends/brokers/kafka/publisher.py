@@ -65,7 +65,7 @@ class KafkaPublisher:
     POLICY_VIOLATION when it is overloaded, as Event Hubs does."""
 
     def __init__(
-        self, url: str, settings: dict[str, Any], name: str, batch_size: AdaptiveBatchSize, *, throttles: bool = False
+        self, url: str, settings: dict[str, Any], name: str, batch_size: LearnedKafkaBatchLimit, *, throttles: bool = False
     ) -> None:
         self._url, self._throttles = mask(url), throttles
         conf = PRODUCER_DEFAULTS | settings | PRODUCER
@@ -298,7 +298,7 @@ class KafkaPublisher:
         return self._producer
 
 
-class AdaptiveBatchSize:
+class LearnedKafkaBatchLimit:
     """The ``batch.size`` that the publishers of one Kafka broker share. When the broker refuses a batch as too large, that
     publisher ends, and the next one uses a smaller size.
 

@@ -246,7 +246,7 @@ class RecordsBroker(LogBroker):
         return self._memberships
 
     def _open_member(self, *, at_most_once: bool) -> tuple[Records, GroupCoordinator]:
-        groups = self._members().seat(at_most_once=at_most_once)
+        groups = self._members().create_membership(at_most_once=at_most_once)
         return self.open_records(), groups
 
     @property

@@ -24,7 +24,7 @@ from bothends.errors import Blame, PublishError, StoreUnavailable
 from bothends.message import RecordPosition
 from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.groups import BrokerTopicInfo, GroupPartitionOffset, GroupRows, MemberPartitionAssignment
 from bothends.stores.steps import Steps, run
 
@@ -174,7 +174,7 @@ class GroupDatabaseConnection:
             return run(steps, self._connection)
         except Exception as error:
             # A lock conflict leaves the connection usable. After any other error, the next call reconnects.
-            if (fault := fault_of(error)) is not StoreFault.CONTENTION:
+            if (fault := fault_of(error)) is not DatabaseErrorKind.CONTENTION:
                 self._drop()
             if fault is None:
                 raise

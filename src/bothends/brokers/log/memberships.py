@@ -21,7 +21,7 @@ from bothends.brokers.log.log import PartitionClaim, Records, fenced
 from bothends.core.thread_context import empty_context
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store
-from bothends.stores.faults import StoreFault, fault_within, is_refusal
+from bothends.stores.faults import DatabaseErrorKind, fault_within, is_refusal
 from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartitionOffset, GroupRows
 from bothends.stores.steps import Steps
 from bothends.telemetry import outages
@@ -34,10 +34,10 @@ _EPOCHS = 1 << 40
 class _MembershipThreadTask(Protocol):
     """The recurring work of one of the two membership threads: sending heartbeats, or looking up topics."""
 
-    def due_at(self, seats: Collection[GroupMembership]) -> float:
+    def due_at(self, memberships: Collection[GroupMembership]) -> float:
         """Returns when the next round is due, by the monotonic clock."""
 
-    def round(self, seats: Sequence[GroupMembership]) -> None: ...
+    def round(self, memberships: Sequence[GroupMembership]) -> None: ...
 
     def close(self) -> None: ...
 
@@ -51,11 +51,11 @@ class GroupMembershipManager:
         self._to_look = threading.Condition(lock)
         """Wakes the topic lookup thread. It is separate from ``changed``, because most changes do not concern that thread."""
         self.connection = GroupDatabaseConnection(store)
-        self._seats: list[GroupMembership] = []
+        self._memberships: list[GroupMembership] = []
         self._threads: dict[str, threading.Thread] = {}
         self._work: dict[str, Callable[[], _MembershipThreadTask]] = {
             "bothends-groups": lambda: _GroupHeartbeatTask(self._to_look, self.connection),
-            "bothends-topics": lambda: topic_watcher.TopicMetadataWatcher(self.changed, open_records, store.url),
+            "bothends-topics": lambda: topic_watcher.LogBrokerTopicWatcher(self.changed, open_records, store.url),
         }
 
     @property
@@ -65,12 +65,12 @@ class GroupMembershipManager:
         rows = self.connection.store.groups
         return rows.impatient() if self._active_memberships() else rows
 
-    def seat(self, *, at_most_once: bool, records: Records | None = None) -> GroupMembership:
+    def create_membership(self, *, at_most_once: bool, records: Records | None = None) -> GroupMembership:
         return GroupMembership(self, at_most_once=at_most_once, records=records)
 
-    def add(self, seat: GroupMembership) -> None:
+    def add(self, membership: GroupMembership) -> None:
         with self.changed:
-            self._seats.append(seat)
+            self._memberships.append(membership)
             for name in [name for name in self._work if name not in self._threads]:
                 thread = threading.Thread(target=self._run, args=(name,), name=name, daemon=True, **empty_context())
                 thread.start()
@@ -78,10 +78,10 @@ class GroupMembershipManager:
             self.changed.notify_all()
             self._to_look.notify()
 
-    def remove(self, seat: GroupMembership) -> None:
+    def remove(self, membership: GroupMembership) -> None:
         """Removes a membership. If it was the last, waits briefly for the threads to close their connections."""
         with self.changed:
-            self._seats = [other for other in self._seats if other is not seat]
+            self._memberships = [other for other in self._memberships if other is not membership]
             self.changed.notify_all()
             self._to_look.notify()
             self.changed.wait_for(lambda: self._active_memberships() or not self._threads, _CLOSE_S)
@@ -92,15 +92,15 @@ class GroupMembershipManager:
             self.connection.close()
 
     def _active_memberships(self) -> list[GroupMembership]:
-        return [seat for seat in self._seats if not seat.ended]
+        return [membership for membership in self._memberships if not membership.ended]
 
     def _run(self, name: str) -> None:
         while True:
             try:
                 self._serve(self._work[name]())
             except Exception as error:
-                for seat in self._active_memberships():
-                    seat.end(error)
+                for membership in self._active_memberships():
+                    membership.end(error)
             with self.changed:
                 # A member that was added while this thread was closing found it still listed, and started no new one. In that
                 # case this thread must go on.
@@ -111,17 +111,17 @@ class GroupMembershipManager:
 
     def _serve(self, rounds: _MembershipThreadTask) -> None:
         try:
-            while seats := self._when_due(rounds):
-                rounds.round(seats)
+            while memberships := self._when_due(rounds):
+                rounds.round(memberships)
         finally:
             rounds.close()
 
     def _when_due(self, rounds: _MembershipThreadTask) -> list[GroupMembership]:
-        woken = self._to_look if isinstance(rounds, topic_watcher.TopicMetadataWatcher) else self.changed
+        woken = self._to_look if isinstance(rounds, topic_watcher.LogBrokerTopicWatcher) else self.changed
         with woken:
-            while (seats := self._active_memberships()) and (left_s := rounds.due_at(seats) - time.monotonic()) > 0:
+            while (memberships := self._active_memberships()) and (left_s := rounds.due_at(memberships) - time.monotonic()) > 0:
                 woken.wait(left_s)
-            return seats
+            return memberships
 
 
 class _GroupHeartbeatTask:
@@ -141,92 +141,109 @@ class _GroupHeartbeatTask:
         """No statement runs before this time. After a lost connection all members pause together, so that thirty members do not
         reconnect thirty times as often."""
 
-    def due_at(self, seats: Collection[GroupMembership]) -> float:
-        turns = [seat.again_at for seat in self._with_work(seats)]
-        return max(self._resume_at, min([self._renew_at(seats), *turns]))
+    def due_at(self, memberships: Collection[GroupMembership]) -> float:
+        turns = [membership.again_at for membership in self._with_work(memberships)]
+        return max(self._resume_at, min([self._renew_at(memberships), *turns]))
 
-    def _renew_at(self, seats: Collection[GroupMembership]) -> float:
-        wanting = self._healthy([seat for seat in seats if seat.answer.wanting])
+    def _renew_at(self, memberships: Collection[GroupMembership]) -> float:
+        wanting = self._healthy([membership for membership in memberships if membership.answer.wanting])
         return self._renewed_at + (topic_watcher.LOOK_AGAIN_S if wanting else groups.SqlConsumerGroupStore.beat_s)
 
     # These three methods filter whole lists, so that a round makes no function call for a member that has nothing to do.
 
     @staticmethod
-    def _healthy(seats: Collection[GroupMembership]) -> list[GroupMembership]:
+    def _healthy(memberships: Collection[GroupMembership]) -> list[GroupMembership]:
         return [
-            seat for seat in seats if seat.joined and seat.logs is not None and seat.failing_since is None and not seat.ended
+            membership
+            for membership in memberships
+            if membership.joined and membership.logs is not None and membership.failing_since is None and not membership.ended
         ]
 
-    def _with_work(self, seats: Collection[GroupMembership]) -> list[GroupMembership]:
-        undecided = self._needing_assignment(seats)
+    def _with_work(self, memberships: Collection[GroupMembership]) -> list[GroupMembership]:
+        undecided = self._needing_assignment(memberships)
         return [
-            seat for seat in seats if not seat.ended and (seat.to_store or seat.to_give_up or seat.leaving or seat in undecided)
+            membership
+            for membership in memberships
+            if not membership.ended
+            and (membership.to_store or membership.to_give_up or membership.leaving or membership in undecided)
         ]
 
-    def _needing_assignment(self, seats: Collection[GroupMembership]) -> set[GroupMembership]:
+    def _needing_assignment(self, memberships: Collection[GroupMembership]) -> set[GroupMembership]:
         failovers = self._connection.failovers
         return {
-            seat
-            for seat in seats
-            if seat.logs is not None and (seat.firsts or (seat.decided_from or ())[1:] != (seat.logs, failovers, seat.load))
+            membership
+            for membership in memberships
+            if membership.logs is not None
+            and (membership.firsts or (membership.decided_from or ())[1:] != (membership.logs, failovers, membership.load))
         }
 
-    def round(self, seats: Sequence[GroupMembership]) -> None:
-        self._run_shared_statements(seats)
-        for seat in sorted(self._with_work(seats), key=lambda seat: seat.again_at):
-            if time.monotonic() >= max(self._resume_at, seat.again_at) and self._with_work([seat]):
-                self._try([seat], self._take_turn)
+    def round(self, memberships: Sequence[GroupMembership]) -> None:
+        self._run_shared_statements(memberships)
+        for membership in sorted(self._with_work(memberships), key=lambda membership: membership.again_at):
+            if time.monotonic() >= max(self._resume_at, membership.again_at) and self._with_work([membership]):
+                self._try([membership], self._take_turn)
                 # Renew the leases, if due, after each member's own statements. Otherwise many slow members in a row could make
                 # the leases of all the others end.
-                self._run_shared_statements(seats)
+                self._run_shared_statements(memberships)
 
-    def _run_shared_statements(self, seats: Sequence[GroupMembership]) -> None:
-        if time.monotonic() >= max(self._resume_at, self._renew_at(seats)):
+    def _run_shared_statements(self, memberships: Sequence[GroupMembership]) -> None:
+        if time.monotonic() >= max(self._resume_at, self._renew_at(memberships)):
             self._renewed_at = time.monotonic()
-            self._try(self._healthy(seats), self._renew)
+            self._try(self._healthy(memberships), self._renew)
         if time.monotonic() >= self._resume_at:
-            self._try(self._healthy([seat for seat in seats if seat.to_store]), self._store)
+            self._try(self._healthy([membership for membership in memberships if membership.to_store]), self._store)
 
-    def _try(self, seats: Sequence[GroupMembership], work: Callable[[Sequence[GroupMembership]], None]) -> None:
+    def _try(self, memberships: Sequence[GroupMembership], work: Callable[[Sequence[GroupMembership]], None]) -> None:
         began = time.monotonic()
         try:
-            if seats:
-                work(seats)
+            if memberships:
+                work(memberships)
         except StoreUnavailable as error:
-            now, locked = time.monotonic(), fault_within(error) is StoreFault.CONTENTION
+            now, locked = time.monotonic(), fault_within(error) is DatabaseErrorKind.CONTENTION
             if not self._connection.is_open:
                 self._resume_at = now + topic_watcher.LOOK_AGAIN_S
-            for seat in seats:
-                seat.decided_from, seat.again_at = None, now + topic_watcher.LOOK_AGAIN_S
-                seat.failing_since = began if seat.failing_since is None else seat.failing_since
+            for membership in memberships:
+                membership.decided_from, membership.again_at = None, now + topic_watcher.LOOK_AGAIN_S
+                membership.failing_since = began if membership.failing_since is None else membership.failing_since
                 # A lock conflict is reported as an outage only once it has lasted as long as a lease.
-                if not locked or now - seat.failing_since >= groups.LEASE_S:
-                    outages.lost(self._url, f"{seat.member.group} groups", error, refused=is_refusal(error))
+                if not locked or now - membership.failing_since >= groups.LEASE_S:
+                    outages.lost(self._url, f"{membership.member.group} groups", error, refused=is_refusal(error))
         except Exception as error:
-            for seat in seats:
-                seat.end(error)
+            for membership in memberships:
+                membership.end(error)
 
     # For all members at once
 
-    def _renew(self, seats: Sequence[GroupMembership]) -> None:
+    def _renew(self, memberships: Sequence[GroupMembership]) -> None:
         began = time.monotonic()
         renewal = self._run(
-            self._rows.renew({seat.member.group for seat in seats}, [seat.token for seat in seats], lease_s=groups.LEASE_S)
+            self._rows.renew(
+                {membership.member.group for membership in memberships},
+                [membership.token for membership in memberships],
+                lease_s=groups.LEASE_S,
+            )
         )
         self._connection.heard_from(renewal.server)
-        for seat in seats:
-            if seat.decided_from == (renewal.digests.get(seat.token), seat.logs, self._connection.failovers, seat.load):
+        for membership in memberships:
+            if membership.decided_from == (
+                renewal.digests.get(membership.token),
+                membership.logs,
+                self._connection.failovers,
+                membership.load,
+            ):
                 # Count the lease from before the statement was sent. Counted from the answer, it could last longer here than in
                 # the database, and the member would deliver records of partitions that others have taken.
-                seat.answered_at = began
-                outages.back(self._url, f"{seat.member.group} groups")
+                membership.answered_at = began
+                outages.back(self._url, f"{membership.member.group} groups")
             else:
                 # The group, the topics, the server or the load has changed, so the assignment must be computed again.
-                seat.decided_from = None
+                membership.decided_from = None
 
-    def _store(self, seats: Sequence[GroupMembership]) -> None:
+    def _store(self, memberships: Sequence[GroupMembership]) -> None:
         for at_most_once in (True, False):
-            if claims := {seat: seat.to_store for seat in seats if seat.at_most_once is at_most_once}:
+            if claims := {
+                membership: membership.to_store for membership in memberships if membership.at_most_once is at_most_once
+            }:
                 self._run(self._storing(claims, goes_back=not at_most_once))
 
     def _storing(self, claims: dict[GroupMembership, dict[Partition, PartitionClaim]], *, goes_back: bool) -> Steps[None]:
@@ -234,85 +251,98 @@ class _GroupHeartbeatTask:
         the server that the connection last saw. The server and the failover count are read only when the steps run, because
         connecting may find a different server."""
         rows = {
-            (seat, partition): (seat.member.group, GroupPartitionOffset(log, partition.number, epoch - self._shift(seat), at))
-            for seat, member_claims in claims.items()
+            (membership, partition): (
+                membership.member.group,
+                GroupPartitionOffset(log, partition.number, epoch - self._shift(membership), at),
+            )
+            for membership, member_claims in claims.items()
             for partition, (log, epoch, at) in member_claims.items()
         }
         stored = set((yield from self._rows.store_all(list(rows.values()), self._connection.server if goes_back else None)))
-        for seat, member_claims in claims.items():
-            seat.stored(
+        for membership, member_claims in claims.items():
+            membership.stored(
                 member_claims,
-                {partition for partition in member_claims if (seat.member.group, *rows[seat, partition][1][:3]) in stored},
+                {
+                    partition
+                    for partition in member_claims
+                    if (membership.member.group, *rows[membership, partition][1][:3]) in stored
+                },
             )
 
-    def _shift(self, seat: GroupMembership) -> int:
-        return 0 if seat.at_most_once else _EPOCHS * self._connection.failovers
+    def _shift(self, membership: GroupMembership) -> int:
+        return 0 if membership.at_most_once else _EPOCHS * self._connection.failovers
 
     # For one member
 
-    def _take_turn(self, seats: Sequence[GroupMembership]) -> None:
-        [seat] = seats
-        member = seat.member
+    def _take_turn(self, memberships: Sequence[GroupMembership]) -> None:
+        [membership] = memberships
+        member = membership.member
         # A member records its positions before it asks to give up their partitions. Read all requests under one lock and store
         # the positions first. Otherwise the next owner would start at an older position.
         with self._to_look:
-            has_positions, to_give_up, leaving = bool(seat.to_store), seat.to_give_up, seat.leaving
+            has_positions, to_give_up, leaving = bool(membership.to_store), membership.to_give_up, membership.leaving
         if has_positions:
-            self._store(seats)
+            self._store(memberships)
         if to_give_up:
-            self._give_up(seat, to_give_up)
+            self._give_up(membership, to_give_up)
         if leaving:
-            self._run(self._rows.leave(member.group, seat.token))
-            seat.end(None)
-        elif (logs := seat.logs) is not None and self._needing_assignment(seats):
-            self._decide(seat, logs)
-        seat.failing_since = None
+            self._run(self._rows.leave(member.group, membership.token))
+            membership.end(None)
+        elif (logs := membership.logs) is not None and self._needing_assignment(memberships):
+            self._decide(membership, logs)
+        membership.failing_since = None
         outages.back(self._url, f"{member.group} groups")
 
-    def _give_up(self, seat: GroupMembership, partitions: set[Partition]) -> None:
-        released = [(seat.log_of[topic], number) for topic, number in sorted(partitions) if topic in seat.log_of]
-        self._run(self._rows.give_up(seat.member.group, seat.member.token, released))
+    def _give_up(self, membership: GroupMembership, partitions: set[Partition]) -> None:
+        released = [(membership.log_of[topic], number) for topic, number in sorted(partitions) if topic in membership.log_of]
+        self._run(self._rows.give_up(membership.member.group, membership.member.token, released))
         with self._to_look:
-            seat.to_give_up, seat.decided_from = seat.to_give_up - partitions, None
+            membership.to_give_up, membership.decided_from = membership.to_give_up - partitions, None
 
-    def _decide(self, seat: GroupMembership, logs: list[BrokerTopicInfo]) -> None:
+    def _decide(self, membership: GroupMembership, logs: list[BrokerTopicInfo]) -> None:
         """Renews the member's lease, and takes the partitions that are due to it."""
-        member, rows, began, firsts, load = seat.member, self._rows, time.monotonic(), seat.firsts, seat.load
-        if not seat.joined:
+        member, rows, began, firsts, load = membership.member, self._rows, time.monotonic(), membership.firsts, membership.load
+        if not membership.joined:
             self._run(rows.join(member.group, member.name, member.token, member.topics))
-            seat.joined = True
+            membership.joined = True
         for log, offsets in firsts.items():
             self._run(rows.begin(member.group, log.topic, log.log, offsets))
         # Read these before the statement. If it reconnects to another server, the check below then sees the change.
-        failovers, shift = self._connection.failovers, self._shift(seat)
+        failovers, shift = self._connection.failovers, self._shift(membership)
         share = self._run(
             rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=groups.LEASE_S, load=load)
         )
         if share is None:
             raise fenced(member)
-        seat.token = load.token(member.token)
-        seat.others_are_free, seat.any_is_busy = share.others_are_free, share.digest.busy > 0
+        membership.token = load.token(member.token)
+        membership.others_are_free, membership.any_is_busy = share.others_are_free, share.digest.busy > 0
         # A failover happened during the statement. With the old shift, its answer would confirm claims that are no longer
         # valid, so drop the answer.
         if failovers != self._connection.failovers:
             return
         # A group that is new to a topic starts where its member's ``start`` says. Any other starts at the first record.
         to_begin = {
-            log: StartAt() if log.topic in seat.known or self._run(rows.has_read(member.group, log.topic)) else member.start
+            log: StartAt()
+            if log.topic in membership.known or self._run(rows.has_read(member.group, log.topic))
+            else member.start
             for log in share.missing
         }
-        seat.log_of |= {topic: log for topic, log, _ in logs}
-        seat.answered(assignment_of(member, logs, share, shift), began)
+        membership.log_of |= {topic: log for topic, log, _ in logs}
+        membership.answered(assignment_of(member, logs, share, shift), began)
         with self._to_look:
-            seat.decided_from, seat.firsts, seat.to_begin = (share.digest, logs, failovers, load), {}, to_begin
-            if seat.load is load is GroupMemberLoad.BLOCKED and share.others_are_free and not share.mine:
-                seat.load = GroupMemberLoad.ASIDE
+            membership.decided_from, membership.firsts, membership.to_begin = (
+                (share.digest, logs, failovers, load),
+                {},
+                to_begin,
+            )
+            if membership.load is load is GroupMemberLoad.BLOCKED and share.others_are_free and not share.mine:
+                membership.load = GroupMemberLoad.ASIDE
             if to_begin:
                 self._to_look.notify()
         # Start offsets were just stored for this topic, but some partitions still have none. Pause before the next try, so that
         # this does not spin.
         if firsts.keys() & to_begin.keys():
-            seat.again_at = time.monotonic() + topic_watcher.LOOK_AGAIN_S
+            membership.again_at = time.monotonic() + topic_watcher.LOOK_AGAIN_S
 
     def close(self) -> None:
         self._connection.close()

@@ -124,8 +124,8 @@ class LogSubscription(OffsetSubscription):
         """The log's version, if the latest poll read every partition and found nothing."""
         self._wakes = records if isinstance(records, Wakes) else None
         self._joined = False
-        self._seat = groups if isinstance(groups, GroupMembership) else None
-        self._shared = records if isinstance(records, SupportsSharedPolling) and self._seat and not at_most_once else None
+        self._membership = groups if isinstance(groups, GroupMembership) else None
+        self._shared = records if isinstance(records, SupportsSharedPolling) and self._membership and not at_most_once else None
         self._quiet: CaughtUpPartitions | None = None
         """The caught-up partitions. Set by the first poll, if the log supports shared polling."""
         self._is_sound = False
@@ -138,9 +138,9 @@ class LogSubscription(OffsetSubscription):
         """The number of the latest shared poll that gave this member records."""
 
     @property
-    def seat(self) -> GroupMembership | None:
+    def membership(self) -> GroupMembership | None:
         """This subscription's group membership, if the group is stored in the consumer's database."""
-        return self._seat
+        return self._membership
 
     def poll(self, max_records: int, timeout_s: float) -> list[Record]:
         if self._closed:
@@ -158,13 +158,13 @@ class LogSubscription(OffsetSubscription):
         if records is None or version is None or self._due(self._offsets) or is_needed():
             return False
         self._caught_up_at = None
-        if seat := self._seat:
+        if membership := self._membership:
             # The assignment may change during the sleep, so the next poll must fetch it at once.
             self._beat_at = 0.0
         else:  # Its polls send the heartbeats, so wake up in time for the next one.
             most_s = min(most_s, max(0.0, self._beat_at - time.monotonic()))
         try:
-            with self._alarm.set(lambda: is_needed() or (seat is not None and seat.has_news(since)), records.wake):
+            with self._alarm.set(lambda: is_needed() or (membership is not None and membership.has_news(since)), records.wake):
                 records.rest(version, most_s)
         except PublishError as error:
             if not is_fatal_for_member(error):  # Otherwise the next poll raises it.
@@ -272,10 +272,17 @@ class LogSubscription(OffsetSubscription):
     def poller(self) -> SharedPoller | None:
         """Returns the shared poller that can poll this subscription together with others. Returns None while the next poll
         needs a thread of its own, because it may wait, raise an error, or call ``assigned`` or ``revoked``. Never blocks."""
-        shared, seat = self._shared, self._seat
-        if shared is None or seat is None or seat.answered_at is None or not self._is_sound or self._failed or self._doubted:
+        shared, membership = self._shared, self._membership
+        if (
+            shared is None
+            or membership is None
+            or membership.answered_at is None
+            or not self._is_sound
+            or self._failed
+            or self._doubted
+        ):
             return None
-        return shared.poller if shared.is_watching() and not seat.has_news(self._assignment) else None
+        return shared.poller if shared.is_watching() and not membership.has_news(self._assignment) else None
 
     def watch(self, on_news: Callable[[], None] | None) -> None:
         """Registers the callback for new records, for ``SharedPoller.watch``. Only the poller calls this method and the next
@@ -289,11 +296,11 @@ class LogSubscription(OffsetSubscription):
     def store_later(self) -> threading.Condition | None:
         """Queues the acknowledged positions with ``GroupMembership.store_later``. Returns the condition that wakes the
         heartbeat thread, or None if there is nothing to store."""
-        if self._seat is None or not (positions := self._offsets.to_store()):
+        if self._membership is None or not (positions := self._offsets.to_store()):
             return None
         # They can count as stored already: the membership keeps them, and retries until the database has them.
         self._offsets.stored(positions)
-        return self._seat.store_later(self._at(positions))
+        return self._membership.store_later(self._at(positions))
 
     def plan_read(
         self, room: int, recent: dict[ReadPosition, int], backlogs: dict[ReadPosition, int]
@@ -380,7 +387,7 @@ class LogSubscription(OffsetSubscription):
             if not self._joined:
                 self._groups.join(self._member)
                 self._joined = True
-            if self._seat and (answered_at := self._seat.answered_at) is not None:
+            if self._membership and (answered_at := self._membership.answered_at) is not None:
                 # Read the time before the assignment. If a heartbeat ends in between, the time is too old, which is safe. In
                 # the other order, an old assignment could pass as confirmed after a failover.
                 confirmed_at = answered_at

@@ -24,7 +24,7 @@ LOOK_AGAIN_S = 0.1
 """Seconds before a retry after a failure, and between heartbeats while a member waits for partitions that others still hold."""
 
 
-class TopicMetadataWatcher:
+class LogBrokerTopicWatcher:
     """Periodically looks up the topics, group owners and start offsets for all group members of a process. ``open_records`` is
     needed unless each membership has its own record log. ``url`` is that of the database that stores the groups."""
 
@@ -38,65 +38,77 @@ class TopicMetadataWatcher:
         self._looked_at = -math.inf
         self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
 
-    def due_at(self, seats: Collection[GroupMembership]) -> float:
-        if [seat for seat in seats if seat not in self._seen or (seat.to_begin and seat.logs is not None)]:
+    def due_at(self, memberships: Collection[GroupMembership]) -> float:
+        if [
+            membership
+            for membership in memberships
+            if membership not in self._seen or (membership.to_begin and membership.logs is not None)
+        ]:
             return -math.inf
         return self._looked_at + (
-            LOOK_AGAIN_S if None in [seat.logs for seat in seats] else groups.SqlConsumerGroupStore.beat_s
+            LOOK_AGAIN_S if None in [membership.logs for membership in memberships] else groups.SqlConsumerGroupStore.beat_s
         )
 
-    def round(self, seats: Sequence[GroupMembership]) -> None:
-        self._seen, self._looked_at = set(seats), time.monotonic()
-        for seat in seats:
-            if seat.records is not None:
-                self._look(seat.records, [seat])
-        if (others := [seat for seat in seats if seat.records is None]) and self._open_records is not None:
+    def round(self, memberships: Sequence[GroupMembership]) -> None:
+        self._seen, self._looked_at = set(memberships), time.monotonic()
+        for membership in memberships:
+            if membership.records is not None:
+                self._look(membership.records, [membership])
+        if (
+            others := [membership for membership in memberships if membership.records is None]
+        ) and self._open_records is not None:
             if self._own is None:
                 self._own = self._open_records()
             self._look(self._own, others)
         self._looked_at = time.monotonic()
 
-    def _look(self, records: Records, seats: Sequence[GroupMembership]) -> None:
+    def _look(self, records: Records, memberships: Sequence[GroupMembership]) -> None:
         try:
-            topics = _topics(records, list(dict.fromkeys([name for seat in seats for name in seat.member.topics])))
+            topics = _topics(
+                records, list(dict.fromkeys([name for membership in memberships for name in membership.member.topics]))
+            )
         except PublishError as error:
-            for seat in seats:
-                self._failed(seat, error)
+            for membership in memberships:
+                self._failed(membership, error)
             return
         if time.monotonic() >= self._owners_at:
             self._owners_at = time.monotonic() + groups.OWNER_EVERY_S
-            _check_owners(records, seats)
+            _check_owners(records, memberships)
         if records is self._own:
             # The topics have not changed, so update only the members that still wait for an answer.
             if topics == self._topics:
-                seats = [seat for seat in seats if seat.logs is None or seat.to_begin or not seat.is_owner]
+                memberships = [
+                    membership
+                    for membership in memberships
+                    if membership.logs is None or membership.to_begin or not membership.is_owner
+                ]
             self._topics = topics
         firsts: dict[tuple[BrokerTopicInfo, object], dict[int, int]] = {}
-        for seat in seats:
+        for membership in memberships:
             try:
-                self._tell(records, seat, topics, firsts)
+                self._tell(records, membership, topics, firsts)
             except Exception as error:
-                self._failed(seat, error)
+                self._failed(membership, error)
 
     def _tell(
         self,
         records: Records,
-        seat: GroupMembership,
+        membership: GroupMembership,
         topics: dict[str, TopicMetadata | Exception],
         firsts: dict[tuple[BrokerTopicInfo, object], dict[int, int]],
     ) -> None:
         """Checks that the member's database owns its group, then gives the membership its topics and the start offsets that it
         has asked for. ``firsts`` caches the start offsets that were found for other members in this round."""
-        member, logs = seat.member, []
-        if not seat.is_owner and member.database is not None:
+        member, logs = membership.member, []
+        if not membership.is_owner and member.database is not None:
             check_claim(member.group, records.owner(member.group, member.database), member.database)
-            seat.is_owner = True
+            membership.is_owner = True
         for name in member.topics:
             if isinstance(topic := topics.get(name), Exception):
                 raise topic
             if topic is not None:
                 logs.append(BrokerTopicInfo(name, topic.id, topic.partitions))
-        wanted: dict[BrokerTopicInfo, StartAt] = seat.to_begin
+        wanted: dict[BrokerTopicInfo, StartAt] = membership.to_begin
         for log, start in wanted.items():
             if (log, start.at) not in firsts:
                 firsts[log, start.at] = {
@@ -105,22 +117,22 @@ class TopicMetadataWatcher:
         with self._changed:
             # The heartbeat thread may have replaced ``to_begin`` while the broker was asked. The offsets then answer an
             # outdated request, and the next round answers the new one.
-            if wanted and seat.to_begin is wanted:
-                seat.to_begin, seat.firsts = {}, {log: firsts[log, start.at] for log, start in wanted.items()}
-            if wanted or logs != seat.logs:
-                seat.logs = logs
+            if wanted and membership.to_begin is wanted:
+                membership.to_begin, membership.firsts = {}, {log: firsts[log, start.at] for log, start in wanted.items()}
+            if wanted or logs != membership.logs:
+                membership.logs = logs
                 self._changed.notify_all()
 
-    def _failed(self, seat: GroupMembership, error: Exception) -> None:
+    def _failed(self, membership: GroupMembership, error: Exception) -> None:
         with self._changed:
             # A member without ``logs`` gets no heartbeats. If the error persists, its lease ends, and its partitions go to a
             # process that can reach the broker.
-            seat.logs = seat.decided_from = None
+            membership.logs = membership.decided_from = None
         if not isinstance(error, PublishError) or is_fatal_for_member(error):
-            seat.end(error)
+            membership.end(error)
         # A passing outage is not reported here, because the member's polls report it.
         elif error.lasts:
-            outages.lost(self._url, f"{seat.member.group} groups", error)
+            outages.lost(self._url, f"{membership.member.group} groups", error)
 
     def close(self) -> None:
         if self._own is not None:
@@ -151,14 +163,18 @@ def _raise_if_unreachable(error: Exception) -> None:
         raise error
 
 
-def _check_owners(records: Records, seats: Sequence[GroupMembership]) -> None:
+def _check_owners(records: Records, memberships: Sequence[GroupMembership]) -> None:
     """Checks in one request that each member's database still owns its group, and clears ``is_owner`` where that is not
     confirmed. Those members are then checked one by one, so that each gets its own error."""
-    expected = {seat.member.group: seat.member.database for seat in seats if seat.is_owner and seat.member.database is not None}
+    expected = {
+        membership.member.group: membership.member.database
+        for membership in memberships
+        if membership.is_owner and membership.member.database is not None
+    }
     try:
         owners = records.owners(expected) if expected and isinstance(records, LooksUpMany) else {}
     except (PublishError, ConfigError):
         owners = {}
-    for seat in seats:
-        owner, database = owners.get(seat.member.group), seat.member.database
-        seat.is_owner = owner is not None and database is not None and owner.id == database.id
+    for membership in memberships:
+        owner, database = owners.get(membership.member.group), membership.member.database
+        membership.is_owner = owner is not None and database is not None and owner.id == database.id

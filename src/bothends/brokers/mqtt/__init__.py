@@ -22,7 +22,7 @@ from bothends.brokers.contract import DatabaseId, Subscription
 from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.mqtt.connection import NOT_AUTHORIZED, WINDOW, MqttConnection, MqttConnectionSettings, OutgoingMqttMessage
 from bothends.brokers.mqtt.messages import EncodedMqttMessage, encode
-from bothends.brokers.mqtt.notes import PARTITIONS_MAX, RetainedMetadataStore, topic_note
+from bothends.brokers.mqtt.notes import PARTITIONS_MAX, MqttMetadataStore, topic_note
 from bothends.brokers.mqtt.server import MqttAdmin
 from bothends.brokers.mqtt.subscription import MqttSubscription
 from bothends.brokers.queue.broker import ConsumerQueueManager, QueueBroker
@@ -172,7 +172,7 @@ class MqttSender:
     """
 
     def __init__(self, address: MqttConnectionSettings) -> None:
-        self._notes = RetainedMetadataStore(address)
+        self._notes = MqttMetadataStore(address)
         self._topics: dict[str, tuple[MqttConnection, float, int]] = {}
         self._unheard: set[str] = set()
 

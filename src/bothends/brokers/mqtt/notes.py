@@ -39,7 +39,7 @@ _END_KEEP_S = 60
 """Seconds after which the server removes the end marker of a read whose connection has failed."""
 
 
-class RetainedMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
+class MqttRetainedMetadata(msgspec.Struct, frozen=True, omit_defaults=True):
     id: NoteId
     """The id of the broker, topic or queue. A queue's id changes when one of its sessions was lost."""
     partitions: Annotated[int, msgspec.Meta(ge=1, le=PARTITIONS_MAX)] = 1
@@ -59,7 +59,7 @@ def queue_note(place: ConsumerQueueId) -> str:
     return f"bothends/queues/{level(place.group)}/{level(place.topic)}"
 
 
-class RetainedMetadataStore:
+class MqttMetadataStore:
     """Reads and writes the metadata notes that bothends stores in retained MQTT messages. It connects on demand, without a
     session."""
 
@@ -121,12 +121,12 @@ class RetainedMetadataStore:
         connection.unsubscribe(topic)
         return any(message.topic == topic for message in connection.arrived)
 
-    def read(self, name: str, *, surely: bool = False) -> RetainedMetadata | None:
+    def read(self, name: str, *, surely: bool = False) -> MqttRetainedMetadata | None:
         if (message := self.retained(name, surely=surely).get(name)) is None:
             return None
-        return read_note(f"the retained message {name!r}", message.payload, RetainedMetadata)
+        return read_note(f"the retained message {name!r}", message.payload, MqttRetainedMetadata)
 
-    def write(self, name: str, note: RetainedMetadata | None) -> None:
+    def write(self, name: str, note: MqttRetainedMetadata | None) -> None:
         self.connection().tell([OutgoingMqttMessage(name, b"" if note is None else msgspec.json.encode(note), retain=True)])
 
     def close(self) -> None:

@@ -15,7 +15,7 @@ from bothends.brokers.mqtt.connection import (
     OutgoingMqttMessage,
     wait_for_any,
 )
-from bothends.brokers.mqtt.notes import IDENTITY, RetainedMetadataStore
+from bothends.brokers.mqtt.notes import IDENTITY, MqttMetadataStore
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
 
@@ -62,7 +62,7 @@ def queue_limit(address: MqttConnectionSettings, probe: int) -> ConfigurationRis
     )
 
 
-def changed_names(notes: RetainedMetadataStore) -> ConfigurationRisk | None:
+def changed_names(notes: MqttMetadataStore) -> ConfigurationRisk | None:
     if notes.keeps_dots():
         return None
     return ConfigurationRisk(
@@ -73,7 +73,7 @@ def changed_names(notes: RetainedMetadataStore) -> ConfigurationRisk | None:
     )
 
 
-def _expiries(notes: RetainedMetadataStore) -> Iterator[ConfigurationRisk]:
+def _expiries(notes: MqttMetadataStore) -> Iterator[ConfigurationRisk]:
     connection = MqttConnection(notes.address, f"bothends:probe:{uuid.uuid4().hex}")
     keep_s = getattr(connection.granted, "SessionExpiryInterval", FOR_EVER)
     connection.end()
@@ -95,7 +95,7 @@ def _expiries(notes: RetainedMetadataStore) -> Iterator[ConfigurationRisk]:
         )
 
 
-def server_risks(notes: RetainedMetadataStore, probe: int) -> list[ConfigurationRisk]:
+def server_risks(notes: MqttMetadataStore, probe: int) -> list[ConfigurationRisk]:
     if unfit := changed_names(notes):
         return [unfit]
     risks = [

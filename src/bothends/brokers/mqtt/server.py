@@ -16,7 +16,7 @@ from bothends.base.events import queue_of
 from bothends.brokers.contract import DatabaseId, Partition, QueueState, Resource, TopicState
 from bothends.brokers.mqtt.connection import WINDOW, MqttConnection, MqttConnectionSettings
 from bothends.brokers.mqtt.messages import record_of
-from bothends.brokers.mqtt.notes import IDENTITY, RetainedMetadata, RetainedMetadataStore, level, queue_note, topic_note
+from bothends.brokers.mqtt.notes import IDENTITY, MqttMetadataStore, MqttRetainedMetadata, level, queue_note, topic_note
 from bothends.brokers.mqtt.risks import changed_names, queue_limit, server_risks
 from bothends.brokers.queue.contract import ConsumerQueueId, QueueDelivery, QueueLost
 from bothends.core.risks import ConfigurationRisk
@@ -56,7 +56,7 @@ class MqttAdmin:
 
     def __init__(self, address: MqttConnectionSettings, probe: int, lease_s: int) -> None:
         self._address, self._probe, self._probed = address, probe, False
-        self._notes = RetainedMetadataStore(address)
+        self._notes = MqttMetadataStore(address)
         self._lease_s = lease_s
         """MQTT has no leases, but a worker that hangs keeps its partitions for so long."""
 
@@ -79,7 +79,7 @@ class MqttAdmin:
 
     def _new_identity(self) -> str:
         _refuse(changed_names(self._notes))
-        self._notes.write(IDENTITY, RetainedMetadata(uuid.uuid4().hex))
+        self._notes.write(IDENTITY, MqttRetainedMetadata(uuid.uuid4().hex))
         if (note := self._notes.read(IDENTITY, surely=True)) is None:
             raise PublishError(
                 f"the MQTT server does not return the retained message {IDENTITY!r}; let this user read it",
@@ -110,7 +110,7 @@ class MqttAdmin:
         if self._notes.read(topic_note(name), surely=True) is not None:
             return False
         _refuse(changed_names(self._notes))
-        self._notes.write(topic_note(name), RetainedMetadata(uuid.uuid4().hex, partitions))
+        self._notes.write(topic_note(name), MqttRetainedMetadata(uuid.uuid4().hex, partitions))
         return True
 
     def delete_topic(self, name: str) -> None:
@@ -143,14 +143,14 @@ class MqttAdmin:
         queue's metadata does not list yet, so that no worker is disconnected."""
         _filter_of(place.topic, 0)
         topic = (
-            RetainedMetadata("")
+            MqttRetainedMetadata("")
             if queue_of(place.topic) is not None
             else self._notes.read(topic_note(place.topic), surely=True)
         )
         if topic is None:
             raise PublishError(f"topic {place.topic!r} does not exist", blame=Blame.TOPIC, reason="unknown_topic")
         needed = topic.partitions
-        note = self._notes.read(queue_note(place), surely=True) or RetainedMetadata(uuid.uuid4().hex, 0)
+        note = self._notes.read(queue_note(place), surely=True) or MqttRetainedMetadata(uuid.uuid4().hex, 0)
         if note.partitions >= needed:
             return False
         if not self._probed:

@@ -91,7 +91,7 @@ class MqttSubscription(QueueSubscription):
         self._woken = self._arrival = _SocketReadableEvent(self._readers)
         self._count_at_s: dict[str, float] = {}
         self._member = ConsumerGroupMember(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
-        self._groups = members.seat(at_most_once=False, records=cast(Records, self._counts))
+        self._groups = members.create_membership(at_most_once=False, records=cast(Records, self._counts))
         self._joined, self._lease_s = False, lease_s
 
     def _wanted(self) -> list[Partition]:

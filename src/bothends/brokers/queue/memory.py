@@ -134,7 +134,7 @@ class MemoryQueueServer:
             return {}
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
-        queue = MemoryQueue(self, place)
+        queue = MemoryQueueClient(self, place)
         return LeasedQueueReader(
             lambda: queue, QueueReceiveSettings(self.lease_s, _WAIT_S, 100, 100, threads=2), wake, now=self.now
         )
@@ -153,7 +153,7 @@ class MemoryQueueServer:
         """Does nothing: the queues stay for other users in this process."""
 
 
-class MemoryQueue:
+class MemoryQueueClient:
     """A client of one in-memory queue. Implements ``Queue``. A ticket is a message's offset with its delivery
     count."""
 

@@ -21,7 +21,7 @@ from bothends.base.events import queue_of
 from bothends.brokers.contract import Features, Lag, Partition, StartAt, Subscription, TopicState
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector
-from bothends.brokers.rabbitmq.queues import RabbitQueues
+from bothends.brokers.rabbitmq.queues import ExternalRabbitQueues
 from bothends.brokers.rabbitmq.records import RabbitRecordLog, has_had
 from bothends.brokers.rabbitmq.topics import StreamRetentionSettings
 from bothends.core.retention import TopicRetentionWindow
@@ -66,7 +66,7 @@ class RabbitBroker(RecordsBroker):
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         self._nodes, self._retention = settings_of(url, options)
-        self.queues = RabbitQueues(url, self._nodes)
+        self.queues = ExternalRabbitQueues(url, self._nodes)
 
     def ping(self, timeout_s: float) -> None:
         """Checks that the server answers, and for relays that it also accepts messages. Consumers can go on with a server that

@@ -33,7 +33,7 @@ _LATE_S = 2.0
 _DENIED, _NOT_FOUND = 403, 404
 
 
-class RabbitQueues:
+class ExternalRabbitQueues:
     """Inspects and subscribes to RabbitMQ queues that other programs fill (``queue:NAME``). Implements ``contract.Queues``.
     Each call has a connection of its own."""
 

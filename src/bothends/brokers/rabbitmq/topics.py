@@ -288,7 +288,7 @@ class RabbitTopicManager:
         """Returns the topic's metadata, or None if it is missing. An incomplete topic counts as missing: if another program has
         bound a queue, the server would confirm messages that reach none of the topic's streams.
 
-        A poll only checks that a known topic still exists. ``TopicMetadataWatcher`` checks its parts, once for all members.
+        A poll only checks that a known topic still exists. ``LogBrokerTopicWatcher`` checks its parts, once for all members.
         """
         topic = self._known.get(name)
         if topic is None or time.monotonic() >= self._check_at.get(name, 0.0):

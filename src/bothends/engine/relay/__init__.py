@@ -14,7 +14,7 @@ from bothends.base.system.wakeup import RelayWakeUpListener, database_of
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
-from bothends.engine.relay.events import Observe, PublishingPaused, RelayDatabaseUnavailable, RelayLeaseLost
+from bothends.engine.relay.events import Observe, PublishingPausedNotice, RelayDatabaseUnavailable, RelayLeaseLost
 from bothends.engine.relay.hooks import RelayHooks
 from bothends.engine.relay.lease import LeasedRelayLoop, MakeHooks
 from bothends.engine.relay.pipeline import RelayFencedOff
@@ -120,7 +120,7 @@ class Relay:
         pause_s = _FAILURE_BACKOFF.after(failures, random.random())
         self._refusals.failed(self._broker.url if isinstance(problem, PublishError) else self._store.url, problem)
         if isinstance(problem, PublishError):
-            self._observe(PublishingPaused(problem.reason, failures))
+            self._observe(PublishingPausedNotice(problem.reason, failures))
         else:
             self._observe(RelayDatabaseUnavailable(type(problem).__name__, pause_s))
         stop.wait(pause_s)

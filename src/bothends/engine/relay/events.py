@@ -73,7 +73,7 @@ class TopicBecameAvailable(NamedTuple):
     topic: str
 
 
-class PublishingPaused(NamedTuple):
+class PublishingPausedNotice(NamedTuple):
     """The broker failed. The relay publishes nothing until a probe has succeeded."""
 
     reason: str

@@ -8,7 +8,7 @@ from bothends.core.liveness import FrozenSessionDetector
 from bothends.stores import warnings
 from bothends.stores.contract import SessionSteps
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.steps import StepFunctionRunner
 from bothends.stores.troubles import OUTBOX, HealthProblem
 from bothends.telemetry import logs
@@ -24,7 +24,7 @@ _WARNING = HealthProblem(
 )
 
 
-class FrozenWorkerWatch:
+class FrozenWorkerSessionKiller:
     """Ends the database sessions of workers whose heartbeats have stopped. Runs in the relay's thread, on one connection."""
 
     def __init__(self, sessions: SessionSteps, texts: SqlBuilder, run: StepFunctionRunner, lease_s: float) -> None:
@@ -42,7 +42,7 @@ class FrozenWorkerWatch:
         try:
             ended = self._run(self._sessions.end_frozen(self._session_watch, time.monotonic))
         except Exception as error:
-            if fault_of(error) is not StoreFault.OTHER:
+            if fault_of(error) is not DatabaseErrorKind.OTHER:
                 raise
             self._next_try_at = now + _PAUSE_AFTER_REFUSAL_S
             _log.warning(
@@ -57,6 +57,6 @@ class FrozenWorkerWatch:
         try:
             self._run(warnings.note(self._texts, OUTBOX, _WARNING, _PAUSE_AFTER_REFUSAL_S + 30))
         except Exception as error:
-            if fault_of(error) is not StoreFault.OTHER:
+            if fault_of(error) is not DatabaseErrorKind.OTHER:
                 raise
             _log.debug("warning_not_noted", error=error)

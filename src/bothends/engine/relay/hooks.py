@@ -9,7 +9,7 @@ from bothends.engine.relay.records import Row
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 
 
-class OutboxRowSchedule:
+class RelaySchedulerHook:
     """The base class of a feature that adds rows to the outbox at planned times. This class never adds any.
 
     The statement that renews the relay's lease also looks for the next planned time, so an idle relay sends no further one.
@@ -36,7 +36,7 @@ class RelayHooks:
     """Base class of a relay's hooks. The defaults do nothing, and a feature overrides them. One instance serves one
     registration of the relay, and any hook may raise RelayFencedOff."""
 
-    schedule = OutboxRowSchedule()
+    schedule = RelaySchedulerHook()
 
     @property
     def stores_confirmed(self) -> bool:

@@ -19,14 +19,14 @@ from bothends.core.relay_rules import RelayLingerPolicy, fair_share, lanes_of, m
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.events import (
     Observe,
-    PublishingPaused,
+    PublishingPausedNotice,
     PublishingResumed,
     RecordsPublished,
     RelayLanesChanged,
     RelayRegistered,
     RelayStopped,
 )
-from bothends.engine.relay.frozen_workers import FrozenWorkerWatch
+from bothends.engine.relay.frozen_workers import FrozenWorkerSessionKiller
 from bothends.engine.relay.hooks import RelayHooks
 from bothends.engine.relay.pipeline import PublishPipeline, RelayFencedOff
 from bothends.engine.relay.records import LANE, NOT_SENT, TOPIC, OutboxRowBatch
@@ -100,7 +100,7 @@ class LeasedRelayLoop:
         self._run = self._pipeline.run
         self._pipeline.restores = restores
         self._retries = HeldEventPublisher(self._pipeline, observe)
-        self._frozen_workers = FrozenWorkerWatch(store.sessions, store.admin, self._run, settings.lease_s)
+        self._frozen_workers = FrozenWorkerSessionKiller(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
         self._schedule = self._pipeline.hooks.schedule
         self._source = OutboxTableSource(self._pipeline)
@@ -110,9 +110,9 @@ class LeasedRelayLoop:
             self._source = WalSource(self._pipeline, replicate, observe, pooled=is_pooled(executor))
         self._watch_unused_slot: Callable[[float], None] = lambda now: None
         if steps.dialect.has_log and settings.source != "wal":
-            from bothends.engine.relay.wal.source import UnusedReplicationSlotWatch
+            from bothends.engine.relay.wal.source import UnusedReplicationSlotDropper
 
-            self._watch_unused_slot = UnusedReplicationSlotWatch(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
+            self._watch_unused_slot = UnusedReplicationSlotDropper(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
         self._renewed_at = time.monotonic()
         self._stored_source = ""
         """The name of the event source that the last lease renewal stored."""
@@ -395,7 +395,7 @@ class LeasedRelayLoop:
         if error.lasts:
             self._breaker.failures = max(self._breaker.failures, self._refusals.count - 1)
         self._breaker.fail(time.monotonic(), random.random(), f"{error.reason}: {error}"[:500])
-        self._observe(PublishingPaused(error.reason, self._breaker.failures))
+        self._observe(PublishingPausedNotice(error.reason, self._breaker.failures))
 
     def _resume_if_broker_answers(self, now: float) -> None:
         if not self._breaker.due(now):

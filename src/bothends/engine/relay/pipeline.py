@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Literal, TypeVar
 from bothends.brokers.contract import BatchReport, Broker, Checked, Publisher
 from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
-from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, LaneProgress, OutboxCursor, newest
+from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, OutboxCursor, RelayCheckpoint, newest
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.hooks import RelayHooks
 from bothends.engine.relay.page_fetcher import BlockedKeyFinder, OutboxPageFetcher
@@ -401,11 +401,11 @@ class PublishPipeline:
             self.published_by_topic.update([row[TOPIC] for row in published])
 
     def _settle_table_batches(self, ready: Sequence[OutboxRowBatch]) -> None:
-        segments: list[LaneProgress] = []
+        segments: list[RelayCheckpoint] = []
         for batch in ready:
             # The page's rows and their count are attached to its last segment. A page in the middle of a large transaction that
             # committed late has no segments.
-            done = [LaneProgress(*cursor, 0) for cursor in batch.segments]
+            done = [RelayCheckpoint(*cursor, 0) for cursor in batch.segments]
             if done:
                 done[-1] = done[-1]._replace(
                     published=len(batch.rows) + batch.known_confirmed_count, pages=(batch.fetched_rows,)
@@ -443,7 +443,7 @@ class PublishPipeline:
 
     def store_idle_cursors(self) -> None:
         """Stores the cursors although nothing was published, so that finished child tables can be truncated."""
-        segments = [LaneProgress(s.lanes, s.hwm, s.snapshot, 0) for s in self.fetcher.streams if s.target is None]
+        segments = [RelayCheckpoint(s.lanes, s.hwm, s.snapshot, 0) for s in self.fetcher.streams if s.target is None]
         if not self.window and segments:
             self.run_fenced(self.steps.rows.settle(self.me, segments, [], []))
 

@@ -196,7 +196,7 @@ def _park(admin: AdminSteps, letter: DeadLetter) -> Steps[None]:
 
 
 @dataclass(frozen=True, slots=True)
-class RedriveOrderingCheck:
+class RedriveOrderingResult:
     """Dead letters, split into those that can be redriven in order and those that later messages of their key have overtaken.
     ``unsure`` counts those in ``overtaken`` for which that could not be checked completely."""
 
@@ -212,7 +212,7 @@ def sort(
     letters: Sequence[DeadLetter],
     *,
     read_max: int = READ_MAX,
-) -> RedriveOrderingCheck:
+) -> RedriveOrderingResult:
     """Splits dead letters into ready and overtaken ones, by running ``sorting`` on ``connection`` without a time limit."""
     return run(sorting(admin, broker_of, letters, read_max), connection)
 
@@ -222,7 +222,7 @@ def sorting(
     broker_of: Callable[[str], Broker | None],
     letters: Sequence[DeadLetter],
     read_max: int,
-) -> Steps[RedriveOrderingCheck]:
+) -> Steps[RedriveOrderingResult]:
     """Splits dead letters into those that are ready to redrive and those that later messages of their key have overtaken.
     ``broker_of`` returns a consumer's broker; if it returns None, each dead letter whose key is not held counts as unsure."""
     partitions: dict[tuple[str, str, int], list[DeadLetter]] = {}
@@ -247,7 +247,7 @@ def sorting(
             whole = False
         overtaken_ids |= group_overtaken if whole else {letter.id for letter in group}
         unsure += 0 if whole else len(group) - len(group_overtaken)
-    return RedriveOrderingCheck(
+    return RedriveOrderingResult(
         [x for x in letters if x.id not in overtaken_ids], [x for x in letters if x.id in overtaken_ids], unsure
     )
 

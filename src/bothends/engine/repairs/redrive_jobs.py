@@ -22,7 +22,7 @@ from bothends.engine.repairs.redrive import UnknownEffectDecision, decision, red
 from bothends.errors import ConfigError
 from bothends.stores.connection import Connection
 from bothends.stores.contract import AdminSteps
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.operations import dead_letter_rows, redrive_job_rows
 from bothends.stores.operations.redrive_job_rows import COUNTS, RedriveJob
 from bothends.stores.steps import Steps, run
@@ -164,7 +164,7 @@ def advance(connection: Connection, admin: AdminSteps, number: int) -> dict[str,
     try:
         in_transaction(connection, partial(_batch, admin, number))
     except Exception as error:
-        if fault_of(error) is not StoreFault.CONTENTION:
+        if fault_of(error) is not DatabaseErrorKind.CONTENTION:
             raise
     return run(job(admin, number), connection)
 

@@ -19,8 +19,8 @@ from functools import partial
 
 from bothends.base.system.interrupts import interrupt
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
-from bothends.engine.handling.transactions.verdict import UnresponsiveSide
-from bothends.engine.worker.host_state import KeyHeldByStuckThread
+from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
+from bothends.engine.worker.host_state import StuckThreadKeyLease
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
 from bothends.stores.rows import ExternalCallKey, OrderingKey
@@ -120,7 +120,7 @@ class AbandonedThreadWatcher:
         """Interrupts each abandoned thread once, and adds the elapsed time to its grace period. Time does not count if this
         process was frozen, or if the database, which the threads may be waiting for, did not answer."""
         now_s = time.monotonic()
-        is_silent = self._host.clock.watch_for_silence()() is not UnresponsiveSide.NONE
+        is_silent = self._host.clock.watch_for_silence()() is not UnresponsiveWorkerOrDatabase.NONE
         for late in self.by_slot.values():
             late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)
@@ -131,7 +131,7 @@ class AbandonedThreadWatcher:
         config = self._shared.config
         cause = f"{late.cause}, and its thread has not ended"
         if retires:
-            self._host.withheld_keys[late] = KeyHeldByStuckThread(config.number, late.key, config.worker, config.lease_s)
+            self._host.withheld_keys[late] = StuckThreadKeyLease(config.number, late.key, config.worker, config.lease_s)
             # The retry is delayed by one lease, which gives the heartbeat time to lease the key.
             late.stuck_error = HandlerStuck(f"{cause}; its process is replaced before any retry", config.lease_s)
         else:

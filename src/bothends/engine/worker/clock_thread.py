@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 
 from bothends.base.system import deadline
 from bothends.core.thread_context import empty_context
-from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
 from bothends.engine.worker.in_flight_lock import WorkerHostLock
 
 
@@ -77,16 +77,24 @@ class DatabaseClock:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""
         self._answers.beat(time.monotonic())
 
-    def watch_for_silence(self) -> Callable[[], UnresponsiveSide]:
+    def watch_for_silence(self) -> Callable[[], UnresponsiveWorkerOrDatabase]:
         """Returns a function that reports which side, this process or the database, has had a long pause since this call. It
         reports none unless ``start`` was called."""
         since_s = time.monotonic()
 
-        def silence() -> UnresponsiveSide:
+        def silence() -> UnresponsiveWorkerOrDatabase:
             now_s = time.monotonic()
             if self._process.has_paused_since(since_s, now_s):
-                return UnresponsiveSide.COMPUTING if deadline.computed_since(since_s) else UnresponsiveSide.PROCESS
-            return UnresponsiveSide.DATABASE if self._answers.has_paused_since(since_s, now_s) else UnresponsiveSide.NONE
+                return (
+                    UnresponsiveWorkerOrDatabase.COMPUTING
+                    if deadline.computed_since(since_s)
+                    else UnresponsiveWorkerOrDatabase.PROCESS
+                )
+            return (
+                UnresponsiveWorkerOrDatabase.DATABASE
+                if self._answers.has_paused_since(since_s, now_s)
+                else UnresponsiveWorkerOrDatabase.NONE
+            )
 
         return silence
 

@@ -19,7 +19,7 @@ from bothends.engine.handling.running.runner_connections import LendableConnecti
 from bothends.engine.handling.running.sqlalchemy_orm import orm_kind
 from bothends.engine.worker.connection_lender import PooledConnection
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slot_permit import SlotRunPermit
+from bothends.engine.worker.slot_permit import WorkerHandlerRunPermit
 from bothends.errors import StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores.connection import ConnectionLimit, is_pooled
@@ -49,7 +49,7 @@ class ConnectionBorrower:
     """Borrows pooled connections for the runner of one slot; implements ``ConnectionBorrowerProtocol``. Only the runner uses
     it, except for ``write_off`` and ``spare_loan``."""
 
-    def __init__(self, shared: WorkerSharedState, permit: SlotRunPermit) -> None:
+    def __init__(self, shared: WorkerSharedState, permit: WorkerHandlerRunPermit) -> None:
         consumer = shared.config.consumer
         self.spare_loan: ConnectionLoan[PooledConnection] | None = None
         """A loan that the slot has but its runner is not using: at the start of a work item, and at its end. Guarded by the

@@ -25,7 +25,7 @@ _FRESH_S = 30.0
 on queues."""
 
 
-class FetchBufferLimits:
+class FetchBufferLimiter:
     """Counts the fetched, unfinished records and their bytes per partition, to decide how many more may be fetched.
     ``records_max`` applies to all partitions together, but each partition may always have ``partition_max``."""
 
@@ -88,7 +88,7 @@ def size_of(record: Record) -> int:
     return size
 
 
-class QueuePrefetch:
+class QueuePrefetchSizer:
     """Decides how many messages to prefetch from a queue, by counting those that were recently handled quickly. It does not
     extrapolate, because after one quick message the next hundred may be slow. Under a backlog the count doubles with each
     request. Times are seconds of one monotonic clock.

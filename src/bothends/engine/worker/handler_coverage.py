@@ -18,7 +18,7 @@ from bothends.stores import coverage
 from bothends.stores import coverage as answered
 from bothends.stores.consumers import StoredConsumer, functions_of, seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.coverage import NEVER, ConsumerEventCoverage, HandlerCoveragePeriod, TopicCoverage
+from bothends.stores.coverage import NEVER, ConsumerCoveredPeriods, HandlerCoveragePeriod, TopicHandlerPeriods
 from bothends.stores.steps import StepFunctionRunner, Steps
 from bothends.telemetry import logs
 
@@ -90,7 +90,7 @@ class MovedHandlerFinder:
                 yield from coverage.note_reading(self._admin, consumer, topic, ended)
 
 
-class _LastConsumedRecords(NamedTuple):
+class _RecordsBeforeNewHandler(NamedTuple):
     """Describes the last records that a consumer read from a topic before it got a new handler. ``until`` is their latest
     timestamp."""
 
@@ -100,7 +100,7 @@ class _LastConsumedRecords(NamedTuple):
     identified by their time."""
 
 
-class HandlerCoverageRecorder:
+class HandlerActivePeriodRecorder:
     """Records, at a worker's start, from when on each handler of a consumer covers the events of each topic. ``own`` is the
     consumer's row before this start, and ``there`` are the rows of all consumers."""
 
@@ -115,7 +115,7 @@ class HandlerCoverageRecorder:
         self._inherited_handlers = MovedHandlerFinder(admin, consumer.service, prefix, others, self._functions)
         self._is_verifiable = cannot_verify(consumer) is None
         self._on_queues = False
-        self._tails: dict[str, _LastConsumedRecords] = {}
+        self._tails: dict[str, _RecordsBeforeNewHandler] = {}
         self._retention_starts: dict[str, float | None] = {}
 
     def read_broker_positions(self, broker: Broker, group: str, run: StepFunctionRunner) -> None:
@@ -150,7 +150,7 @@ class HandlerCoverageRecorder:
         handled_types = yield from _read_handled_types(admin, number)
         for topic in sorted({*coverage.topics, *self._consumer.topics}):
             functions = self._functions if topic in self._consumer.topics else {}
-            reading = TopicCoverage({}, oldest=self._retention_starts.get(topic))
+            reading = TopicHandlerPeriods({}, oldest=self._retention_starts.get(topic))
             if topic in coverage.topics:
                 reading = coverage.without(topic, coverage.topics[topic].stretches.keys() - functions.keys())
             stretches = dict(reading.stretches)
@@ -176,7 +176,7 @@ class HandlerCoverageRecorder:
         return [type_ for type_, handler in consumer.handlers.items() if has_all or handler.event.topic == topic]
 
     def _had_handler_until_now(
-        self, coverage: ConsumerEventCoverage, topic: str, type_: str, handled_types: Container[str]
+        self, coverage: ConsumerCoveredPeriods, topic: str, type_: str, handled_types: Container[str]
     ) -> bool:
         """Returns whether the consumer has had a handler for the type up to this start."""
         if topic not in coverage.topics:  # releases up to 0.2.0 stored no such record
@@ -184,7 +184,7 @@ class HandlerCoverageRecorder:
         return (stretch := coverage.stretch(topic, type_)) is not None and stretch.ended is None
 
     def _compute_period(
-        self, coverage: ConsumerEventCoverage, topic: str, type_: str, handled_types: Container[str]
+        self, coverage: ConsumerCoveredPeriods, topic: str, type_: str, handled_types: Container[str]
     ) -> Steps[HandlerCoveragePeriod]:
         function = self._functions[type_]
         now_s = coverage.now_s
@@ -237,7 +237,7 @@ def former_types(admin: AdminSteps, consumer: Consumer, number: int) -> Steps[di
     return removed_at
 
 
-def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _LastConsumedRecords | None:
+def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -> _RecordsBeforeNewHandler | None:
     """Reads the last records that the group has consumed from a topic, and notes those of the given types. Returns None if the
     broker no longer has any record that the group has read."""
     until = NEVER
@@ -248,7 +248,7 @@ def _read_tail(broker: Broker, group: str, topic: str, types: Collection[str]) -
             for page in pages(broker, topic, lag.partition, lag.back(lag.position, _TAIL), lag.position):
                 until = max([until, *(record.timestamp_ms / 1000 for record in page)])
                 names += filter(None, (_decode_source_and_id(record, types) for record in page))
-    return _LastConsumedRecords(until, names) if until > 0 else None
+    return _RecordsBeforeNewHandler(until, names) if until > 0 else None
 
 
 def _read_retention_start(broker: Broker, topic: str) -> float | None:

@@ -20,13 +20,13 @@ from bothends.core.start_markers import LONG_S
 from bothends.core.thread_context import empty_context
 from bothends.engine.handling.transactions.start_marker import RunningHandlerCall, call_of
 from bothends.engine.worker.host_connections import ANSWER_S, ConnectionPriority
-from bothends.engine.worker.host_state import WorkerHostState
+from bothends.engine.worker.host_state import SharedWorkerResources
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.stores import Store
 from bothends.stores.common.running import RunningCallNote
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
@@ -41,7 +41,7 @@ _TICK_S, _OUTAGE_S = 1.0, 0.5
 _log = logs.get("worker")
 
 
-class LongCallRecorder:
+class LongHandlerCallRecorder:
     """Stores which long-running handler call each batch is in, for ``bothends running``. Only the heartbeat thread uses it."""
 
     def __init__(self, store: Store) -> None:
@@ -70,7 +70,7 @@ class LongCallRecorder:
     def _log_failure(self, error: Exception) -> None:
         """Logs a failed write, as a warning only the first time. Lock conflicts and outages are logged at debug level; the next
         heartbeat reports an outage."""
-        if self._has_warned or fault_of(error) in (StoreFault.CONTENTION, StoreFault.UNAVAILABLE):
+        if self._has_warned or fault_of(error) in (DatabaseErrorKind.CONTENTION, DatabaseErrorKind.UNAVAILABLE):
             _log.debug("long_run_not_noted", error=error)
         else:
             self._has_warned = True
@@ -98,7 +98,7 @@ class HeartbeatThread:
     attributes, unless they say otherwise."""
 
     def __init__(
-        self, host: WorkerHostState, workers: Callable[[], Sequence[WorkerSharedState]], ended: threading.Event
+        self, host: SharedWorkerResources, workers: Callable[[], Sequence[WorkerSharedState]], ended: threading.Event
     ) -> None:
         self._host = host
         self._store = host.store
@@ -106,7 +106,7 @@ class HeartbeatThread:
         self._ended = ended
         self._every_s = host.shortest_lease_s / 4
         self._session_watch = FrozenSessionDetector(host.shortest_lease_s)
-        self._long_calls = LongCallRecorder(host.store)
+        self._long_calls = LongHandlerCallRecorder(host.store)
         self._beat_at_s = self._tick_at_s = -math.inf
         self.error: Exception | None = None
         """Why the last heartbeat has failed. The maintenance thread reads and reports it."""
@@ -188,7 +188,7 @@ class HeartbeatThread:
                 run(steps, self._spare_connection)
                 self._spare_connection.commit()
             except Exception as error:
-                if fault_of(error) is not StoreFault.CONTENTION:
+                if fault_of(error) is not DatabaseErrorKind.CONTENTION:
                     raise
                 _log.debug("heartbeat_missed", error=error)
                 self._spare_connection.rollback()

@@ -20,7 +20,7 @@ from bothends.stores.steps import Steps
 
 
 @dataclass(frozen=True)
-class InheritedConsumerSettings:
+class PriorReleaseConsumerSettings:
     """Describes how an earlier release read and named a consumer's messages, so that their stored ids stay the same."""
 
     consumer: Consumer
@@ -36,12 +36,12 @@ class ConsumerUpgradeHook(Protocol):
     def steps(self) -> Iterator[None]:
         """Does the remaining migration work, and yields at each point where the worker may stop."""
 
-    def inherited(self) -> InheritedConsumerSettings | None:
+    def inherited(self) -> PriorReleaseConsumerSettings | None:
         """Returns the settings that the consumer inherits from the earlier release, or None if there are none. Called after the
         last step."""
 
 
-class RunPlanner(Protocol):
+class ScheduledMessagePlanner(Protocol):
     """Creates the messages of a consumer that reads no broker, as parked messages. The maintenance thread calls it."""
 
     def is_due(self, state: PolledConsumerState) -> bool:
@@ -51,7 +51,7 @@ class RunPlanner(Protocol):
         """Parks the next message if its time has come. Work that must be repeated is due again after ``again_s`` seconds."""
 
 
-class WorkerFeatures(Protocol):
+class WorkerFeatureHooks(Protocol):
     """The functions through which features configure a worker, and take part in its start."""
 
     def policy_of(self, consumer: Consumer) -> ConsumerPolicy: ...
@@ -78,4 +78,4 @@ class WorkerFeatures(Protocol):
         is_stopping: Callable[[], bool] | None,
     ) -> ConsumerConfig: ...
 
-    def make_planner(self, config: ConsumerConfig, now_s: Callable[[], float]) -> RunPlanner | None: ...
+    def make_planner(self, config: ConsumerConfig, now_s: Callable[[], float]) -> ScheduledMessagePlanner | None: ...

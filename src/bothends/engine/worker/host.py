@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 
 from bothends.brokers.log.shared_poller import SharedPoller
-from bothends.engine.worker.host_state import WorkerHostState
+from bothends.engine.worker.host_state import SharedWorkerResources
 from bothends.engine.worker.maintenance import ConsumerMaintenance
 from bothends.engine.worker.maintenance_thread import MaintenanceThread
 from bothends.engine.worker.reader import SharedPollThread
@@ -17,7 +17,7 @@ _LEAVE_S, _LEAVE_EACH_S = 1.0, 0.05
 they take turns."""
 
 
-class WorkerHost(WorkerHostState):
+class WorkerHost(SharedWorkerResources):
     """The threads and connections that all workers of one process share if they use the same store. The threads run as long as
     any worker does. Any thread may use it."""
 

@@ -19,7 +19,7 @@ from bothends.errors import StoreUnavailable
 from bothends.stores import Store
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of, is_refusal
+from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.guard import guard_of
 from bothends.stores.steps import Sql, SqlResult, run
 from bothends.telemetry import logs
@@ -54,7 +54,7 @@ class ConnectionPriority(enum.Enum):
 
 
 @dataclass(eq=False)
-class _SharedConnection:
+class _BackgroundPoolConnection:
     """A real connection in the pool for background work, with its current borrower."""
 
     connection: Connection
@@ -84,7 +84,7 @@ class BackgroundConnectionPool:
         """Whether messages are being handled."""
         self._lock = threading.RLock()
         """Guards all fields below."""
-        self._connections: list[_SharedConnection] = []
+        self._connections: list[_BackgroundPoolConnection] = []
         """The open connections. The one that has been idle longest comes first, so that a broken one is found soon."""
         self._borrowers: set[_PooledConnectionProxy] = set()
         self._waiting: dict[ConnectionPriority, list[_PooledConnectionProxy]] = {rank: [] for rank in ConnectionPriority}
@@ -124,7 +124,7 @@ class BackgroundConnectionPool:
 
     # For borrowers
 
-    def take(self, borrower: _PooledConnectionProxy) -> _SharedConnection:
+    def take(self, borrower: _PooledConnectionProxy) -> _BackgroundPoolConnection:
         with self._lock:
             self._waiting[borrower.rank].append(borrower)
         try:
@@ -136,7 +136,7 @@ class BackgroundConnectionPool:
                 self._waiting[borrower.rank].remove(borrower)
                 self._wake_first_waiters()
 
-    def give_back(self, link: _SharedConnection) -> None:
+    def give_back(self, link: _BackgroundPoolConnection) -> None:
         with self._lock:
             is_surplus = (
                 len(self._connections) > self._count_wanted_connections(0)
@@ -165,7 +165,7 @@ class BackgroundConnectionPool:
 
     # Under the lock
 
-    def _wait_for_connection(self, borrower: _PooledConnectionProxy) -> _SharedConnection | None:
+    def _wait_for_connection(self, borrower: _PooledConnectionProxy) -> _BackgroundPoolConnection | None:
         """Waits for the borrower's turn, and lends it a connection. Returns None if the caller must open another connection
         first."""
         now_s = time.monotonic()
@@ -196,7 +196,7 @@ class BackgroundConnectionPool:
         for waiting in filter(None, self._waiting.values()):
             waiting[0].woken.notify()
 
-    def _lend_connection(self, shared: _SharedConnection, borrower: _PooledConnectionProxy, now_s: float) -> None:
+    def _lend_connection(self, shared: _BackgroundPoolConnection, borrower: _PooledConnectionProxy, now_s: float) -> None:
         if borrower.rank is not ConnectionPriority.HEARTBEAT:
             self._surplus_needed_at = now_s if self._list_lent_except_to_heartbeat() else self._surplus_needed_at
             self._last_served_rank = borrower.rank
@@ -234,7 +234,7 @@ class BackgroundConnectionPool:
             self.max_connections, lent + 1 + any(borrower.rank is ConnectionPriority.HEARTBEAT for borrower in self._borrowers)
         )
 
-    def _list_lent_except_to_heartbeat(self) -> list[_SharedConnection]:
+    def _list_lent_except_to_heartbeat(self) -> list[_BackgroundPoolConnection]:
         return [
             shared
             for shared in self._connections
@@ -252,7 +252,7 @@ class BackgroundConnectionPool:
         shared = failure = None
         try:
             connection = self.store.connect(name="bothends host", factory=self.store.guard_class(is_async=False))
-            opened = shared = _SharedConnection(connection)
+            opened = shared = _BackgroundPoolConnection(connection)
             guard_of(connection.driver).may_wait = lambda silent_s: self._may_wait_for_answer(opened, silent_s)
         except Exception as error:
             failure = error
@@ -269,7 +269,7 @@ class BackgroundConnectionPool:
                 for borrower in itertools.chain(*self._waiting.values()):
                     borrower.woken.notify()
 
-    def _may_wait_for_answer(self, shared: _SharedConnection, silent_s: float) -> bool:
+    def _may_wait_for_answer(self, shared: _BackgroundPoolConnection, silent_s: float) -> bool:
         """Returns whether the borrower should keep waiting for the database's answer. Cancels its statement if the heartbeat
         thread can get no other connection. Called on the borrower's thread."""
         assert shared.borrower is not None
@@ -312,7 +312,7 @@ class _PooledConnectionProxy:
         self.woken = threading.Condition(lender._lock)
         self.may_wait = may_wait
         self.while_waiting = while_waiting
-        self._link: _SharedConnection | None = None
+        self._link: _BackgroundPoolConnection | None = None
         self._is_transaction_lost = False
         """Whether the open transaction was lost together with its connection. Later statements must not run outside of it."""
 
@@ -376,7 +376,7 @@ class _PooledConnectionProxy:
             return action(connection)
         except Exception as error:
             fault = fault_of(error)
-            gave_way = fault is StoreFault.TIMED_OUT or (fault is StoreFault.CONTENTION and was_in_transaction)
+            gave_way = fault is DatabaseErrorKind.TIMED_OUT or (fault is DatabaseErrorKind.CONTENTION and was_in_transaction)
             shared.must_close = shared.must_close or not (gave_way or is_refusal(error))
             raise
         finally:

@@ -16,7 +16,7 @@ from bothends.stores.connection import Connection
 from bothends.stores.rows import OrderingKey
 
 
-class KeyHeldByStuckThread(NamedTuple):
+class StuckThreadKeyLease(NamedTuple):
     """A key whose retry must not run anywhere, because a thread of this process is stuck in its last attempt."""
 
     consumer: int
@@ -25,7 +25,7 @@ class KeyHeldByStuckThread(NamedTuple):
     lease_s: float
 
 
-class WorkerHostState:
+class SharedWorkerResources:
     """The lock, connection pools, thread pool and clocks that the workers of one process share. ``WorkerHost`` adds the
     background threads. Any thread may use it."""
 
@@ -36,7 +36,7 @@ class WorkerHostState:
         self.threads = HandlerThreadPool(self.lock)
         self.clock_thread = TimeoutClockThread(self.lock)
         self.connections = BackgroundConnectionPool(store)
-        self.withheld_keys: dict[object, KeyHeldByStuckThread] = {}
+        self.withheld_keys: dict[object, StuckThreadKeyLease] = {}
         """The keys that stuck threads hold, by thread. The heartbeat keeps them leased, even after their workers have ended.
         Guarded by the lock."""
         self.woken = threading.Event()

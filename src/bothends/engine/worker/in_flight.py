@@ -29,7 +29,7 @@ from bothends.brokers.contract import Partition
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency, KeyOrderDispatcher
-from bothends.engine.worker.fetch_limits import FetchBufferLimits, QueuePrefetch, size_of
+from bothends.engine.worker.fetch_limits import FetchBufferLimiter, QueuePrefetchSizer, size_of
 from bothends.engine.worker.outcome_counts import OutcomeCounts
 from bothends.engine.worker.priority_bands import PriorityDispatcher
 from bothends.engine.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
@@ -108,13 +108,13 @@ class InFlightTracker:
         self._bands = PriorityDispatcher(bands, threads) if bands else None
         self._dispatcher = KeyOrderDispatcher() if self._bands is None else self._bands
         self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
-        self.prefetch = None if soon_s is None else QueuePrefetch(soon_s)
+        self.prefetch = None if soon_s is None else QueuePrefetchSizer(soon_s)
         self._has_backlog = False
         """Whether records waited at the last ``has_lasting_backlog``, and no new ones have found the queue empty since."""
         records_max = 4 * max(batch_max * min(threads, _AHEAD_SLOTS), threads)
         # With priorities, a thread that finds no urgent record takes a less urgent one. So each partition must be allowed
         # enough records to occupy all threads.
-        self._fetched = FetchBufferLimits(records_max, records_max if bands else 2 * batch_max)
+        self._fetched = FetchBufferLimiter(records_max, records_max if bands else 2 * batch_max)
         self._vacant_slots = list(range(threads))
         """A heap of the slots without work."""
         self._working_slots: dict[int, HandlerWorkItem] = {}

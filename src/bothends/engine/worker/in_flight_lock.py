@@ -35,7 +35,7 @@ class WorkerHostLock:
             call()
 
 
-class InFlightLock:
+class InFlightTrackerLock:
     """``with in_flight_lock as in_flight:`` takes the host's lock for a block of calls on one consumer's
     ``InFlightTracker``."""
 

@@ -32,25 +32,25 @@ class WorkerLoadReporter:
     def __init__(self, shared: WorkerSharedState) -> None:
         self._shared = shared
         self._host = shared.host
-        self._seat: GroupMembership | None = None
+        self._membership: GroupMembership | None = None
         self._load = GroupMemberLoad.FREE
         self._busy_until_s = 0.0
 
-    def report_to(self, seat: GroupMembership | None) -> None:
+    def report_to(self, membership: GroupMembership | None) -> None:
         """Starts reporting the worker's load to this group membership, or stops if it is None. Must be called whenever the
         worker has joined its group."""
         with self._host.lock:
-            if self._seat is not None:
+            if self._membership is not None:
                 self._host.clock_thread.remove(self._check)
-            if seat is not None:
+            if membership is not None:
                 self._host.clock_thread.add(self._check, self._host.clock)
-            self._seat = seat
+            self._membership = membership
 
     def is_any_worker_busy(self) -> bool:
-        return self._seat is not None and self._seat.any_is_busy
+        return self._membership is not None and self._membership.any_is_busy
 
     def _check(self) -> None:
-        if (membership := self._seat) is None or (
+        if (membership := self._membership) is None or (
             self._load is GroupMemberLoad.FREE and self._shared.in_flight_lock.in_flight.has_free_slot()
         ):
             return

@@ -20,10 +20,10 @@ from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
 from bothends.engine.worker.gap_patience import SequenceGapWaitExtender
-from bothends.engine.worker.hooks import RunPlanner
+from bothends.engine.worker.hooks import ScheduledMessagePlanner
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.stall_detector import ConnectionWaitMonitor, StallDetector
-from bothends.engine.worker.wait_queue_maintenance import WaitQueueMaintenance
+from bothends.engine.worker.wait_queue_maintenance import ParkedKeyMaintenance
 from bothends.errors import ConfigError
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
@@ -32,7 +32,7 @@ from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import one_of_each_name
 from bothends.stores.coverage import note_no_inbox
-from bothends.stores.faults import StoreFault, fault_of, is_refusal
+from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
 from bothends.telemetry import logs, outages
 
@@ -74,7 +74,7 @@ class ConsumerMaintenance:
     problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
     they say otherwise."""
 
-    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity, planner: RunPlanner | None) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity, planner: ScheduledMessagePlanner | None) -> None:
         self._planner = planner
         self.shared = shared
         self._config = shared.config
@@ -92,7 +92,7 @@ class ConsumerMaintenance:
         self._gap_patience = SequenceGapWaitExtender(shared)
         self._connection_waits = ConnectionWaitMonitor(shared)
         self._claims = OtherWorkersClaims(shared)
-        self._lines = WaitQueueMaintenance(shared, room.for_waiting())
+        self._lines = ParkedKeyMaintenance(shared, room.for_waiting())
         self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
         """The result of the last poll."""
         self._backoff_until = self._lease_at = self._report_stalls_at = 0.0
@@ -300,7 +300,7 @@ class ConsumerMaintenance:
         """Reports the error of a maintenance duty. Returns the seconds until the next round."""
         store = self._config.store
         lasts_s = self.stall_detector.note_duty_failed(error) if store.dialect.many_writers and not self._is_cut_off else 0.0
-        is_locked = store.dialect.many_writers and fault_of(error) is StoreFault.CONTENTION
+        is_locked = store.dialect.many_writers and fault_of(error) is DatabaseErrorKind.CONTENTION
         if not is_locked or lasts_s >= _LOCKED_S:
             self._report_failure(
                 error,

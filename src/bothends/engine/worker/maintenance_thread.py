@@ -17,7 +17,7 @@ from bothends.core.thread_context import empty_context
 from bothends.engine.repairs.redrive_jobs import due, follow, take_over
 from bothends.engine.worker.heartbeat import HeartbeatThread
 from bothends.engine.worker.host_connections import ANSWER_S, ConnectionPriority
-from bothends.engine.worker.host_state import WorkerHostState
+from bothends.engine.worker.host_state import SharedWorkerResources
 from bothends.engine.worker.maintenance import ConsumerMaintenance, poll_interval_s, process_name
 from bothends.stores import schema
 from bothends.stores.common.hosts import ConnectionFactory
@@ -62,7 +62,7 @@ class MaintenanceThread:
     otherwise.
     """
 
-    def __init__(self, host: WorkerHostState, first: ConsumerMaintenance) -> None:
+    def __init__(self, host: SharedWorkerResources, first: ConsumerMaintenance) -> None:
         self._host = host
         self._store = host.store
         self.members: tuple[ConsumerMaintenance, ...] = (first,)

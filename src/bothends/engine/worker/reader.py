@@ -22,7 +22,7 @@ _ROUND_EVERY = 5
 """At every fifth check, all workers acknowledge and poll, even if they have not asked for a poll."""
 
 
-class PolledWorker(Protocol):
+class SharedPollThreadClient(Protocol):
     """The interface of a worker for which the shared poll thread polls."""
 
     needs_poll: bool
@@ -47,13 +47,13 @@ class SharedPollThread:
     def __init__(self, lock: WorkerHostLock, poller: SharedPoller | None) -> None:
         self._lock = lock
         self._poller = poller
-        self._members: dict[PolledWorker, tuple[LogSubscription | None, Callable[[], None]]] = {}
+        self._members: dict[SharedPollThreadClient, tuple[LogSubscription | None, Callable[[], None]]] = {}
         """The subscription and the ``resume`` callback of each worker. The dict is replaced under the lock and never changed,
         so the thread reads it without the lock."""
         self._is_running = False
         self._woken = threading.Event()
 
-    def add(self, member: PolledWorker, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
+    def add(self, member: SharedPollThreadClient, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
         """Polls for a worker until that worker needs a thread of its own, and then calls ``resume``."""
         member.on_wake = self._wake
         if self._poller is not None and subscription is not None:
@@ -98,7 +98,7 @@ class SharedPollThread:
             self._is_running = bool(self._members)
             return self._is_running
 
-    def _poll(self, due: list[PolledWorker]) -> None:
+    def _poll(self, due: list[SharedPollThreadClient]) -> None:
         subscriptions = {member: self._members[member][0] for member in due}
         limits = {member: member.prepare_poll() for member in due}
         wanted = {subscription: limits[member] for member, subscription in subscriptions.items() if subscription is not None}
@@ -106,7 +106,7 @@ class SharedPollThread:
         for member, subscription in subscriptions.items():
             member.take_records([] if subscription is None else records.get(subscription, []))
 
-    def _release(self, members: Iterable[PolledWorker]) -> None:
+    def _release(self, members: Iterable[SharedPollThreadClient]) -> None:
         for member in members:
             subscription, resume = self._members[member]
             with self._lock:

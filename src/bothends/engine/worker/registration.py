@@ -19,8 +19,8 @@ from bothends.compat.retry_mode import asks_to_block
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
 from bothends.engine.repairs.topic_records import has_unread
-from bothends.engine.worker.handler_coverage import HandlerCoverageRecorder, former_types
-from bothends.engine.worker.hooks import InheritedConsumerSettings, WorkerFeatures
+from bothends.engine.worker.handler_coverage import HandlerActivePeriodRecorder, former_types
+from bothends.engine.worker.hooks import PriorReleaseConsumerSettings, WorkerFeatureHooks
 from bothends.engine.worker.maintenance import process_name
 from bothends.engine.worker.moved_handlers import check_moves, handler_names
 from bothends.engine.worker.renamed_consumers import find_consumer_row
@@ -33,8 +33,8 @@ from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import has_inbox_rows, recorded
-from bothends.stores.coverage import LostPositionRecovery, has_unverified_events, note_no_inbox, note_recovery, recoveries
-from bothends.stores.inbox_types import RegisteredConsumer
+from bothends.stores.coverage import LostOffsetReplayRange, has_unverified_events, note_no_inbox, note_recovery, recoveries
+from bothends.stores.inbox_types import RegisteredConsumerRow
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
@@ -46,15 +46,15 @@ _log = logs.get("worker")
 
 
 @dataclass(frozen=True)
-class ConsumerRegistration:
+class ConsumerRegistrationResult:
     """What a worker learns from the database when it registers its consumer at the start."""
 
-    row: RegisteredConsumer
+    row: RegisteredConsumerRow
     database: DatabaseId
-    inherited: InheritedConsumerSettings | None
+    inherited: PriorReleaseConsumerSettings | None
     now_s: float
     """The database's time, in Unix seconds."""
-    recovered: dict[str, LostPositionRecovery]
+    recovered: dict[str, LostOffsetReplayRange]
     """By topic, the records that are read again because the broker lost the position. ``claim_group`` may add entries before
     any record is read."""
     former_types: dict[str, float]
@@ -97,8 +97,8 @@ def register(
     go_on: Callable[[], bool],
     connect: ConnectionFactory | None = None,
     succeeds: bool = False,
-    features: WorkerFeatures,
-) -> ConsumerRegistration | None:
+    features: WorkerFeatureHooks,
+) -> ConsumerRegistrationResult | None:
     """Finds or creates the consumer's row in the database, and records its declaration. Returns None if ``go_on()`` returns
     False while the consumer is being migrated from an earlier release."""
     inbox = store.inbox
@@ -129,7 +129,7 @@ def register(
             if not all(go_on() for _ in upgrade.steps()):
                 return None
             inherited = upgrade.inherited()
-        periods = HandlerCoverageRecorder(store.admin, consumer, prefix, known, rows)
+        periods = HandlerActivePeriodRecorder(store.admin, consumer, prefix, known, rows)
         periods.read_broker_positions(broker, group, partial(run, executor=connection))
         connection.begin()
         run(store.admin.give_way(_LOCK_S, _FROZEN_S), connection)
@@ -161,7 +161,7 @@ def register(
 
 
 def _record_declaration(
-    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumer, periods: HandlerCoverageRecorder
+    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumerRow, periods: HandlerActivePeriodRecorder
 ) -> None:
     """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
     if consumer.topics:
@@ -180,16 +180,16 @@ def _load_registration(
     consumer: Consumer,
     store: Store,
     connection: Connection,
-    row: RegisteredConsumer,
+    row: RegisteredConsumerRow,
     database: DatabaseId,
-    inherited: InheritedConsumerSettings | None,
-) -> ConsumerRegistration:
+    inherited: PriorReleaseConsumerSettings | None,
+) -> ConsumerRegistrationResult:
     """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
     recovered = run(recoveries(store.admin, row.id), connection)
     former = run(former_types(store.admin, consumer, row.id), connection)
     is_open = run(has_unverified_events(store.admin, row.id), connection)
     now_s = run(store.inbox.consumed(row.id, 0), connection).now_s
-    return ConsumerRegistration(row, database, inherited, now_s, recovered, former, is_open)
+    return ConsumerRegistrationResult(row, database, inherited, now_s, recovered, former, is_open)
 
 
 def _has_backlog(broker: Broker, group: str, topic: str) -> bool:
@@ -205,7 +205,7 @@ def _read_inbox_keep_s(consumer: Consumer, broker: Broker) -> float | None:
 
 
 def claim_group(
-    registration: ConsumerRegistration, consumer: Consumer, store: Store, broker: Broker, connect: ConnectionFactory
+    registration: ConsumerRegistrationResult, consumer: Consumer, store: Store, broker: Broker, connect: ConnectionFactory
 ) -> tuple[str, StartAt]:
     """Claims the consumer group. Returns the id of the broker's cluster, and where partitions without a position begin.
     Raises PositionLost if the broker has forgotten the positions of a consumer that has run."""
@@ -236,7 +236,7 @@ def claim_group(
 
 
 def _note_lost_topics(
-    registration: ConsumerRegistration, store: Store, lags: Sequence[Lag], connect: ConnectionFactory
+    registration: ConsumerRegistrationResult, store: Store, lags: Sequence[Lag], connect: ConnectionFactory
 ) -> None:
     """Records a recovery for each topic that the consumer has read before, but has no position in. Such a topic is read from
     its start. It may have been empty until now, or a restore may have removed the position, so its records are treated as old

@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.worker.deadlock_rate import DeadlockRateMonitor
-from bothends.engine.worker.host_state import WorkerHostState
-from bothends.engine.worker.in_flight_lock import InFlightLock
+from bothends.engine.worker.host_state import SharedWorkerResources
+from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
 from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
 
 
@@ -23,14 +23,14 @@ class WorkerSharedState:
     ``batch_sizer`` (estimates by the handler threads, where a lost update does no harm)."""
     group: str
     """The consumer's full name, as log lines have it."""
-    in_flight_lock: InFlightLock
+    in_flight_lock: InFlightTrackerLock
     isolation: CrashSuspectIsolation
     loop: asyncio.AbstractEventLoop | None
     """Executes coroutine handlers."""
     resources: object
     observe: Callable[[object], None]
     """Receives the notifications of ``events.py``. Called from handler threads."""
-    host: WorkerHostState
+    host: SharedWorkerResources
     wake: threading.Event = field(default_factory=threading.Event)
     deadlocks: DeadlockRateMonitor = field(default_factory=DeadlockRateMonitor)
     error: BaseException | None = None

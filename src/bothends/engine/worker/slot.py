@@ -23,26 +23,26 @@ from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.context_variables import report_dead
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.running.spans import trace_outcomes
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, ExtraConnectionFailed, Released
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
 from bothends.engine.handling.transactions.handler_calls import DEADLOCK
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
-from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.abandoned_threads import AbandonedThread
 from bothends.engine.worker.connection_borrower import ConnectionBorrower, call_on_loop
 from bothends.engine.worker.events import BatchHandled, failed_of, failed_together, failure_of
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slot_permit import SlotRunPermit
+from bothends.engine.worker.slot_permit import WorkerHandlerRunPermit
 from bothends.engine.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.errors import RegistryError, StoreUnavailable
 from bothends.service import name_of
 from bothends.stores import schema
 from bothends.stores.common.sessions import Session
-from bothends.stores.faults import StoreFault, fault_within
+from bothends.stores.faults import DatabaseErrorKind, fault_within
 from bothends.telemetry import logs, outages, sentry, traces
 
 T = TypeVar("T")
@@ -59,7 +59,7 @@ fastest with a size of 24.
 _AHEAD_STEP, _AHEAD_BYTES = 20, 8_192
 """The number of envelopes to decode before checking for the database's answer again, and the size in bytes above which a record
 is not decoded ahead."""
-_OUTAGES = frozenset({StoreFault.CONTENTION, StoreFault.UNAVAILABLE})
+_OUTAGES = frozenset({DatabaseErrorKind.CONTENTION, DatabaseErrorKind.UNAVAILABLE})
 _SUCCESSES = frozenset({DeliveryOutcome.PROCESSED, DeliveryOutcome.DUPLICATE, DeliveryOutcome.IGNORED})
 """Outcomes whose report runs no user code."""
 _log = logs.get("worker")
@@ -70,14 +70,14 @@ wait by default."""
 _DISCARDED = "no attempt is counted; unless the message is settled by then, its handler runs again"
 
 
-class SlotSleepRequest(NamedTuple):
+class ReleaseConnectionAndSleep(NamedTuple):
     """Yielded by a slot to return its borrowed connection and sleep for ``seconds``, or until the slot is woken. The code after
     it runs on a thread, not on the event loop, and may therefore block."""
 
     seconds: float = 0.0
 
 
-Waits: TypeAlias = "Generator[Commands[None] | SlotSleepRequest, None, T]"
+Waits: TypeAlias = "Generator[Commands[None] | ReleaseConnectionAndSleep, None, T]"
 """A generator that yields commands for the slot's runner, and waits. An error of the runner is thrown into it."""
 
 
@@ -106,7 +106,7 @@ class HandlerSlot:
         self._expects_duplicates = False
         """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
         self._outage_reporter = f"{shared.group} {index}"
-        self.permit = SlotRunPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
+        self.permit = WorkerHandlerRunPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
         self.borrower = ConnectionBorrower(shared, self.permit)
         runner_class = AsyncHandlerRunner if config.consumer.is_async else SyncHandlerRunner
         self.runner: SyncHandlerRunner | AsyncHandlerRunner = runner_class(
@@ -129,7 +129,9 @@ class HandlerSlot:
     def process_work(self, work: HandlerWorkItem) -> Waits[None]:
         """Handles a work item: builds its batch, or the retry of its key, and executes it."""
         self.permit.set_work(work)
-        transaction = (yield from self._build_batch(work)) if work.lease is None else ParkedKeyRetry(self._config, work.lease)
+        transaction = (
+            (yield from self._build_batch(work)) if work.lease is None else ParkedKeyRetryTransaction(self._config, work.lease)
+        )
         work.transaction = transaction
         if work.items or work.lease is not None:
             yield from self._execute_with_retries(work, transaction)
@@ -149,7 +151,7 @@ class HandlerSlot:
         # A run without a transaction must not overlap its retry, so wait for the old thread. Its start marker or lease keeps
         # other workers away meanwhile.
         while thread.is_awaited() and self.permit.may_commit():
-            yield SlotSleepRequest(_CHECK_EVERY_S)
+            yield ReleaseConnectionAndSleep(_CHECK_EVERY_S)
         # If the work item may not commit, something else has ended it, such as a stop, and no message is at fault.
         if self.permit.may_commit():
             work.transaction.time_out(timed_out.culprits, thread.choose_error())
@@ -163,16 +165,16 @@ class HandlerSlot:
 
     # Waiting
 
-    def execute_or_wait(self, wanted: Commands[None] | SlotSleepRequest) -> None:
+    def execute_or_wait(self, wanted: Commands[None] | ReleaseConnectionAndSleep) -> None:
         """Executes the commands, or the wait, that the slot has yielded. For synchronous handlers."""
-        if isinstance(wanted, SlotSleepRequest):
+        if isinstance(wanted, ReleaseConnectionAndSleep):
             self._end_spare_loan()
             cast(threading.Event, self._woken).wait(wanted.seconds)
             self._woken.clear()
         else:
             self.runner.drive(wanted)
 
-    async def wait_on_loop(self, wait: SlotSleepRequest) -> None:
+    async def wait_on_loop(self, wait: ReleaseConnectionAndSleep) -> None:
         """Returns the slot's spare connection and sleeps on the event loop until the slot is woken. Raises TimeoutError if
         ``wait.seconds`` pass first."""
         self._end_spare_loan()
@@ -181,7 +183,7 @@ class HandlerSlot:
         self._woken.clear()
 
     def wake(self) -> None:
-        """Ends a ``SlotSleepRequest``. Any thread may call it."""
+        """Ends a ``ReleaseConnectionAndSleep``. Any thread may call it."""
         if self._config.consumer.is_async:
             call_on_loop(cast(asyncio.AbstractEventLoop, self._shared.loop), self._woken.set)
         else:
@@ -193,7 +195,7 @@ class HandlerSlot:
 
     # Making a batch
 
-    def _build_batch(self, work: HandlerWorkItem) -> Waits[NewMessageBatch]:
+    def _build_batch(self, work: HandlerWorkItem) -> Waits[FetchedBatchProcessor]:
         """Decodes as many of the records as fit into one transaction, and gives back the others."""
         # A generator, so that only the records that fit into the transaction, and one more, are decoded.
         envelopes: Iterable[Delivery] = (self._decoded_ahead.get(item) or self._decode_envelope(item) for item in work.items)
@@ -209,7 +211,7 @@ class HandlerSlot:
         with self._in_flight_lock as in_flight:
             self._decoded_ahead = {}
             self._not_yet_decoded = in_flight.shorten_work(work, len(deliveries))
-        return NewMessageBatch(self._config, self.permit.drop_claimed_messages(deliveries), duplicates)
+        return FetchedBatchProcessor(self._config, self.permit.drop_claimed_messages(deliveries), duplicates)
 
     def _find_duplicates_in_inbox(self, envelopes: Sequence[Delivery]) -> Waits[set[Name]]:
         """Returns the messages that the inbox has now. This is only a hint: the batch's transaction decides what runs."""
@@ -222,7 +224,7 @@ class HandlerSlot:
 
         yield from self._execute_ignoring_errors(ask())
         # Decoding the events comes next and runs user code. Return the connection, and leave the event loop if on one.
-        yield SlotSleepRequest()
+        yield ReleaseConnectionAndSleep()
         return duplicates
 
     def _execute_ignoring_errors(self, commands: Commands[None]) -> Waits[None]:
@@ -247,7 +249,9 @@ class HandlerSlot:
 
     # Executing it
 
-    def _execute_with_retries(self, work: HandlerWorkItem, transaction: NewMessageBatch | ParkedKeyRetry) -> Waits[None]:
+    def _execute_with_retries(
+        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction
+    ) -> Waits[None]:
         """Executes a work item to its end, and tries again after database outages. Stops early if the work item may no longer
         commit."""
         began_s = time.monotonic()
@@ -277,7 +281,7 @@ class HandlerSlot:
                 if isinstance(error, StoreUnavailable) and not self.permit.may_commit():
                     break  # a stop has closed the waiting connection; that is not an outage
                 # Reporting the error may block. Return the connection, and leave the event loop if on one.
-                yield SlotSleepRequest()
+                yield ReleaseConnectionAndSleep()
                 failures += 1
                 lacks_connection |= isinstance(error, ExtraConnectionFailed)
                 in_a_run = transaction.discarded_runs.lost(error)
@@ -289,20 +293,20 @@ class HandlerSlot:
                         error, WorkStall(began_s, _describe_without_message_data(error)), work, first=failures == 1
                     )
                 if self._may_retry():
-                    yield SlotSleepRequest(_DATABASE_AGAIN.after(failures))
+                    yield ReleaseConnectionAndSleep(_DATABASE_AGAIN.after(failures))
                 # Ask again, because the worker may have stopped or lost the partition during the wait.
                 if not self._may_retry():
                     break
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
         yield from self._report(work, transaction, began_s)
 
-    def _execute_unless_suspect_runs(self, transaction: NewMessageBatch | ParkedKeyRetry) -> Waits[None]:
+    def _execute_unless_suspect_runs(self, transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction) -> Waits[None]:
         """Executes the transaction's commands, after waiting until no crash suspect is running exclusively."""
         try:
             while not self.permit.isolation.begin_shared_run(self.permit, self.wake):
                 if not self.permit.may_commit():
                     raise Released("the partition was given up, or the process is stopping")
-                yield SlotSleepRequest(_CHECK_EVERY_S)
+                yield ReleaseConnectionAndSleep(_CHECK_EVERY_S)
             yield transaction.commands()
         finally:
             self.permit.isolation.end_run(self.permit)
@@ -333,14 +337,16 @@ class HandlerSlot:
 
     # Ending it
 
-    def _report(self, work: HandlerWorkItem, transaction: NewMessageBatch | ParkedKeyRetry, began_s: float) -> Waits[None]:
-        deliveries = transaction.deliveries if isinstance(transaction, NewMessageBatch) else transaction.done
+    def _report(
+        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction, began_s: float
+    ) -> Waits[None]:
+        deliveries = transaction.deliveries if isinstance(transaction, FetchedBatchProcessor) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
         counts = Counter({outcome.value: outcomes.count(outcome) for outcome in set(outcomes) if outcome is not None})
         seconds = time.monotonic() - began_s
         # Reporting a failure runs user code that may block. Return the connection, and leave the event loop if on one.
         if not _SUCCESSES.issuperset(outcomes) or transaction.blame.failed_batch_calls or transaction.discarded_runs.has_any():
-            yield SlotSleepRequest()
+            yield ReleaseConnectionAndSleep()
         self._result = work, deliveries, counts
         if work.lease is None:
             # A batch of duplicates is probably followed by more.
@@ -390,7 +396,7 @@ def _describe_without_message_data(error: Exception) -> str:
 
 def report_outcomes(
     shared: WorkerSharedState,
-    transaction: HandlerTransaction,
+    transaction: TransactionalWorkItem,
     deliveries: Sequence[Delivery],
     counts: Counter[str],
     seconds: float,
@@ -419,7 +425,7 @@ def report_outcomes(
         _warn_of_slow_sqlite_handler(shared, *slowest)
 
 
-def log_discarded_runs(shared: WorkerSharedState, transaction: HandlerTransaction) -> None:
+def log_discarded_runs(shared: WorkerSharedState, transaction: TransactionalWorkItem) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
     for deliveries, reason, is_routine in transaction.discarded_runs.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}

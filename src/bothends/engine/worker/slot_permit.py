@@ -7,8 +7,13 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 
 from bothends.base.system import deadline
-from bothends.engine.handling.running.permit import HandlerRunPermit
-from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun, Released, RequestExclusiveRun
+from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.transactions.commands import (
+    ExclusiveRunAnswer,
+    ExpireExclusiveRun,
+    Released,
+    RunExclusivelyCommand,
+)
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.worker.in_flight import WorkerPhase
 from bothends.engine.worker.shared_state import WorkerSharedState
@@ -26,7 +31,7 @@ _HALTED_WAIT_S = 0.3
 """Seconds for which a statement or a connection is still waited for after the stop timeout has expired."""
 
 
-class SlotRunPermit(HandlerRunPermit):
+class WorkerHandlerRunPermit(HandlerFencingCheck):
     """Tells the runner of slot ``index`` whether it may begin handlers and commit, according to the worker's
     ``InFlightTracker``. ``meanwhile`` does optional work while the database is answering, as in ``Guard``."""
 
@@ -171,7 +176,7 @@ class SlotRunPermit(HandlerRunPermit):
 
     # Crash suspects
 
-    def exclude(self, wanted: RequestExclusiveRun) -> ExclusiveRunAnswer:
+    def exclude(self, wanted: RunExclusivelyCommand) -> ExclusiveRunAnswer:
         if self._config.consumer.built_in:
             return ExclusiveRunAnswer.SHARED
         return self.isolation.request_exclusive_run(self, whole=wanted.whole)

@@ -46,7 +46,7 @@ class HandlerSlotScheduler:
         self, shared: WorkerSharedState, retire_process: Callable[[], bool] | None, wake_poller: Callable[[], None]
     ) -> None:
         consumer = shared.config.consumer
-        self.late_threads = AbandonedThreadWatcher(shared, retire_process)
+        self.abandoned_threads = AbandonedThreadWatcher(shared, retire_process)
         self.have_ended = Event()
         """Set once the worker is stopping and no work item is running."""
         self._shared = shared
@@ -161,12 +161,14 @@ class HandlerSlotScheduler:
         for timed_out in late:
             old = self._slots[index := timed_out.work.thread]
             self._running.remove(old)
-            thread = self.late_threads.add(old, old.thread_id, old.permit.work.effects, timed_out)
+            thread = self.abandoned_threads.add(old, old.thread_id, old.permit.work.effects, timed_out)
             self._host.lock.afterwards.append(old.abandon)
             slot = self._slots[index] = HandlerSlot(self._shared, index)
             steps = slot.take_over_timed_out_work(timed_out, thread)
             is_halt = self._in_flight.phase is WorkerPhase.HALTED
-            self._start(slot, steps if is_halt else self._log_timeout_before(steps, timed_out, len(self.late_threads.by_slot)))
+            self._start(
+                slot, steps if is_halt else self._log_timeout_before(steps, timed_out, len(self.abandoned_threads.by_slot))
+            )
 
     # Without the lock
 
@@ -194,14 +196,14 @@ class HandlerSlotScheduler:
         else:
             self._shared.fail(error)
         with self._host.lock:
-            self.late_threads.note_ended(slot)
+            self.abandoned_threads.note_ended(slot)
             self._finish(slot)
 
     def _check(self) -> None:
         """Replaces the threads whose handler has run past its deadline, and cancels the asyncio tasks that can no longer
         commit."""
-        late_threads = self.late_threads
-        if not (self._running or late_threads.by_slot or late_threads.problem):
+        abandoned = self.abandoned_threads
+        if not (self._running or abandoned.by_slot or abandoned.problem):
             return
         try:
             with self._shared.in_flight_lock as in_flight:
@@ -211,8 +213,8 @@ class HandlerSlotScheduler:
                 self._host.clock_thread.check_by(
                     min(now_s + _CHECK_EVERY_S, in_flight.slow_check_at_s(now_s), in_flight.next_deadline_s())
                 )
-            if late_threads.by_slot or late_threads.problem:
-                late_threads.check()
+            if abandoned.by_slot or abandoned.problem:
+                abandoned.check()
         except Exception as error:
             self._shared.fail(error)
 

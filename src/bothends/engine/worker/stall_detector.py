@@ -14,7 +14,7 @@ from bothends.errors import StoreUnavailable
 from bothends.message import Record
 from bothends.stores import Store, troubles, warnings
 from bothends.stores.consumers import STALLED_S, clear_starts, seen
-from bothends.stores.faults import StoreFault, fault_of, is_refusal
+from bothends.stores.faults import DatabaseErrorKind, fault_of, is_refusal
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
 from bothends.telemetry import logs, outages
@@ -207,7 +207,7 @@ class StallDetector:
         outage = outages.lasting({self.outage_reporter}, _OUTAGE_S)
         if outage is None or not isinstance(error := outage[1], Exception) or isinstance(error, StoreUnavailable):
             return None
-        return outage if fault_of(error) in (None, StoreFault.OTHER) else None
+        return outage if fault_of(error) in (None, DatabaseErrorKind.OTHER) else None
 
 
 class ConnectionWaitMonitor:

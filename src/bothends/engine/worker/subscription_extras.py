@@ -10,7 +10,7 @@ from bothends.brokers.log.group_membership import GroupMembership
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.brokers.queue.subscription import QueueSubscription
 from bothends.engine.worker.in_flight import InFlightTracker
-from bothends.engine.worker.in_flight_lock import InFlightLock
+from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
 from bothends.engine.worker.stall_detector import StallDetector
 from bothends.message import Record, RecordPosition
 
@@ -40,7 +40,7 @@ class SubscriptionExtras:
     def limit_topics(self, limits: Mapping[str, int]) -> None:
         """Limits the next poll."""
 
-    def note_fetched(self, records: Sequence[Record], lock: InFlightLock, stall_detector: StallDetector) -> None:
+    def note_fetched(self, records: Sequence[Record], lock: InFlightTrackerLock, stall_detector: StallDetector) -> None:
         """Receives the records of a poll, once they are in flight."""
 
     def stop_taking(self) -> bool:
@@ -55,7 +55,7 @@ class SubscriptionExtras:
 class _LogSubscriptionExtras(SubscriptionExtras):
     def __init__(self, subscription: LogSubscription) -> None:
         self._subscription = self.shareable = subscription
-        self.membership = subscription.seat
+        self.membership = subscription.membership
 
     def rest(self, most_s: float, is_needed: Callable[[], bool]) -> bool:
         return self._subscription.rest(most_s, is_needed)
@@ -75,7 +75,7 @@ class _QueueSubscriptionExtras(SubscriptionExtras):
     def limit_topics(self, limits: Mapping[str, int]) -> None:
         self._subscription.limit(limits)
 
-    def note_fetched(self, records: Sequence[Record], lock: InFlightLock, stall_detector: StallDetector) -> None:
+    def note_fetched(self, records: Sequence[Record], lock: InFlightTrackerLock, stall_detector: StallDetector) -> None:
         """A queue has no positions, so only the age of its messages shows a backlog."""
         sent_ms = records[-1].timestamp_ms
         with lock as in_flight:

@@ -20,7 +20,7 @@ from bothends.engine.handling.transactions.commands import Commands, Released
 from bothends.engine.worker.connection_borrower import call_on_loop
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slot import HandlerSlot, SlotSleepRequest, Waits
+from bothends.engine.worker.slot import HandlerSlot, ReleaseConnectionAndSleep, Waits
 
 
 class AsyncioTaskLauncher:
@@ -80,13 +80,15 @@ class AsyncioTaskLauncher:
         if has_ended:
             self._finish(slot)
 
-    def _create_task(self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | SlotSleepRequest) -> None:
+    def _create_task(self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | ReleaseConnectionAndSleep) -> None:
         self._tasks[slot] = self._loop.create_task(self._run(slot, steps, wanted))
 
-    async def _run(self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | SlotSleepRequest | None) -> None:
+    async def _run(
+        self, slot: HandlerSlot, steps: Waits[None], wanted: Commands[None] | ReleaseConnectionAndSleep | None
+    ) -> None:
         runner = cast(AsyncHandlerRunner, slot.runner)
         try:
-            while wanted is not None and not isinstance(wanted, SlotSleepRequest):
+            while wanted is not None and not isinstance(wanted, ReleaseConnectionAndSleep):
                 wanted = await _execute(runner, steps, wanted)
             slot.cpu_s, runner.cpu_s = slot.cpu_s + runner.cpu_s, 0.0
             if wanted is not None:
@@ -107,7 +109,7 @@ class AsyncioTaskLauncher:
 
 async def _execute(
     runner: AsyncHandlerRunner, steps: Waits[None], commands: Commands[None]
-) -> Commands[None] | SlotSleepRequest | None:
+) -> Commands[None] | ReleaseConnectionAndSleep | None:
     """Executes the commands, and passes any error back into ``steps``. Returns what the slot yields next, or None if its work
     item is finished."""
     try:

@@ -6,7 +6,7 @@ import math
 import time
 
 from bothends.core.capacity import ParkingCapacity
-from bothends.engine.handling.transactions.wait_queue_waker import WaitQueueWaker
+from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.stores.common.wait_queues import band_of_turn
 from bothends.stores.steps import Steps
@@ -26,14 +26,14 @@ _MEASURE_SHARE = 50
 """Measuring the waiting messages takes at most a fiftieth of the time."""
 
 
-class WaitQueueMaintenance:
+class ParkedKeyMaintenance:
     """Wakes the keys in a consumer's wait queues, and limits fetching while too many messages wait. Sends no statement while
     the consumer has no wait queue. ``room`` is the limit for waiting messages. Only the maintenance thread may use this."""
 
     def __init__(self, shared: WorkerSharedState, room: ParkingCapacity) -> None:
         self._shared = shared
         self._room = room
-        self._waker = WaitQueueWaker(shared.config)
+        self._waker = ParkedKeyScheduler(shared.config)
         self.due_at = math.inf
         """When keys are to be woken next."""
         self.is_full = False

@@ -10,10 +10,10 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from bothends.brokers.contract import Partition
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.message import Record
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import BlockedKeyLease
@@ -51,7 +51,7 @@ class HandlerWorkItem:
     lease: BlockedKeyLease | None = None
     assignments: frozenset[tuple[Partition, int]] = frozenset()
     """The partitions of ``items``, with their assignments."""
-    transaction: NewMessageBatch | ParkedKeyRetry | None = None
+    transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction | None = None
     """The object that handles the messages. The thread sets it before it runs anything, and only the thread that owns the work
     item may change that object."""
     culprits: Sequence[Delivery] = ()

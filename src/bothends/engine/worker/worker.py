@@ -38,13 +38,13 @@ from bothends.engine.handling.transactions.delivery import read_envelope
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.fetch_limits import SOON_S
-from bothends.engine.worker.hooks import WorkerFeatures
+from bothends.engine.worker.hooks import WorkerFeatureHooks
 from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
-from bothends.engine.worker.in_flight_lock import InFlightLock
+from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
 from bothends.engine.worker.load_reporter import WorkerLoadReporter
 from bothends.engine.worker.maintenance import ConsumerMaintenance
-from bothends.engine.worker.registration import ConsumerRegistration, check_configuration, claim_group, register
+from bothends.engine.worker.registration import ConsumerRegistrationResult, check_configuration, claim_group, register
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slots import HandlerSlotScheduler
 from bothends.engine.worker.subscription_extras import SubscriptionExtras, extras_of
@@ -97,14 +97,14 @@ class Worker:
     idle_loop_count = 0
     """A counter that grows while this worker is reading and finds nothing to do. The verifier reads it, and
     ``active_registration`` too."""
-    active_registration: ConsumerRegistration | None = None
+    active_registration: ConsumerRegistrationResult | None = None
     """The consumer's registration. Set once the worker has joined its group."""
     has_handed_over = False
     """Whether the worker is stopping, and another process may already join the group under its name."""
     needs_poll = False
     """Whether the worker must poll again without waiting."""
     on_wake: Callable[[], None] | None = None
-    _registration: ConsumerRegistration
+    _registration: ConsumerRegistrationResult
     """Set in ``_start_threads``, like the next four attributes."""
     _shared: WorkerSharedState
     _maintenance: ConsumerMaintenance
@@ -117,7 +117,7 @@ class Worker:
         store: Store,
         broker: Broker,
         *,
-        features: WorkerFeatures,
+        features: WorkerFeatureHooks,
         prefix: str = "",
         member: str | None = None,
         lease_s: float = 4.0,
@@ -176,7 +176,7 @@ class Worker:
         self._must_finish_taken_records = reads_queues or self._policy.acknowledges_first
         slot_count = consumer.concurrency or (THREADS if store.dialect.many_writers else 1)
         self._in_flight = _make_in_flight(consumer, self._policy, broker, slot_count, transaction_s, reads_queues)
-        self.in_flight_lock = InFlightLock(self._in_flight, self.host.lock)
+        self.in_flight_lock = InFlightTrackerLock(self._in_flight, self.host.lock)
         self._has_key_function = consumer.format is not None and consumer.format.key is not None
         self._stop = threading.Event()
         self._subscription: Subscription | None = None
@@ -246,7 +246,7 @@ class Worker:
 
     def problem(self) -> str | None:
         """Returns why this worker takes no messages although it runs, or None. Any thread may call it."""
-        return self._slots.late_threads.problem if hasattr(self, "_slots") else None
+        return self._slots.abandoned_threads.problem if hasattr(self, "_slots") else None
 
     def retire(self) -> None:
         """Stops the worker like the ``stop`` event, except that ``stop_timeout_s`` begins only when ``begin_stop_timeout`` is
@@ -297,7 +297,7 @@ class Worker:
                 self._stop.wait(_START_AGAIN_S)
         return None
 
-    def _start_threads(self, registration: ConsumerRegistration) -> None:
+    def _start_threads(self, registration: ConsumerRegistrationResult) -> None:
         row = registration.row
         inherited = registration.inherited
         clock = self.host.clock

@@ -10,7 +10,7 @@ from typing import Any, Protocol, TypeVar
 from bothends.base.config.resolving import resolve
 from bothends.base.config.urls import normal_database
 from bothends.explorer.databases.connections import SimulationContext
-from bothends.explorer.databases.saved_states import SavedRunState
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot
 from bothends.explorer.world.brokers import FaultInjectingBroker
 from bothends.service import Consumer, Service
 from bothends.stores import Store
@@ -90,7 +90,7 @@ class ScratchDatabase(Protocol):
         consumers: Sequence[Consumer],
         broker: FaultInjectingBroker,
         calls: Iterable[RecordedExternalCall],
-    ) -> SavedRunState: ...
+    ) -> CheckerStateSnapshot: ...
 
 
 @contextmanager

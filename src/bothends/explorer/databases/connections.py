@@ -12,9 +12,9 @@ from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Protocol
 
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.clock import SimulatedClock
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import kind_of, writes
 from bothends.stores.steps import Sql, SqlResult
 from bothends.testing.guard import SideEffectGuard
@@ -28,7 +28,7 @@ class SimulationContext(Protocol):
     """The parts of a simulation that the replaced connections need: the recording and clock of the current run, and the guard
     that refuses other connections."""
 
-    recording: RunRecording
+    recording: FaultInjectingRunRecorder
     clock: SimulatedClock
     guard: SideEffectGuard
 
@@ -70,7 +70,7 @@ class BaseFaultInjectingConnection(ABC):
         if self._scene.recording.dead or self._scene.recording.over:
             raise Crash
         kind = kind_of(text)
-        durable = kind is BoundaryKind.COMMIT or (writes(text) and not self.in_transaction())
+        durable = kind is FaultPointKind.COMMIT or (writes(text) and not self.in_transaction())
         return self._scene.recording.arrive(kind, text, durable=durable)
 
 

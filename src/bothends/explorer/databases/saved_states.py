@@ -2,7 +2,7 @@
 
 The users' tables, published events, outside calls, dead letters and waiting keys are all such tables. Values that differ
 between two undisturbed runs are masked. So a row with a random id counts, but its id does not. Constants in such a column are
-compared all the same (``ColumnConstantFinder``).
+compared all the same (``DeterministicValueFinder``).
 
 In values that differ from run to run, it compares what stays the same: how far ahead a date is, how long lists are, and
 constants, such as an old value, a default, or a count within JSON.
@@ -54,7 +54,7 @@ _CALENDAR = timedelta(days=3)
 
 
 @dataclass(slots=True)
-class SavedRunState:
+class CheckerStateSnapshot:
     """The state of the system before or after a run, as tables of text. ``rows`` has each table's rows, including duplicates,
     and ``columns`` its column names."""
 
@@ -111,20 +111,22 @@ class VaryingColumnMasks(NamedTuple):
     steady: Sequence[tuple[str, int]]
     """The varying columns of the users' tables whose dates and lists are compared roughly."""
 
-    constants: Mapping[tuple[str, int], ColumnConstantFinder]
+    constants: Mapping[tuple[str, int], DeterministicValueFinder]
     """A finder of constant values for each varying column of the users' tables."""
-    repeat: Callable[[Plan], SavedRunState] | None
+    repeat: Callable[[Plan], CheckerStateSnapshot] | None
     """Repeats the run of a fault plan at another time and with other random numbers, and returns its final state."""
 
-    def apply(self, saved_state: SavedRunState, name: str) -> Counter[Row]:
+    def apply(self, saved_state: CheckerStateSnapshot, name: str) -> Counter[Row]:
         return self.mask(name, saved_state.rows.get(name, ()))
 
-    def mask(self, name: str, rows: Iterable[Row], constants: Mapping[int, Set[ColumnValuePart]] | None = None) -> Counter[Row]:
+    def mask(
+        self, name: str, rows: Iterable[Row], constants: Mapping[int, Set[ColumnValueOrJsonLeaf]] | None = None
+    ) -> Counter[Row]:
         masked = {column: self.known.get((table, column), frozenset()) for table, column in self.columns if table == name}
         return Counter(_mask(row, masked, constants or {}) for row in rows) if masked else Counter(rows)
 
     def differences(
-        self, undisturbed: SavedRunState, disturbed: SavedRunState, plan: Plan | None = None
+        self, undisturbed: CheckerStateSnapshot, disturbed: CheckerStateSnapshot, plan: Plan | None = None
     ) -> list[TableDifference]:
         """Returns the rows in which the final states of two runs differ, table by table. Constants in varying columns are
         compared too if ``plan``, the fault plan of the disturbed run, is given."""
@@ -143,7 +145,11 @@ class VaryingColumnMasks(NamedTuple):
         return differences
 
     def _compare_rows(
-        self, name: str, undisturbed: SavedRunState, disturbed: SavedRunState, constants: Mapping[int, Set[ColumnValuePart]]
+        self,
+        name: str,
+        undisturbed: CheckerStateSnapshot,
+        disturbed: CheckerStateSnapshot,
+        constants: Mapping[int, Set[ColumnValueOrJsonLeaf]],
     ) -> list[TableDifference]:
         before, after = (self.mask(name, state.rows.get(name, ()), constants) for state in (undisturbed, disturbed))
         if before == after:
@@ -155,7 +161,9 @@ class VaryingColumnMasks(NamedTuple):
             )
         ]
 
-    def _compare_roughly(self, name: str, undisturbed: SavedRunState, disturbed: SavedRunState) -> list[TableDifference]:
+    def _compare_roughly(
+        self, name: str, undisturbed: CheckerStateSnapshot, disturbed: CheckerStateSnapshot
+    ) -> list[TableDifference]:
         return [
             TableDifference(name, (undisturbed.columns[name][place],), (changed[:1],), (changed[1:],))
             for owner, place in self.steady
@@ -163,16 +171,20 @@ class VaryingColumnMasks(NamedTuple):
         ]
 
     def _find_constants(
-        self, name: str, undisturbed: SavedRunState, disturbed: SavedRunState, again: Callable[[], SavedRunState]
-    ) -> dict[int, Set[ColumnValuePart]]:
-        def find(place: int) -> Set[ColumnValuePart]:
+        self,
+        name: str,
+        undisturbed: CheckerStateSnapshot,
+        disturbed: CheckerStateSnapshot,
+        again: Callable[[], CheckerStateSnapshot],
+    ) -> dict[int, Set[ColumnValueOrJsonLeaf]]:
+        def find(place: int) -> Set[ColumnValueOrJsonLeaf]:
             before, after = (_values(state, name, place) for state in (undisturbed, disturbed))
             return self.constants[name, place].find(before, after, lambda: _values(again(), name, place))
 
         return {place: parts for owner, place in self.constants if owner == name and (parts := find(place))}
 
 
-def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set[ColumnValuePart]]) -> Row:
+def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set[ColumnValueOrJsonLeaf]]) -> Row:
     shown = list(row)
     for column, known in columns.items():
         if column < len(shown) and shown[column] not in ("None", NO_KEY) and shown[column] not in known:
@@ -181,17 +193,17 @@ def _mask(row: Row, columns: Mapping[int, Set[str]], constants: Mapping[int, Set
 
 
 def masks_of(
-    first: SavedRunState,
-    second: SavedRunState,
-    start: SavedRunState | None = None,
-    repeat: Callable[[Plan], SavedRunState] | None = None,
+    first: CheckerStateSnapshot,
+    second: CheckerStateSnapshot,
+    start: CheckerStateSnapshot | None = None,
+    repeat: Callable[[Plan], CheckerStateSnapshot] | None = None,
 ) -> VaryingColumnMasks:
     """Builds the masks for comparing runs. They cover the columns that differ between the undisturbed runs ``first`` and
     ``second``, and those whose numbers the database generates.
 
     ``repeat`` does a run under the conditions of ``second``, but with faults.
     """
-    start = start or SavedRunState()
+    start = start or CheckerStateSnapshot()
     counted = {rowid for rowid in first.rowids if _counts_on(_values(start, *rowid), _values(first, *rowid))}
     given_out = first.given_out | second.given_out | counted | {key for key, to in first.refers.items() if to in counted}
     varying: set[tuple[str, int]] = set()
@@ -211,7 +223,7 @@ def masks_of(
     of_users = [key for key in sorted(varying) if not key[0].startswith(("call ", "event "))]
     steady = [key for key in of_users if is_steady(first.column(*key), second.column(*key))]
     constants = {
-        (name, place): ColumnConstantFinder(*(_values(state, name, place) for state in (start, first, second)))
+        (name, place): DeterministicValueFinder(*(_values(state, name, place) for state in (start, first, second)))
         for name, place in of_users
         if not _TOUCHED.search(first.columns[name][place])
     }
@@ -224,7 +236,7 @@ def _counts_on(start: Counter[str], end: Counter[str]) -> bool:
     return bool(start) and str(max(map(int, start)) + 1) in end
 
 
-def _values(saved_state: SavedRunState, name: str, column: int) -> Counter[str]:
+def _values(saved_state: CheckerStateSnapshot, name: str, column: int) -> Counter[str]:
     return Counter(row[column] for row in saved_state.rows.get(name, ()) if column < len(row))
 
 
@@ -247,7 +259,7 @@ def texts(row: Iterable[Any]) -> Row:
 # The content of a saved state
 
 
-def letters(saved_state: SavedRunState, stores: Sequence[Store]) -> Steps[None]:
+def letters(saved_state: CheckerStateSnapshot, stores: Sequence[Store]) -> Steps[None]:
     """Adds two tables to ``saved_state``: the open dead letters, and the keys that wait for an operator or for a newer
     worker."""
     dead: list[Row] = []
@@ -268,7 +280,7 @@ def letters(saved_state: SavedRunState, stores: Sequence[Store]) -> Steps[None]:
     saved_state.put(WAITING, ("consumer", "key", "state"), waiting)
 
 
-def add_published_events(saved_state: SavedRunState, broker: FaultInjectingBroker, topics: Iterable[str]) -> None:
+def add_published_events(saved_state: CheckerStateSnapshot, broker: FaultInjectingBroker, topics: Iterable[str]) -> None:
     """Adds the published events to ``saved_state``, with one table per event type and topic. Each event id has one row, with
     its key and fields."""
     rows: dict[str, list[dict[str, str]]] = {}
@@ -302,7 +314,7 @@ def _fields(body: bytes | None) -> Mapping[str, str]:
     return {str(name): json.dumps(part, sort_keys=True) for name, part in value.items()}
 
 
-def strings_in_events(saved_state: SavedRunState, messages: Sequence[str], label: str) -> tuple[Set[str], Set[str]]:
+def strings_in_events(saved_state: CheckerStateSnapshot, messages: Sequence[str], label: str) -> tuple[Set[str], Set[str]]:
     """Returns the string values in the published event that reports call ``label`` (such as ``order.paid #2``), and the string
     values in the other events of its type.
 
@@ -329,7 +341,9 @@ def keys_of_once(stores: Sequence[Store]) -> Steps[Set[str]]:
     return keys
 
 
-def outside_calls(saved_state: SavedRunState, calls: Iterable[RecordedExternalCall], once: Set[str] = frozenset()) -> None:
+def outside_calls(
+    saved_state: CheckerStateSnapshot, calls: Iterable[RecordedExternalCall], once: Set[str] = frozenset()
+) -> None:
     """Adds the calls to other systems to ``saved_state``, with one table per port and method.
 
     Calls with the same idempotency key and arguments count once, others as their ``effect`` says. Calls that only read are left
@@ -349,7 +363,7 @@ def outside_calls(saved_state: SavedRunState, calls: Iterable[RecordedExternalCa
         saved_state.put(name, columns, (tuple(fields.get(c, "") for c in columns) for fields in call_rows))
 
 
-class ColumnValuePart(NamedTuple):
+class ColumnValueOrJsonLeaf(NamedTuple):
     """A column value, or one element of a JSON value, as text. ``path`` locates it in the JSON, and is empty for the whole
     value."""
 
@@ -362,7 +376,7 @@ class ColumnValuePart(NamedTuple):
         return self.path, 0 if _FRACTION.fullmatch(self.text) else len(self.text), day.year if day else 0
 
 
-class ColumnConstantFinder:
+class DeterministicValueFinder:
     """Finds the constant values in one column whose values otherwise differ from run to run. It is built from the column's
     values at the start and after two undisturbed runs.
 
@@ -376,9 +390,11 @@ class ColumnConstantFinder:
         self._shapes = {part.shape for part in self._varying}
         self._paths = {part.path for part in _parts_of(first)} & {part.path for part in _parts_of(second)} | {"", _KEYS}
         """The JSON paths that both undisturbed runs have. Other paths may contain keys that vary."""
-        self._constant: set[ColumnValuePart] = set()
+        self._constant: set[ColumnValueOrJsonLeaf] = set()
 
-    def find(self, reference: Counter[str], disturbed: Counter[str], again: Callable[[], Counter[str]]) -> Set[ColumnValuePart]:
+    def find(
+        self, reference: Counter[str], disturbed: Counter[str], again: Callable[[], Counter[str]]
+    ) -> Set[ColumnValueOrJsonLeaf]:
         """Returns the constant values that only the ``disturbed`` run has in this column, and the values of the ``reference``
         run that they replace. ``again`` repeats the disturbed run at another time."""
         added = {part for part in _added(reference, disturbed) if part.path in self._paths} - self._varying
@@ -386,44 +402,44 @@ class ColumnConstantFinder:
         if doubtful:
             repeated = again()
             self._constant |= doubtful & set(_added(reference, repeated))
-            self._constant |= {ColumnValuePart("", text) for text in (disturbed & repeated) - reference}
+            self._constant |= {ColumnValueOrJsonLeaf("", text) for text in (disturbed & repeated) - reference}
             self._shapes |= {part.shape for part in doubtful - self._constant - self._replaced}
         if not (constants := added & self._constant):
             return constants
         paths = {part.path for part in constants}
         constants |= {part for part in _added(disturbed, reference) if part.path in paths} - self._varying
-        return constants | {ColumnValuePart("", text) for text in disturbed - reference} & self._constant
+        return constants | {ColumnValueOrJsonLeaf("", text) for text in disturbed - reference} & self._constant
 
 
-def with_constants(text: str, constants: Set[ColumnValuePart]) -> str:
+def with_constants(text: str, constants: Set[ColumnValueOrJsonLeaf]) -> str:
     """Returns the masked form of a value in a varying column. Parts of the value that are among ``constants`` stay visible."""
-    if ColumnValuePart("", text) in constants:
+    if ColumnValueOrJsonLeaf("", text) in constants:
         return text
     inside = [f"{part.path}={part.text}" for part in _split(text) if part in constants]
     return f"{MASKED} with {', '.join(inside)}" if inside else MASKED
 
 
-def _added(before: Counter[str], after: Counter[str]) -> Counter[ColumnValuePart]:
+def _added(before: Counter[str], after: Counter[str]) -> Counter[ColumnValueOrJsonLeaf]:
     return _parts_of(after - before) - _parts_of(before - after)
 
 
-def _parts_of(values: Counter[str]) -> Counter[ColumnValuePart]:
+def _parts_of(values: Counter[str]) -> Counter[ColumnValueOrJsonLeaf]:
     return Counter(part for text in values.elements() for part in _split(text))
 
 
-def _split(text: str) -> Iterator[ColumnValuePart]:
+def _split(text: str) -> Iterator[ColumnValueOrJsonLeaf]:
     waiting: list[tuple[tuple[str, ...], object]] = [((), value)] if (value := json_in(text)) is not None else []
     if not waiting:
-        yield ColumnValuePart("", text)
+        yield ColumnValueOrJsonLeaf("", text)
     while waiting:
         path, node = waiting.pop()
         if isinstance(node, dict):
-            yield ColumnValuePart(".".join((*path, _KEYS)), repr(sorted(map(str, node))))
+            yield ColumnValueOrJsonLeaf(".".join((*path, _KEYS)), repr(sorted(map(str, node))))
             waiting += (((*path, str(key)), part) for key, part in node.items())
         elif isinstance(node, list) and node:
             waiting += ((path or ("item",), part) for part in node)
         else:
-            yield ColumnValuePart(".".join(path), repr(node))
+            yield ColumnValueOrJsonLeaf(".".join(path), repr(node))
 
 
 class ColumnValuesAfterRun(NamedTuple):

@@ -8,7 +8,7 @@ from typing import Any
 
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 
 
 class TooManyRows(ConfigError):
@@ -33,7 +33,7 @@ class UserDatabaseSnapshot:
             try:
                 step(connection)
             except connection.Error as error:
-                if fault_of(error) is not StoreFault.OTHER:
+                if fault_of(error) is not DatabaseErrorKind.OTHER:
                     raise StoreUnavailable(
                         f"the check cannot write its copy of your database: {error}; mend that, and check again"
                     ) from error

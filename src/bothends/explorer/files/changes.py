@@ -12,11 +12,11 @@ from contextlib import suppress
 from fnmatch import fnmatchcase
 from types import FrameType
 
-from bothends.explorer.databases.saved_states import MASKED, Row, SavedRunState, TableDifference
+from bothends.explorer.databases.saved_states import MASKED, CheckerStateSnapshot, Row, TableDifference
 from bothends.explorer.files.overlay import FileSystemOverlay
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.outside import shown
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuard, is_logging, is_user_file
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
 
@@ -37,14 +37,14 @@ _TEXT_MAX = 10_000_000
 """Bytes of a file that are compared, besides its size."""
 
 
-class FileChangeTracker:
+class CheckerFileChangeRecorder:
     """Records the file changes of one run, and injects faults into them. ``ignore`` has paths, folders and patterns that are
     not compared; those that match are added to ``ignored``."""
 
     def __init__(
         self,
         overlay: FileSystemOverlay,
-        recording: RunRecording,
+        recording: FaultInjectingRunRecorder,
         guard: SideEffectGuard,
         ignore: Sequence[str],
         ignored: set[str],
@@ -106,7 +106,7 @@ class FileChangeTracker:
         role = AfterCommitCallKind.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
         call = RecordedExternalCall(f"file.{verb}", None, arguments, False, effect=RepeatedCallEffect.FILE, role=role)
         description = ", ".join(f"{name}={shown(name, value)}" for name, value in arguments)
-        fault = recording.arrive(BoundaryKind.CALL, f"{call.name}({description})", users=True, durable=True, call=call)
+        fault = recording.arrive(FaultPointKind.CALL, f"{call.name}({description})", users=True, durable=True, call=call)
         if fault is Fault.FAILS:
             raise OSError(errno.ENOSPC, "the disk is full (made by the crash explorer)")
         self._authors |= dict.fromkeys(named, author)
@@ -142,7 +142,7 @@ class FileChangeTracker:
 
     # The end of the run
 
-    def save(self, saved_state: SavedRunState) -> None:
+    def save(self, saved_state: CheckerStateSnapshot) -> None:
         """Adds a table of the files that the checked code has changed to ``saved_state``, if there are any."""
         if rows := list(self._rows()):
             saved_state.put(FILES, _COLUMNS, rows)

@@ -23,10 +23,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import FunctionType
 from typing import Any
 
-from bothends.explorer.files.changes import FileChangeTracker
+from bothends.explorer.files.changes import CheckerFileChangeRecorder
 from bothends.explorer.files.operations import OverlayFileOperations, Plain
 from bothends.explorer.files.overlay import BYTES_MAX, FileSystemOverlay
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectGuard
 from bothends.testing.open_descriptors import path_of
 from bothends.testing.patches import Put, replacing
@@ -54,7 +54,7 @@ _BUILT_IN = ("posix", "_io")
 _BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
-class _CurrentFileOperations:
+class _ActiveFileOverlayHolder:
     """Holds the file operations of the current run. The patched functions look them up here, because a module that is imported
     during a check keeps those functions for good."""
 
@@ -66,7 +66,7 @@ class _FileOperationThreadState(threading.local):
     """Whether this thread is inside an overlay operation, which needs the original file functions."""
 
 
-class _GcPauseCounter:
+class _GcDisableDepth:
     """Counts the nested pauses of the garbage collector, which all threads share."""
 
     lock = threading.RLock()
@@ -74,8 +74,8 @@ class _GcPauseCounter:
     was_enabled = False
 
 
-_PAUSES = _GcPauseCounter()
-_CURRENT = _CurrentFileOperations()
+_PAUSES = _GcDisableDepth()
+_CURRENT = _ActiveFileOverlayHolder()
 _THREAD = _FileOperationThreadState()
 
 
@@ -228,8 +228,8 @@ class SimulatedFileSystem:
                 self._finalize_objects(generation=2)
 
     def start(
-        self, recording: RunRecording, guard: SideEffectGuard, ignore: Sequence[str], ignored: set[str]
-    ) -> FileChangeTracker:
+        self, recording: FaultInjectingRunRecorder, guard: SideEffectGuard, ignore: Sequence[str], ignored: set[str]
+    ) -> CheckerFileChangeRecorder:
         """Starts a run with an empty overlay over the user's files, and returns the tracker of its changes."""
         self.stop()
         self._overlay.clear()
@@ -238,7 +238,7 @@ class SimulatedFileSystem:
         guard.made.clear()
         for folder in self._folders:
             self._overlay.make_folder(folder)
-        changes = FileChangeTracker(self._overlay, recording, guard, ignore, ignored)
+        changes = CheckerFileChangeRecorder(self._overlay, recording, guard, ignore, ignored)
         _CURRENT.operations = OverlayFileOperations(self._overlay, changes, guard, self._folders)
         self._between_runs.close()
         return changes
@@ -272,7 +272,7 @@ class SimulatedFileSystem:
         if (guard := self._guard) is not None:
             overlay = FileSystemOverlay()
             _CURRENT.operations = OverlayFileOperations(
-                overlay, FileChangeTracker(overlay, RunRecording({}), guard, (), set()), guard, {}
+                overlay, CheckerFileChangeRecorder(overlay, FaultInjectingRunRecorder({}), guard, (), set()), guard, {}
             )
             try:
                 gc.collect(generation)

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Any, TypeAlias
 
-from bothends.explorer.files.changes import FileChangeTracker
+from bothends.explorer.files.changes import CheckerFileChangeRecorder
 from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, FileSystemOverlay, OverlayTooLarge
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import WRITING, SideEffectGuard, SideEffectKind, is_logging
 from bothends.testing.open_descriptors import path_of
 
@@ -30,7 +30,7 @@ class OverlayFileOperations:
     in a later run, are added to ``folders``."""
 
     def __init__(
-        self, overlay: FileSystemOverlay, changes: FileChangeTracker, guard: SideEffectGuard, folders: dict[str, None]
+        self, overlay: FileSystemOverlay, changes: CheckerFileChangeRecorder, guard: SideEffectGuard, folders: dict[str, None]
     ) -> None:
         self.overlay = overlay
         self.guard = guard
@@ -275,7 +275,7 @@ class SimulatedFileLocks:
     This makes ``fcntl.flock`` behave as it would between processes, of which the check has only one.
     """
 
-    def __init__(self, recording: RunRecording) -> None:
+    def __init__(self, recording: FaultInjectingRunRecorder) -> None:
         self._recording = recording
         self._taken: dict[int, os.stat_result] = {}
         """The locked files by descriptor. The code may have closed a descriptor since."""

@@ -12,12 +12,12 @@ from typing import NamedTuple
 
 from bothends.explorer.files.changes import FILES
 from bothends.explorer.findings.calls import is_effect
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary, Plan
-from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, RunRecording
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
+from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, FaultInjectingRunRecorder
 from bothends.explorer.world.statements import tables_in
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-_GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
+_GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _KEYWORDS = {"set", "of", "nowait", "skip"}
 """SQL keywords that follow UPDATE in an upsert or a locking clause, and are not table names."""
 
@@ -40,7 +40,7 @@ def subjects_of(steps: Iterable[FaultBoundary]) -> frozenset[str]:
     for b in steps:
         if b.call is not None:
             subjects.add(FILES if b.call.effect is RepeatedCallEffect.FILE else f"call {b.call.name}")
-        elif b.users and b.kind is BoundaryKind.SQL:
+        elif b.users and b.kind is FaultPointKind.SQL:
             subjects.update(map(subject_named, tables_in(b.text) - _KEYWORDS))
     return frozenset(subjects)
 
@@ -50,10 +50,10 @@ def commits_in(steps: Iterable[FaultBoundary], plan: Plan) -> Iterator[RecordedC
     for b in steps:
         fault = plan.get(b.number)
         has_happened = fault is None or not (fault.is_failure or fault is Fault.CRASH_BEFORE)
-        if b.kind in (BoundaryKind.COMMIT, BoundaryKind.ROLLBACK):
-            if (written := pending.pop(b.connection, None)) and has_happened and b.kind is BoundaryKind.COMMIT:
+        if b.kind in (FaultPointKind.COMMIT, FaultPointKind.ROLLBACK):
+            if (written := pending.pop(b.connection, None)) and has_happened and b.kind is FaultPointKind.COMMIT:
                 yield RecordedCommit(b, subjects_of(written))
-        elif has_happened and b.users and b.durable and b.kind is not BoundaryKind.ACK:
+        elif has_happened and b.users and b.durable and b.kind is not FaultPointKind.ACK:
             yield RecordedCommit(b, subjects_of([b]))
         elif has_happened and is_effect(b):
             pending.setdefault(b.connection, []).append(b)
@@ -62,7 +62,7 @@ def commits_in(steps: Iterable[FaultBoundary], plan: Plan) -> Iterator[RecordedC
 
 
 @dataclass(frozen=True, slots=True)
-class RecordedMessageAttempts:
+class CheckerAttemptTraces:
     """The recorded steps for one message: ``usual`` in the undisturbed run, and ``made`` in each attempt of the run with the
     faults of ``plan``."""
 
@@ -116,8 +116,8 @@ class RecordedMessageAttempts:
 
 
 def attempts_at(
-    undisturbed: RunRecording, recording: RunRecording, consumer: str, struck: str
-) -> RecordedMessageAttempts | None:
+    undisturbed: FaultInjectingRunRecorder, recording: FaultInjectingRunRecorder, consumer: str, struck: str
+) -> CheckerAttemptTraces | None:
     """Splits a consumer's steps in ``recording`` into attempts. Returns the attempts at the message ``struck`` if there are
     several, else those at another message that has several, else None."""
     made: dict[str, list[list[FaultBoundary]]] = {}
@@ -127,7 +127,7 @@ def attempts_at(
             if item.kind in ENDS_AN_ATTEMPT:
                 running.clear()
         elif item.consumer == consumer and item.message:
-            is_work = item.users and item.kind in (BoundaryKind.SQL, BoundaryKind.CALL)
+            is_work = item.users and item.kind in (FaultPointKind.SQL, FaultPointKind.CALL)
             if item.kind in _GETS or (is_work and item.message not in running):
                 made.setdefault(item.message, []).append([])
                 running.add(item.message)
@@ -137,7 +137,7 @@ def attempts_at(
     if message is None:
         return None
     usual = [b for b in undisturbed.boundaries if (b.consumer, b.message) == (consumer, message)]
-    return RecordedMessageAttempts(usual, made[message], recording.plan)
+    return CheckerAttemptTraces(usual, made[message], recording.plan)
 
 
 def _outline(b: FaultBoundary) -> tuple[bool, frozenset[str]]:

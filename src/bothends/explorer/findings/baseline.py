@@ -16,10 +16,10 @@ from bothends.explorer.findings.baseline_file import REASON_MIN, BaselineFileEnt
 from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
 from bothends.explorer.findings.reports import Report
 from bothends.explorer.functions.callables import class_of
-from bothends.explorer.functions.expressions import CallArgumentExpression
+from bothends.explorer.functions.expressions import CompiledCliCallArguments
 from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest
 from bothends.explorer.loops.code import StandaloneUserCode
-from bothends.explorer.simulations import Simulation
+from bothends.explorer.simulations import CheckerSimulation
 
 _ALL = "all"
 _DEPTH_MAX = 8
@@ -131,7 +131,7 @@ class BaselineOptions:
             return cls(None, (), (), False)
         return cls(Path(path).absolute(), read_baseline(Path(path), may_be_missing=bool(wishes)), wishes, prune)
 
-    def baseline(self, simulation: Simulation, name: str | None) -> AcceptedHarmsBaseline:
+    def baseline(self, simulation: CheckerSimulation, name: str | None) -> AcceptedHarmsBaseline:
         """Builds the baseline for one simulation. ``name`` is the name of the case or the test."""
         if self.path is None:
             return AcceptedHarmsBaseline()
@@ -197,7 +197,7 @@ def _fingerprint(samples: object) -> str:
 def _literal(value: object, depth: int = _DEPTH_MAX) -> object:
     """Reduces a sample value to literals that are the same in every process. Other objects become their class name, since their
     text may contain an address, or query a database."""
-    if isinstance(value, CallArgumentExpression):
+    if isinstance(value, CompiledCliCallArguments):
         return value.text
     if isinstance(value, SampleCallArguments | SampleHttpRequest):
         value = [getattr(value, member.name) for member in fields(value)]

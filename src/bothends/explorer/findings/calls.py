@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
-from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary
+from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import describe_statement, tables_in, writes
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall
 
@@ -15,7 +15,7 @@ from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall
 def is_effect(b: FaultBoundary) -> bool:
     """Returns whether the recorded step ``b`` is a database write by the user's code, or an outside call that changes
     something."""
-    return b.users and (b.durable if b.kind is BoundaryKind.CALL else b.kind is BoundaryKind.SQL and writes(b.text))
+    return b.users and (b.durable if b.kind is FaultPointKind.CALL else b.kind is FaultPointKind.SQL and writes(b.text))
 
 
 def effect_of(b: FaultBoundary) -> str:
@@ -23,7 +23,7 @@ def effect_of(b: FaultBoundary) -> str:
     return b.text if b.call is None else b.call.name
 
 
-def same_keys(recording: RunRecording) -> Iterator[tuple[FaultBoundary, FaultBoundary]]:
+def same_keys(recording: FaultInjectingRunRecorder) -> Iterator[tuple[FaultBoundary, FaultBoundary]]:
     """Yields pairs of outside calls that wrongly share an idempotency key: their arguments differ, or one message makes both
     from the same line."""
     first: dict[tuple[str, str], FaultBoundary] = {}
@@ -36,7 +36,7 @@ def same_keys(recording: RunRecording) -> Iterator[tuple[FaultBoundary, FaultBou
             yield other, b
 
 
-def too_early(recording: RunRecording) -> Iterator[FaultBoundary]:
+def too_early(recording: FaultInjectingRunRecorder) -> Iterator[FaultBoundary]:
     """Yields the outside calls that queue a task, or delete something, before the database write that belongs to them is
     committed.
 
@@ -47,13 +47,13 @@ def too_early(recording: RunRecording) -> Iterator[FaultBoundary]:
     return (b for b, is_early in _judge_calls(recording) if is_early)
 
 
-def between_commits(recording: RunRecording) -> Iterator[FaultBoundary]:
+def between_commits(recording: FaultInjectingRunRecorder) -> Iterator[FaultBoundary]:
     """Yields the outside calls that queue a task or delete something and may come too early: there are writes before and after
     them, and it is unknown which belong to them."""
     return (b for b, is_early in _judge_calls(recording) if is_early is None)
 
 
-def _judge_calls(recording: RunRecording) -> Iterator[tuple[FaultBoundary, bool | None]]:
+def _judge_calls(recording: FaultInjectingRunRecorder) -> Iterator[tuple[FaultBoundary, bool | None]]:
     for b in recording.boundaries:
         if b.call is None or b.call.role is None or b.on_commit or b.message == AFTERWARDS:
             continue
@@ -100,21 +100,21 @@ def _words(name: str) -> list[str]:
 def _changes(b: FaultBoundary) -> bool:
     return (
         b.users
-        and b.kind is BoundaryKind.SQL
+        and b.kind is FaultPointKind.SQL
         and writes(b.text)
         and describe_statement(b.text, users=True) != "writes the inbox row"
     )
 
 
 def _commits(b: FaultBoundary) -> bool:
-    return b.durable and b.kind in (BoundaryKind.COMMIT, BoundaryKind.SQL)
+    return b.durable and b.kind in (FaultPointKind.COMMIT, FaultPointKind.SQL)
 
 
 def _is_open(before: Sequence[FaultBoundary]) -> bool:
     """Returns whether the steps ``before`` leave a database write uncommitted."""
     writing: set[int] = set()
     for b in before:
-        if _commits(b) or b.kind is BoundaryKind.ROLLBACK:
+        if _commits(b) or b.kind is FaultPointKind.ROLLBACK:
             writing.discard(b.connection)
         elif _changes(b):
             writing.add(b.connection)

@@ -11,11 +11,11 @@ from bothends.explorer.findings.harms import ObservedHarm
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import describe, line_at, story_of
-from bothends.explorer.findings.traits import RemedyTrait, first_differing_call, traits_of_rows, traits_of_threads
+from bothends.explorer.findings.traits import RemedySelectionCriteria, first_differing_call, traits_of_rows, traits_of_threads
 from bothends.explorer.loops.code import StandaloneUserCode
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from bothends.explorer.world.meetings import kind_of_message
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import describe_statement
 from bothends.explorer.world.workers import defined_at
 from bothends.testing.guard import SourceLocation
@@ -86,7 +86,11 @@ class FindingCandidate:
         )
 
     def told(
-        self, recording: RunRecording, undisturbed: RunRecording, own: StandaloneUserCode | None, traits: RemedyTrait
+        self,
+        recording: FaultInjectingRunRecorder,
+        undisturbed: FaultInjectingRunRecorder,
+        own: StandaloneUserCode | None,
+        traits: RemedySelectionCriteria,
     ) -> Finding:
         """Builds the finding to report, with its timeline, source line and remedy. ``recording`` is a second recording of the
         failing run. Both recordings include the user's source lines."""
@@ -110,8 +114,12 @@ class FindingCandidate:
             and describe_statement(b.text, users=b.users) == "notes that the outside call begins"
             for b in undisturbed.boundaries
         )
-        traits |= traits_of_rows(evidence) | traits_of_threads(recording) | (RemedyTrait.ONCE if once else RemedyTrait.ANY)
-        traits |= RemedyTrait.STATUS if Fault.STATUS_503 in plan.values() else RemedyTrait.ANY
+        traits |= (
+            traits_of_rows(evidence)
+            | traits_of_threads(recording)
+            | (RemedySelectionCriteria.ONCE if once else RemedySelectionCriteria.ANY)
+        )
+        traits |= RemedySelectionCriteria.STATUS if Fault.STATUS_503 in plan.values() else RemedySelectionCriteria.ANY
         is_declared = (
             self.cause is FindingCause.ACKNOWLEDGED_FIRST and own is not None and own.acknowledges_first
         )  # by its decorator
@@ -127,7 +135,9 @@ class FindingCandidate:
             remedy_for(self.cause, evidence.consumer, own, evidence.consumers, traits, first_differing_call(evidence)),
         )
 
-    def _line_to_change(self, recording: RunRecording, undisturbed: RunRecording) -> SourceLocation | None:
+    def _line_to_change(
+        self, recording: FaultInjectingRunRecorder, undisturbed: FaultInjectingRunRecorder
+    ) -> SourceLocation | None:
         evidence = self.evidence
         verdict = self.evidence.verdict
         if (verdict.runaway or verdict.deadlock) and recording.raised_at is not None:
@@ -145,7 +155,7 @@ class FindingCandidate:
         elif self.cause is FindingCause.MARKED_EARLY:
             before = recording.boundaries[: struck.number + evidence.plan[struck.number].is_crash]
             suspects = [b for b in before if b.message == struck.message and (is_effect(b) or b.call is not None)][-1:]
-        elif self.cause is FindingCause.ACKNOWLEDGED_FIRST and struck.kind is BoundaryKind.ACK and not struck.users:
+        elif self.cause is FindingCause.ACKNOWLEDGED_FIRST and struck.kind is FaultPointKind.ACK and not struck.users:
             suspects = [b for b in usual if b.number > struck.number and b.durable]
         return suspects[0].where if suspects else line_at(recording, recording.boundaries[struck.number], evidence.consumer)
 

@@ -9,14 +9,14 @@ from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, TableDifference, VaryingColumnMasks, date_in
 from bothends.explorer.files.changes import only_files_are_doubled
-from bothends.explorer.findings.attempts import RecordedMessageAttempts, attempts_at, commits_in, subject_named, subjects_of
+from bothends.explorer.findings.attempts import CheckerAttemptTraces, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
 from bothends.explorer.findings.references import RunVerdict, processed
 from bothends.explorer.findings.trials import DiagnosticRuns
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.world.boundaries import RELAY, Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.meetings import MessageRacePlan
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.service import Consumer
 from bothends.testing.stand_ins import AfterCommitCallKind
 
@@ -289,7 +289,7 @@ class FailedRunEvidence:
         return [pair for pair, count in before.items() if count > after.get(pair, 0)]
 
     @property
-    def attempts(self) -> RecordedMessageAttempts | None:
+    def attempts(self) -> CheckerAttemptTraces | None:
         """Returns the attempts at a message that the consumer has run more than once."""
         message = "" if self.struck is None else self.struck.message
         return attempts_at(self.undisturbed.recording, self.ending.recording, self.consumer, message)
@@ -355,7 +355,7 @@ def of_fault(evidence: FailedRunEvidence) -> FindingCause | None:
     return next((_OF_FAULT[fault] for fault in plan.values() if fault in _OF_FAULT), None)
 
 
-def _of_early_follow_up(late: RunRecording, queued: int) -> FindingCause:
+def _of_early_follow_up(late: FaultInjectingRunRecorder, queued: int) -> FindingCause:
     """Returns the cause of a failure in which a follow-up task, queued at boundary number ``queued``, ran early: before a
     commit of the attempt that queued it, or else before the next attempt."""
     ends = (
@@ -363,10 +363,10 @@ def _of_early_follow_up(late: RunRecording, queued: int) -> FindingCause:
     )
     is_soon = (call := late.boundaries[queued].call) is not None and call.role is not None
     if is_soon and any(
-        b.durable and b.kind in (BoundaryKind.COMMIT, BoundaryKind.SQL) for b in late.boundaries[queued : next(ends, None)]
+        b.durable and b.kind in (FaultPointKind.COMMIT, FaultPointKind.SQL) for b in late.boundaries[queued : next(ends, None)]
     ):
         return FindingCause.BEFORE_COMMIT
-    return FindingCause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is BoundaryKind.CALL else FindingCause.RACE
+    return FindingCause.TIMEOUT_AS_FAILURE if late.applied[-1].kind is FaultPointKind.CALL else FindingCause.RACE
 
 
 _OF_FAULT = {
@@ -387,7 +387,7 @@ def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
         return None
     usual = [b for b in evidence.undisturbed.recording.boundaries if b.message == struck.message and is_effect(b)]
     fault = evidence.plan[struck.number]
-    if struck.kind is BoundaryKind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
+    if struck.kind is FaultPointKind.CALL and (fault.is_failure or fault in (Fault.HAPPENED, Fault.STATUS_504)):
         ends = (
             occurrence.after
             for occurrence in recording.occurrences
@@ -410,7 +410,7 @@ def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
 def _is_completed(evidence: FailedRunEvidence, message: str) -> bool:
     """Returns whether an attempt has made the commit with which the message ends in the undisturbed run."""
 
-    def commits(recording: RunRecording) -> list[frozenset[str]]:
+    def commits(recording: FaultInjectingRunRecorder) -> list[frozenset[str]]:
         steps = (b for b in recording.boundaries if b.message == message)
         return [commit.subjects for commit in commits_in(steps, recording.plan)]
 
@@ -493,7 +493,7 @@ def _of_loss(evidence: FailedRunEvidence) -> FindingCause | None:
     if evidence.repeated:
         return None
     ended = {(occurrence.consumer, occurrence.message) for occurrence in recording.occurrences if occurrence.kind == "outcome"}
-    delivered = {(b.consumer, b.message) for b in recording.boundaries if b.kind is BoundaryKind.DELIVER}
+    delivered = {(b.consumer, b.message) for b in recording.boundaries if b.kind is FaultPointKind.DELIVER}
     for pair in evidence.lacking:
         if pair in delivered and pair not in ended:
             return FindingCause.ACKNOWLEDGED_FIRST

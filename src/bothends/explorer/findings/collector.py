@@ -23,7 +23,7 @@ from bothends.explorer.findings.reports import UNCHECKED, Finding
 from bothends.explorer.findings.standalone_causes import standalone_cause_of
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.world.meetings import COPY, MessageRacePlan
-from bothends.explorer.world.recorder import Place, RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder, Place
 
 FINDINGS_MAX = 20
 
@@ -36,7 +36,7 @@ class _HarmedRows:
     table: str
     rows: dict[str, Counter[Row]] = field(default_factory=dict)
 
-    def count_places(self, undisturbed: RunRecording) -> int:
+    def count_places(self, undisturbed: FaultInjectingRunRecorder) -> int:
         """Returns at how many places in the code these rows were written. Messages that pass the same places count once."""
         most: Counter[frozenset[Place]] = Counter()
         for message, rows in self.rows.items():
@@ -44,7 +44,7 @@ class _HarmedRows:
             most[places] = max(most[places], min(rows.total(), len(places)))
         return max(1, min(most.total(), len(frozenset().union(*most))))
 
-    def _find_places(self, undisturbed: RunRecording, message: str) -> Iterator[Place]:
+    def _find_places(self, undisturbed: FaultInjectingRunRecorder, message: str) -> Iterator[Place]:
         for number, place in undisturbed.places.items():
             b = undisturbed.boundaries[number]
             is_own = (b.consumer, b.message) == (self.consumer, message)

@@ -13,15 +13,15 @@ from dataclasses import dataclass, field, replace
 from itertools import combinations_with_replacement
 from typing import NamedTuple
 
-from bothends.explorer.databases.saved_states import SavedRunState, VaryingColumnMasks
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot, VaryingColumnMasks
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
 from bothends.explorer.findings.harms import INVARIANT, WORK, HarmClassifier, HarmKind, HarmTrigger, ObservedHarm
 from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge
 from bothends.explorer.findings.refusals import RunRefusedByGuard
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, Plan
+from bothends.explorer.world.boundaries import Fault, FaultPointKind, Plan
 from bothends.explorer.world.meetings import COPY, MessageRacePlan
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 
 _BY_FAULT = {
     Fault.CRASH_BEFORE: HarmTrigger.CRASH,
@@ -82,7 +82,7 @@ class RunDamageAssessor:
     the masks of the values that differ from run to run under a fault plan."""
 
     references: ReferenceRunComparer
-    start: SavedRunState
+    start: CheckerStateSnapshot
     masks_for: Callable[[Plan, SimulatedRunResult], VaryingColumnMasks]
     _repeats: dict[tuple[str, ...], RepeatedCallRun | None] = field(default_factory=dict)
 
@@ -172,7 +172,7 @@ class RunDamageAssessor:
         harms = {ObservedHarm(tables, "", HarmKind.UNDONE, by)} if tables else set()
         return FailedRunDamage(replace(evidence, verdict=verdict), harms, FindingCause.HALF_DONE, repeat.harms)
 
-    def _repeats_in(self, recording: RunRecording) -> Iterator[RepeatedCallRun]:
+    def _repeats_in(self, recording: FaultInjectingRunRecorder) -> Iterator[RepeatedCallRun]:
         """Yields the runs without a fault that repeat the calls which ``recording`` repeats, with at most one repeated call for
         each of its faults."""
         again = _calls(recording) - _calls(self.references.undisturbed.recording)
@@ -196,7 +196,7 @@ class RunDamageAssessor:
         if (shorter := self._repeat(calls[:-1])) is None:
             return None
         recording = shorter.ending.recording
-        last = [b.number for b in recording.boundaries if b.kind is BoundaryKind.RECEIVE and b.message == calls[-1]][-1:]
+        last = [b.number for b in recording.boundaries if b.kind is FaultPointKind.RECEIVE and b.message == calls[-1]][-1:]
         plan = {**recording.plan, **dict.fromkeys(last, Fault.DUPLICATE)}
         ending = self.references.run(plan)
         undisturbed = self.references.undisturbed
@@ -232,8 +232,8 @@ def _is_of_the_retry(effect: ObservedHarm, lacking: RunVerdict) -> bool:
     )
 
 
-def _calls(recording: RunRecording) -> Counter[str]:
-    return Counter(b.message for b in recording.boundaries if b.kind is BoundaryKind.RECEIVE)
+def _calls(recording: FaultInjectingRunRecorder) -> Counter[str]:
+    return Counter(b.message for b in recording.boundaries if b.kind is FaultPointKind.RECEIVE)
 
 
 def _trigger_of(evidence: FailedRunEvidence) -> HarmTrigger:

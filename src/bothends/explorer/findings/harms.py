@@ -17,8 +17,8 @@ from bothends.explorer.databases.saved_states import (
     ERRORS,
     MASKED,
     WAITING,
+    CheckerStateSnapshot,
     Row,
-    SavedRunState,
     TableDifference,
     VaryingColumnMasks,
 )
@@ -142,8 +142,8 @@ class HarmClassifier(NamedTuple):
     """Classifies the differences between a run and the ``reference`` run as harms. ``start`` is the state with which each run
     begins."""
 
-    start: SavedRunState
-    reference: SavedRunState
+    start: CheckerStateSnapshot
+    reference: CheckerStateSnapshot
     masks: VaryingColumnMasks
 
     def harms(self, differences: Iterable[TableDifference]) -> set[ObservedHarm]:

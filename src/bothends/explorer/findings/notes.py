@@ -9,12 +9,12 @@ from bothends.explorer.databases.saved_states import DEAD
 from bothends.explorer.files.changes import KEEPS
 from bothends.explorer.findings.calls import between_commits
 from bothends.explorer.findings.references import ReferenceRunComparer
-from bothends.explorer.simulations import SimulatedRunResult, Simulation
+from bothends.explorer.simulations import CheckerSimulation, SimulatedRunResult
 from bothends.explorer.timers import ENDLESS, GENERATIONS_MAX
-from bothends.explorer.world.boundaries import BoundaryKind
+from bothends.explorer.world.boundaries import FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS, kind_of_message
 from bothends.explorer.world.outside import shown
-from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder, RunTimelineEvent
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
 from bothends.testing.stand_ins import RepeatedCallEffect
@@ -28,7 +28,7 @@ def listed(names: Iterable[str]) -> str:
     return ", ".join(different[:NAMES_MAX]) + (f" and {len(different) - NAMES_MAX} more" if len(different) > NAMES_MAX else "")
 
 
-def notes(simulation: Simulation, undisturbed: SimulatedRunResult, consumers: Mapping[str, Consumer]) -> Iterator[str]:
+def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consumers: Mapping[str, Consumer]) -> Iterator[str]:
     if simulation.project is not None:
         yield from simulation.project.notes(undisturbed.recording)
     if simulation.own is not None and simulation.own.may_be_periodic and simulation.then is None:
@@ -64,7 +64,7 @@ def notes(simulation: Simulation, undisturbed: SimulatedRunResult, consumers: Ma
         yield f"undisturbed, the code logs an error: {listed(logged)}"
 
 
-def _errors_of_calls(simulation: Simulation, undisturbed: SimulatedRunResult) -> list[RunTimelineEvent]:
+def _errors_of_calls(simulation: CheckerSimulation, undisturbed: SimulatedRunResult) -> list[RunTimelineEvent]:
     """Returns the errors that the checked function raised in the undisturbed run, for calls that succeeded in a later
     attempt."""
     recording = undisturbed.recording
@@ -76,7 +76,7 @@ def _errors_of_calls(simulation: Simulation, undisturbed: SimulatedRunResult) ->
     return [] if simulation.project is None else list(errors)
 
 
-def _idle_items(simulation: Simulation, recording: RunRecording) -> Iterator[str]:
+def _idle_items(simulation: CheckerSimulation, recording: FaultInjectingRunRecorder) -> Iterator[str]:
     """Yields a note for each sample call that changes nothing, and for event types that no handler gets. If that is true of all
     of them, it is reported separately."""
     user_code = simulation.own
@@ -90,13 +90,13 @@ def _idle_items(simulation: Simulation, recording: RunRecording) -> Iterator[str
     handled = {occurrence.message for occurrence in recording.occurrences if occurrence.kind == "ran"} | {
         name for _, name in recording.given_up
     }
-    handled |= {b.message for b in recording.boundaries if b.kind is BoundaryKind.POLL}
+    handled |= {b.message for b in recording.boundaries if b.kind is FaultPointKind.POLL}
     kinds = set(map(kind_of_message, handled))
     if handled and (idle := [kind for kind in simulation.database.given_types if kind not in kinds]):
         yield f"no handler gets {listed(idle)} of the case, so nothing is checked for that"
 
 
-def closing_notes(simulation: Simulation) -> Iterator[str]:
+def closing_notes(simulation: CheckerSimulation) -> Iterator[str]:
     """Yields the report's notes that are known only after all runs, such as ignored names that matched nothing."""
     for name in simulation.ignore:
         if name not in simulation.ignored:
@@ -111,7 +111,7 @@ def closing_notes(simulation: Simulation) -> Iterator[str]:
 
 
 def not_tried(
-    simulation: Simulation,
+    simulation: CheckerSimulation,
     references: ReferenceRunComparer,
     consumers: Mapping[str, Consumer],
     *,
@@ -153,7 +153,7 @@ def not_tried(
         yield "two messages at once (they need different keys or consumers, and a read or a call)"
     if user_code is not None and not user_code.is_loop and len(user_code.messages) > 1:
         yield "calls in another order"
-    calls = [b.call for b in recording.boundaries if b.kind is BoundaryKind.CALL and b.call is not None]
+    calls = [b.call for b in recording.boundaries if b.kind is FaultPointKind.CALL and b.call is not None]
     if queued := [call.name for call in calls if call.effect is RepeatedCallEffect.ONCE]:
         yield f"the receivers of {listed(queued)}, which may get copies"
     if any(call.effect not in (RepeatedCallEffect.ONCE, RepeatedCallEffect.FILE) for call in calls):
@@ -164,7 +164,7 @@ def not_tried(
         yield "counters in the cache, which a retry raises again"
     if (
         moot
-        and any(b.kind is BoundaryKind.SQL for b in recording.boundaries)
+        and any(b.kind is FaultPointKind.SQL for b in recording.boundaries)
         and not is_postgresql(simulation.url or "sqlite://")
     ):
         way = "use --database with" if simulation.project is None else "let the code connect to"

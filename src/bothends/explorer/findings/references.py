@@ -15,13 +15,13 @@ from functools import partial
 from bothends.explorer.databases.saved_states import (
     DEAD,
     WAITING,
-    SavedRunState,
+    CheckerStateSnapshot,
     TableDifference,
     VaryingColumnMasks,
     strings_in_events,
 )
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.invariants import InvariantViolation
 from bothends.explorer.world.meetings import ConsumerMessagePair, FixedDeliveryOrderPlan, kind_of_message
 
@@ -227,12 +227,12 @@ def wrongly_accepted(reference: SimulatedRunResult, ending: SimulatedRunResult) 
     return tuple(TableDifference(name, ("its result",), (("a refusal",),), (("success",),)) for name in names)
 
 
-def waits_for_operator(undisturbed: SavedRunState, saved_state: SavedRunState) -> bool:
+def waits_for_operator(undisturbed: CheckerStateSnapshot, saved_state: CheckerStateSnapshot) -> bool:
     """Returns whether an operator must find out the outcome of an outside call, as ``if_unknown="hold"`` says."""
     return _count(saved_state, UNKNOWN) > _count(undisturbed, UNKNOWN)
 
 
-def _count(saved_state: SavedRunState, reason: str) -> int:
+def _count(saved_state: CheckerStateSnapshot, reason: str) -> int:
     return sum(row[2] == reason for row in saved_state.rows.get(DEAD, ()))
 
 
@@ -251,9 +251,9 @@ def processed(ending: SimulatedRunResult) -> Mapping[tuple[str, str], int]:
                 ran.append((item.consumer, item.message))
             elif item.kind in ("dies", "waits", "undone"):
                 ran.clear()
-        elif item.kind is BoundaryKind.ROLLBACK and not item.users:
+        elif item.kind is FaultPointKind.ROLLBACK and not item.users:
             ran.clear()
-        elif item.kind is BoundaryKind.COMMIT and not item.users:
+        elif item.kind is FaultPointKind.COMMIT and not item.users:
             if recording.plan.get(item.number) not in (Fault.CRASH_BEFORE, Fault.FAILS):
                 counts.update(ran)
             ran.clear()

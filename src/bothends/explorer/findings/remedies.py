@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.traits import RemedyTrait as Trait
+from bothends.explorer.findings.traits import RemedySelectionCriteria as Trait
 from bothends.explorer.findings.traits import traits_of_call
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.service import Consumer

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from bothends.explorer.databases.saved_states import ERRORS
 from bothends.explorer.files.changes import FILES, only_files_are_doubled
-from bothends.explorer.findings.attempts import RecordedMessageAttempts, attempts_at, subject_named, subjects_of
+from bothends.explorer.findings.attempts import CheckerAttemptTraces, attempts_at, subject_named, subjects_of
 from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause, of_attempts, of_fault, of_outside, remembers
 from bothends.explorer.findings.remedies import remedy_for
@@ -15,12 +15,12 @@ from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.stories import story_of
 from bothends.explorer.loops.code import PRODUCED, StandaloneUserCode
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.statements import describe_statement
 from bothends.testing.stand_ins import RepeatedCallEffect
 
-_GETS = (BoundaryKind.RECEIVE, BoundaryKind.POLL)
+_GETS = (FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _OUTSIDE = ("call ", FILES)
 """Prefixes of the saved tables whose effects no rollback undoes: outside calls and files."""
 
@@ -57,7 +57,7 @@ def without_faults(code: StandaloneUserCode, ending: SimulatedRunResult) -> Find
         cause = FindingCause.NOTHING_RAN
         ended = "no call has changed anything"
     elif ending.runaway is None and not any(
-        b.kind in (BoundaryKind.SQL, BoundaryKind.CALL, BoundaryKind.PUBLISH) for b in steps
+        b.kind in (FaultPointKind.SQL, FaultPointKind.CALL, FaultPointKind.PUBLISH) for b in steps
     ):
         cause = FindingCause.NOTHING_RAN
         ended = "no message led to a statement or a call"
@@ -130,10 +130,12 @@ def _is_redone_afterwards(evidence: FailedRunEvidence) -> bool:
 def _of_loss(evidence: FailedRunEvidence, struck: FaultBoundary) -> FindingCause:
     recording = evidence.ending.recording
     stopped = any(occurrence.kind == "dies" and occurrence.after > struck.number for occurrence in recording.occurrences)
-    is_answered = any(b.kind is BoundaryKind.ACK and b.message == struck.message for b in recording.boundaries[: struck.number])
+    is_answered = any(
+        b.kind is FaultPointKind.ACK and b.message == struck.message for b in recording.boundaries[: struck.number]
+    )
     if not stopped and not (is_answered and any(occurrence.kind == "raises" for occurrence in recording.occurrences)):
         return FindingCause.SWALLOWED
-    has_timer = any(b.kind is BoundaryKind.STORE for b in recording.boundaries)
+    has_timer = any(b.kind is FaultPointKind.STORE for b in recording.boundaries)
     return FindingCause.TIMER if has_timer else FindingCause.ACKNOWLEDGED_FIRST
 
 
@@ -171,7 +173,8 @@ def _of_second_run(evidence: FailedRunEvidence, is_plain: bool) -> FindingCause:
     if _stops_halfway(evidence, attempts):
         return FindingCause.OTHER_TRANSACTION
     if any(
-        b.kind is BoundaryKind.SQL and describe_statement(b.text, users=True) == "writes the inbox row" for b in attempts.usual
+        b.kind is FaultPointKind.SQL and describe_statement(b.text, users=True) == "writes the inbox row"
+        for b in attempts.usual
     ):
         return FindingCause.INBOX_UNUSED if all(d.surplus for d in differences) else FindingCause.OTHER
     if Fault.DELAYED_COPY in evidence.plan.values() and not evidence.duplicate_fails:
@@ -179,7 +182,7 @@ def _of_second_run(evidence: FailedRunEvidence, is_plain: bool) -> FindingCause:
     return FindingCause.NO_MARK if attempts.repeats(evidence.subjects) else FindingCause.OTHER
 
 
-def _stops_halfway(evidence: FailedRunEvidence, attempts: RecordedMessageAttempts) -> bool:
+def _stops_halfway(evidence: FailedRunEvidence, attempts: CheckerAttemptTraces) -> bool:
     """Returns whether an attempt stopped between two commits that both contribute to the difference.
 
     The second commit contributes if it also writes a table that differs, or the marker that makes a plain duplicate harmless.

@@ -8,10 +8,10 @@ from itertools import groupby, pairwise
 from pathlib import Path
 
 from bothends.explorer.databases.saved_states import MASKED, Row, TableDifference
-from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Fault, FaultBoundary, Plan
+from bothends.explorer.world.boundaries import RELAY, Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.meetings import AFTERWARDS, MessageRacePlan
 from bothends.explorer.world.outside import shown
-from bothends.explorer.world.recorder import RunRecording, RunTimelineEvent
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder, RunTimelineEvent
 from bothends.explorer.world.statements import describe_statement, is_housekeeping, may_write, tables_in
 from bothends.testing.guard import SourceLocation
 
@@ -19,7 +19,7 @@ LINES_MAX = 60
 _ROWS_MAX = 5
 _NEIGHBOURS_MAX = 3
 """Largest number of messages of one consumer that are shown completely."""
-_GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL)
+_GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _BROKER, _CLOCK = "broker", "clock"
 _FOLD_FROM = 4
 _TABLES_MAX = 5
@@ -61,7 +61,9 @@ _FAULT_TEXTS = {
 }
 
 
-def story_of(recording: RunRecording, plan: Plan, marked: tuple[FaultBoundary, str] | None = None) -> list[FindingStoryLine]:
+def story_of(
+    recording: FaultInjectingRunRecorder, plan: Plan, marked: tuple[FaultBoundary, str] | None = None
+) -> list[FindingStoryLine]:
     """Returns the timeline of a run that was recorded in detail. Steps that do not concern the messages hit by faults are left
     out. ``marked`` is a step that is wrong even without a fault, with the remark to show for it."""
     about = _relevant_messages(recording, plan)
@@ -70,9 +72,9 @@ def story_of(recording: RunRecording, plan: Plan, marked: tuple[FaultBoundary, s
         for b in recording.boundaries
         if any((b.consumer, m) in about for m in recording.members(b.message))
     }
-    sender = "sender" if any(b.kind is BoundaryKind.RECEIVE for b in recording.boundaries) else _BROKER
+    sender = "sender" if any(b.kind is FaultPointKind.RECEIVE for b in recording.boundaries) else _BROKER
     lines: list[FindingStoryLine] = []
-    attempts = _RepeatedStepDetector(recording)
+    attempts = _RetryRepeatedStepDetector(recording)
     folded = folded_reads(recording.boundaries, plan)
     last: tuple[FaultBoundary, int] | None = None
     for item in recording.in_order():
@@ -116,11 +118,11 @@ def _without_equal_attempts(lines: list[FindingStoryLine]) -> list[FindingStoryL
     return kept
 
 
-class _RepeatedStepDetector:
+class _RetryRepeatedStepDetector:
     """Detects the steps that an earlier attempt has already made, as opposed to those that a loop repeats within one
     attempt."""
 
-    def __init__(self, recording: RunRecording) -> None:
+    def __init__(self, recording: FaultInjectingRunRecorder) -> None:
         self._recording = recording
         self._earlier: set[tuple[str, str, str]] = set()
         self._present: set[tuple[str, str, str]] = set()
@@ -137,11 +139,11 @@ class _RepeatedStepDetector:
 
 def _begins_for(begin: FaultBoundary, statement: FaultBoundary) -> bool:
     """Returns whether psycopg sends this BEGIN on behalf of the statement, which is recorded first."""
-    is_pair = begin.kind is BoundaryKind.BEGIN and statement.kind is BoundaryKind.SQL and begin.users and statement.users
+    is_pair = begin.kind is FaultPointKind.BEGIN and statement.kind is FaultPointKind.SQL and begin.users and statement.users
     return is_pair and begin.where == statement.where and not statement.durable
 
 
-def _relevant_messages(recording: RunRecording, plan: Plan) -> set[tuple[str, str]]:
+def _relevant_messages(recording: FaultInjectingRunRecorder, plan: Plan) -> set[tuple[str, str]]:
     """Returns the (consumer, message) pairs that a run's timeline shows: those hit by a fault, the other message of a race, and
     those with more than one outcome."""
     about = {(b.consumer, message) for b in recording.applied if b.message for message in recording.members(b.message)}
@@ -183,19 +185,19 @@ def _actor(item: FaultBoundary | RunTimelineEvent) -> str:
 
 
 def _is_shown(boundary: FaultBoundary, about: set[tuple[str, str]]) -> bool:
-    if boundary.kind is BoundaryKind.DUE:
+    if boundary.kind is FaultPointKind.DUE:
         return any(consumer == boundary.consumer for consumer, _ in about)
-    if boundary.kind is BoundaryKind.PUBLISH and not boundary.users:
+    if boundary.kind is FaultPointKind.PUBLISH and not boundary.users:
         return any(message in boundary.text for _, message in about)
     if boundary.process == RELAY or (boundary.consumer, boundary.message) not in about:
         return False
     if boundary.kind in (
-        BoundaryKind.DELIVER,
-        BoundaryKind.RECEIVE,
-        BoundaryKind.COMMIT,
-        BoundaryKind.ACK,
-        BoundaryKind.CALL,
-        BoundaryKind.BEGIN,
+        FaultPointKind.DELIVER,
+        FaultPointKind.RECEIVE,
+        FaultPointKind.COMMIT,
+        FaultPointKind.ACK,
+        FaultPointKind.CALL,
+        FaultPointKind.BEGIN,
     ):
         return True
     if boundary.users and is_housekeeping(boundary.text):
@@ -219,17 +221,17 @@ _SHOWN_STATEMENTS = frozenset(
 
 def _text(boundary: FaultBoundary) -> str | None:
     kind = boundary.kind
-    if kind is BoundaryKind.PUBLISH:
+    if kind is FaultPointKind.PUBLISH:
         return f"publishes {boundary.text}"
-    if kind is BoundaryKind.STORE:
+    if kind is FaultPointKind.STORE:
         return f"stores the offset of {boundary.text}, for the timer to commit"
     if kind in _GETS:
         return f"gets {boundary.text}"
-    if kind is BoundaryKind.ACK:
+    if kind is FaultPointKind.ACK:
         return f"acknowledges {boundary.text}"
-    if kind is BoundaryKind.CALL:
+    if kind is FaultPointKind.CALL:
         return f"calls {boundary.text}"
-    if kind is BoundaryKind.DUE:
+    if kind is FaultPointKind.DUE:
         return f"is due: it is {boundary.text}"
     return describe_statement(boundary.text, users=boundary.users)
 
@@ -255,7 +257,7 @@ def _of_occurrence(
         yield FindingStoryLine(_actor(occurrence), occurrence.text)
 
 
-def line_at(recording: RunRecording, struck: FaultBoundary | None, consumer: str) -> SourceLocation | None:
+def line_at(recording: FaultInjectingRunRecorder, struck: FaultBoundary | None, consumer: str) -> SourceLocation | None:
     """Returns the user's source line at the boundary ``struck`` by the fault, else the consumer's last line before it, else the
     first after it."""
     if struck is not None and struck.where is not None:
@@ -336,7 +338,7 @@ def folded_reads(boundaries: Sequence[FaultBoundary], plan: Plan) -> dict[int, s
     """
     visible = [b for b in boundaries if b.number in plan or not is_housekeeping(b.text)]
     written = {
-        name for b in visible if b.users and b.kind is BoundaryKind.SQL and may_write(b.text) for name in tables_in(b.text)
+        name for b in visible if b.users and b.kind is FaultPointKind.SQL and may_write(b.text) for name in tables_in(b.text)
     }
     folded: dict[int, str | None] = {}
     for (is_read, _), group in groupby(visible, lambda b: (_is_read(b) and b.number not in plan, b.beside)):
@@ -352,7 +354,7 @@ def folded_reads(boundaries: Sequence[FaultBoundary], plan: Plan) -> dict[int, s
 def _is_read(b: FaultBoundary) -> bool:
     return (
         b.users
-        and b.kind is BoundaryKind.SQL
+        and b.kind is FaultPointKind.SQL
         and describe_statement(b.text, users=True).lower().startswith("select")
         and not may_write(b.text)
     )

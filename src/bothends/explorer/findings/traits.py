@@ -11,15 +11,15 @@ from bothends.explorer.findings.attempts import subjects_of
 from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.causes import FailedRunEvidence
 from bothends.explorer.functions.django_requests import has_django
-from bothends.explorer.simulations import Simulation
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.simulations import CheckerSimulation
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.threads import THREAD_ENDS
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
 
 _SQLALCHEMY = ("sqlalchemy", "sqlmodel", "flask_sqlalchemy")
 
 
-class RemedyTrait(enum.Flag):
+class RemedySelectionCriteria(enum.Flag):
     """Features of the checked code and of a failing run, such as its framework, that decide which remedy is suggested."""
 
     ANY = 0
@@ -44,14 +44,14 @@ class RemedyTrait(enum.Flag):
     """An error has ended a thread or a job of a pool."""
 
 
-def traits_of_simulation(simulation: Simulation) -> RemedyTrait:
+def traits_of_simulation(simulation: CheckerSimulation) -> RemedySelectionCriteria:
     """Returns the traits that say whether the checked code uses SQLite, and Django or SQLAlchemy."""
-    traits = RemedyTrait.ANY if is_postgresql(simulation.url or "sqlite://") else RemedyTrait.SQLITE
+    traits = RemedySelectionCriteria.ANY if is_postgresql(simulation.url or "sqlite://") else RemedySelectionCriteria.SQLITE
     if simulation.framework is not None and has_django():
-        return traits | RemedyTrait.DJANGO
+        return traits | RemedySelectionCriteria.DJANGO
     has_sessions = any(service.session_factory is not None for service in simulation.services)
     if has_sessions or (simulation.project is not None and _use_sqlalchemy(simulation.project.modules())):
-        return traits | RemedyTrait.SQLALCHEMY
+        return traits | RemedySelectionCriteria.SQLALCHEMY
     return traits
 
 
@@ -67,33 +67,33 @@ def first_differing_call(evidence: FailedRunEvidence) -> RecordedExternalCall | 
     return next((b.call for b in boundaries if b.call is not None and f"call {b.call.name}" in tables), None)
 
 
-def traits_of_call(call: RecordedExternalCall | None) -> RemedyTrait:
+def traits_of_call(call: RecordedExternalCall | None) -> RemedySelectionCriteria:
     if call is None:
-        return RemedyTrait.ANY
+        return RemedySelectionCriteria.ANY
     if call.scope:
-        return RemedyTrait.HTTP
+        return RemedySelectionCriteria.HTTP
     if call.role is AfterCommitCallKind.TASK or call.effect is RepeatedCallEffect.ONCE:
-        return RemedyTrait.QUEUE
-    return RemedyTrait.MAIL if call.name == "send_mail" else RemedyTrait.ANY
+        return RemedySelectionCriteria.QUEUE
+    return RemedySelectionCriteria.MAIL if call.name == "send_mail" else RemedySelectionCriteria.ANY
 
 
-def traits_of_threads(recording: RunRecording) -> RemedyTrait:
+def traits_of_threads(recording: FaultInjectingRunRecorder) -> RemedySelectionCriteria:
     has_failed = any(
         occurrence.kind == "tells" and occurrence.text.startswith(THREAD_ENDS) for occurrence in recording.occurrences
     )
-    return RemedyTrait.THREAD if has_failed else RemedyTrait.ANY
+    return RemedySelectionCriteria.THREAD if has_failed else RemedySelectionCriteria.ANY
 
 
-def traits_of_rows(evidence: FailedRunEvidence) -> RemedyTrait:
+def traits_of_rows(evidence: FailedRunEvidence) -> RemedySelectionCriteria:
     differences = evidence.verdict.differences
     steps = evidence.undisturbed.recording.boundaries
     read = subjects_of(b for b in steps if not is_effect(b))
     if read & subjects_of(filter(is_effect, steps)) and not read & evidence.subjects:  # its mark is in another table
-        return RemedyTrait.ANY
+        return RemedySelectionCriteria.ANY
     for difference in differences:
         if difference.table.startswith(("call ", "event ")) or difference.missing:
-            return RemedyTrait.ANY
+            return RemedySelectionCriteria.ANY
         usual = evidence.masks.apply(evidence.undisturbed.saved_state, difference.table)
         if not all(row in usual for row in difference.surplus):
-            return RemedyTrait.ANY
-    return RemedyTrait.DOUBLED_ROW if differences else RemedyTrait.ANY
+            return RemedySelectionCriteria.ANY
+    return RemedySelectionCriteria.DOUBLED_ROW if differences else RemedySelectionCriteria.ANY

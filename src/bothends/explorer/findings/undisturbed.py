@@ -17,8 +17,8 @@ from bothends.explorer.findings.stories import FindingStoryLine, line_at, story_
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.runs import ENDLESS_DELAYS
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.explorer.world.boundaries import BoundaryKind, FaultBoundary
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectKind
 from bothends.testing.stand_ins import AfterCommitCallKind
 
@@ -62,7 +62,7 @@ def refused(refusals: GuardRefusalTracker, own: StandaloneUserCode | None) -> li
     return findings
 
 
-def _story_until_fault(recording: RunRecording) -> list[FindingStoryLine]:
+def _story_until_fault(recording: FaultInjectingRunRecorder) -> list[FindingStoryLine]:
     story = story_of(recording, recording.plan)
     return story[: max((n + 1 for n, line in enumerate(story) if line.kind == "fault"), default=0)]
 
@@ -101,18 +101,21 @@ def failures(undisturbed: SimulatedRunResult, own: StandaloneUserCode | None) ->
     return []
 
 
-def _with_remedy_for_last_call(finding: Finding, user_code: StandaloneUserCode, recording: RunRecording) -> Finding:
+def _with_remedy_for_last_call(
+    finding: Finding, user_code: StandaloneUserCode, recording: FaultInjectingRunRecorder
+) -> Finding:
     """If the code fails or hangs right after an outside call, returns ``finding`` with a remedy for that call. The code has
     probably missed something in the stand-in's answer."""
     last = next(
-        (b.call for b in reversed(recording.boundaries) if b.users and b.kind in (BoundaryKind.SQL, BoundaryKind.CALL)), None
+        (b.call for b in reversed(recording.boundaries) if b.users and b.kind in (FaultPointKind.SQL, FaultPointKind.CALL)),
+        None,
     )
     if last is None or finding.cause not in (FindingCause.FAILS, FindingCause.NO_END):
         return finding
     return replace(finding, advice=remedy_for(finding.cause, user_code.name, user_code, {}, call=last))
 
 
-def wrong_calls(recording: RunRecording, cleared: Set[str]) -> Iterator[tuple[Finding, ObservedHarm]]:
+def wrong_calls(recording: FaultInjectingRunRecorder, cleared: Set[str]) -> Iterator[tuple[Finding, ObservedHarm]]:
     """Yields a finding and a harm for each outside call that reuses an idempotency key or comes before its commit. ``cleared``
     are tasks that were run early without harm."""
     for first, second in same_keys(recording):
@@ -128,5 +131,7 @@ def wrong_calls(recording: RunRecording, cleared: Set[str]) -> Iterator[tuple[Fi
             yield finding, ObservedHarm((f"call {b.call.name}",), "", HarmKind.EARLY)
 
 
-def _finding_for_call(cause: FindingCause, recording: RunRecording, call: FaultBoundary, remark: str, summary: str) -> Finding:
+def _finding_for_call(
+    cause: FindingCause, recording: FaultInjectingRunRecorder, call: FaultBoundary, remark: str, summary: str
+) -> Finding:
     return Finding(cause, call.consumer, (), call.where, tuple(story_of(recording, {}, marked=(call, remark))), (summary,))

@@ -25,7 +25,7 @@ _NO_ROW = frozenset({"ObjectDoesNotExist", "NoResultFound", "NotFound", "LookupE
 _KEEP, _FOUND, _ARGUMENTS = "__keep__", "__found__", "__arguments__"
 
 
-class CallArgumentExpression:
+class CompiledCliCallArguments:
     """The arguments of a ``--call`` that contain names or calls, compiled for evaluation with the globals of ``module``.
 
     Raises NameError for a name that is known nowhere, and ValueError for unquoted text that happens to be arithmetic, such as a

@@ -24,7 +24,7 @@ from typing import Any
 
 from bothends.explorer.functions.callables import is_users_function
 from bothends.explorer.functions.connection_holders import ScratchConnectionProxy
-from bothends.explorer.functions.expressions import CallArgumentExpression
+from bothends.explorer.functions.expressions import CompiledCliCallArguments
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.loops.code import Rejected, StandaloneUserCode, UnreachedCodeReason
 
@@ -80,7 +80,7 @@ class FunctionCaller(StandaloneUserCode):
 
     @property
     def is_async(self) -> bool:
-        awaits = any(isinstance(sample, CallArgumentExpression) and sample.awaits for sample in self.messages)
+        awaits = any(isinstance(sample, CompiledCliCallArguments) and sample.awaits for sample in self.messages)
         return awaits or inspect.iscoroutinefunction(self.written) or inspect.isasyncgenfunction(self.written)
 
     def __call__(self) -> Any:
@@ -109,7 +109,7 @@ class FunctionCaller(StandaloneUserCode):
 
     def obstacle(self, *, has_failed: bool) -> UnreachedCodeReason | None:
         for sample in self.messages:
-            if isinstance(sample, CallArgumentExpression) and sample.missing_row:
+            if isinstance(sample, CompiledCliCallArguments) and sample.missing_row:
                 return UnreachedCodeReason(sample.missing_row, "add that row to the database, or name one that is there")
         if has_failed or not self.entry.is_awaited:
             return None
@@ -140,7 +140,7 @@ class FunctionCaller(StandaloneUserCode):
         created: list[Any] = []
         with self.within(), ExitStack() as stack:
             values = None
-            if isinstance(message, CallArgumentExpression):
+            if isinstance(message, CompiledCliCallArguments):
                 with message.reading():
                     values = message.evaluate(created)
             for resource in filter(inspect.isgenerator, created):
@@ -167,7 +167,7 @@ class FunctionCaller(StandaloneUserCode):
             else:
                 stack.enter_context(context)
             values = None
-            if isinstance(message, CallArgumentExpression):
+            if isinstance(message, CompiledCliCallArguments):
                 with message.reading():
                     values = await _awaited(message.evaluate(created))
             for resource in created:

@@ -41,7 +41,7 @@ from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.functions.servers import FakeHttpServers
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
 from bothends.explorer.world.outside import shown
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.service import Service
 from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused, SideEffectKind, SourceLocation, is_user_file
@@ -63,7 +63,7 @@ _METHODS = {
 
 class CheckedProject:
     """The user's project around a checked function: its modules, its database and its stand-ins. Implements
-    ``FrameworkAdapter``.
+    ``CheckerOrmAdapter``.
 
     It serves two simulations: the first stops where the code connects, and the second begins with a copy of that database.
     ``scene`` is the current one.
@@ -227,7 +227,7 @@ class CheckedProject:
         finally:
             recording.running = running
 
-    def notes(self, recording: RunRecording) -> Iterator[str]:
+    def notes(self, recording: FaultInjectingRunRecorder) -> Iterator[str]:
         used = self._sources.used
         if used is not None:
             name = (

@@ -14,7 +14,7 @@ from unittest import mock
 from urllib.parse import parse_qsl, quote
 
 from bothends.errors import ConfigError
-from bothends.explorer.functions.expressions import CallArgumentExpression
+from bothends.explorer.functions.expressions import CompiledCliCallArguments
 
 _NAME, _VALUE = r"[A-Za-z][\w-]*", r"(?:(?:Bearer|Basic|Token|JWT|Api-?Key) )?\S+"
 _REQUEST = re.compile(rf"\s*(GET|POST|PUT|PATCH|DELETE)\s+(/\S*)((?:\s+{_NAME}: ?{_VALUE})*)\s*(.*)", re.DOTALL)
@@ -49,9 +49,9 @@ class SampleHttpRequest:
     """The name of Django's user who is logged in."""
 
 
-def sample_of(given: object) -> SampleCallArguments | CallArgumentExpression | SampleHttpRequest:
+def sample_of(given: object) -> SampleCallArguments | CompiledCliCallArguments | SampleHttpRequest:
     """Converts an item of the list given to ``explore`` into a sample call: arguments, an expression, or an HTTP request."""
-    if isinstance(given, SampleCallArguments | CallArgumentExpression | SampleHttpRequest):
+    if isinstance(given, SampleCallArguments | CompiledCliCallArguments | SampleHttpRequest):
         return given
     if isinstance(given, type(mock.call)):
         return SampleCallArguments(tuple(given.args), dict(given.kwargs))
@@ -85,7 +85,7 @@ def _multipart(fields: str) -> bytes:
 
 def parsed(
     text: str, user: str | None, module: ModuleType, option: str = "--call"
-) -> SampleCallArguments | CallArgumentExpression | SampleHttpRequest:
+) -> SampleCallArguments | CompiledCliCallArguments | SampleHttpRequest:
     """Reads the text of ``--call``, which may use the names of ``module``. Raises ConfigError."""
     if isinstance(request := sample_of(text), SampleHttpRequest):
         return replace(request, user=user)
@@ -99,7 +99,7 @@ def parsed(
             named = {str(keyword.arg): ast.literal_eval(keyword.value) for keyword in call.keywords}
             return SampleCallArguments(tuple(map(ast.literal_eval, call.args)), named)
         except ValueError:
-            return CallArgumentExpression(text, call, module)
+            return CompiledCliCallArguments(text, call, module)
     except NameError as error:
         raise ConfigError(
             f"{option} {text!r}: {module.__name__} does not know {error}; put text in quotes of its own, as in "

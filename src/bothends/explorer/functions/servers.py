@@ -49,7 +49,7 @@ class FakeHttpServers:
 
         def decoded(decoder: json.JSONDecoder, text: str, *more: Any, **options: Any) -> Any:
             value = decode(decoder, text, *more, **options)
-            return _MadeUpJsonObject(value, self.asked) if isinstance(value, dict) and _MARK in value else value
+            return _FakeResponseJsonObject(value, self.asked) if isinstance(value, dict) and _MARK in value else value
 
         with replacing() as put:
             put(json.JSONDecoder, "decode", decoded)
@@ -64,7 +64,7 @@ class FakeHttpServers:
         def get_item(copy: Any, key: str) -> Any:
             if key in copy or _MARK not in copy or not _is_asked_by_user():
                 return original(copy, key)
-            return _MadeUpJsonObject({"id": original(copy, "id")}, self.asked)[key]
+            return _FakeResponseJsonObject({"id": original(copy, "id")}, self.asked)[key]
 
         return get_item
 
@@ -145,7 +145,7 @@ class MadeUpValue(str):
         return default if _ABSENT.search(str(key)) else self
 
 
-class _MadeUpJsonObject(dict[str, Any]):
+class _FakeResponseJsonObject(dict[str, Any]):
     """The decoded JSON of a fake HTTP response. It makes up a value for any missing key, except for those of errors and further
     pages."""
 

@@ -38,7 +38,7 @@ _ENDS = (ModuleType, type, FrameType, logging.Logger)
 
 
 @dataclass(slots=True)
-class CapturedHttpResponse:
+class CheckedAppHttpResponse:
     """The parts of an application's HTTP response that the check looks at."""
 
     status: int = 500
@@ -134,10 +134,10 @@ class WebAppCaller(FunctionCaller):
         return {"host": host, "content-length": str(len(request.body)), **request.headers}
 
     @contextmanager
-    def answering(self, request: SampleHttpRequest) -> Iterator[CapturedHttpResponse]:
+    def answering(self, request: SampleHttpRequest) -> Iterator[CheckedAppHttpResponse]:
         """Surrounds one request, and yields a response object to fill in. Afterwards it raises the application's error, or
         Rejected, unless the request succeeded."""
-        response = CapturedHttpResponse()
+        response = CheckedAppHttpResponse()
 
         def note_error(*_: object, **__: object) -> None:
             response.errors.extend(filter(None, [sys.exception()]))
@@ -159,10 +159,10 @@ class WebAppCaller(FunctionCaller):
             raise Rejected(response.status, f"to the login page; {self._login}")
         self._redirect = f", and are redirected to {response.location}" if response.location else ""
 
-    def is_success(self, request: SampleHttpRequest, response: CapturedHttpResponse) -> bool:
+    def is_success(self, request: SampleHttpRequest, response: CheckedAppHttpResponse) -> bool:
         return response.status < 400 and not self._leads_to_login(request, response)
 
-    def _leads_to_login(self, request: SampleHttpRequest, response: CapturedHttpResponse) -> bool:
+    def _leads_to_login(self, request: SampleHttpRequest, response: CheckedAppHttpResponse) -> bool:
         """Returns whether ``response`` redirects to a login page.
 
         Such a redirect has the request's path in its ``next`` parameter. So may a redirect that a view makes after its work, so

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple, NoReturn
 from bothends.base.events import find_event_type
 from bothends.errors import ConfigError, PayloadConflict, Permanent
 from bothends.explorer.databases.connections import SimulationContext
-from bothends.explorer.databases.saved_states import SavedRunState, texts
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.databases.saved_states import CheckerStateSnapshot, texts
+from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.meetings import COPY
 from bothends.explorer.world.recorder import EndlessRun
 from bothends.explorer.world.workers import DELIVERING_S, defined_at
@@ -141,7 +141,7 @@ class StandaloneUserCode:
         return events
 
 
-class StandaloneCodeRunner(ABC):
+class UserConsumerCodeRunner(ABC):
     """Base class of the runners that deliver messages to the user's own function or consumer loop during one run."""
 
     def __init__(self, code: StandaloneUserCode, scene: SimulationContext, changed: Callable[[], Sequence[str]]) -> None:
@@ -190,7 +190,7 @@ class StandaloneCodeRunner(ABC):
             raise self._runaway
         return error
 
-    def arrive(self, kind: BoundaryKind, name: str) -> Fault | None:
+    def arrive(self, kind: FaultPointKind, name: str) -> Fault | None:
         """Records a non-durable step of the message ``name``, such as receiving it, and returns the fault that is planned
         there."""
         self.recording.message = name
@@ -221,24 +221,26 @@ class StandaloneCodeRunner(ABC):
         self.reports.clear()
         self.code.forget()
 
-    def save(self, saved_state: SavedRunState) -> None:
+    def save(self, saved_state: CheckerStateSnapshot) -> None:
         saved_state.put(PRODUCED, ("topic", "key", "value"), map(texts, self.produced))
 
 
 @dataclass(eq=False, slots=True)
-class _PendingCall:
+class _PendingSimulatedDelivery:
     name: str
     message: object
     was_rejected: bool = False
 
 
-class FunctionCallRunner(StandaloneCodeRunner):
+class TaskDeliverySimulator(UserConsumerCodeRunner):
     """Delivers messages to a function as a task queue or a webhook's sender does: again and again, until the function has
     returned."""
 
     def __init__(self, code: StandaloneUserCode, scene: SimulationContext, changed: Callable[[], Sequence[str]]) -> None:
         super().__init__(code, scene, changed)
-        self._waiting = deque(_PendingCall(code.label(number), message) for number, message in enumerate(code.messages, 1))
+        self._waiting = deque(
+            _PendingSimulatedDelivery(code.label(number), message) for number, message in enumerate(code.messages, 1)
+        )
 
     def work(self) -> bool:
         moved = bool(self._waiting)
@@ -254,20 +256,20 @@ class FunctionCallRunner(StandaloneCodeRunner):
         """Delivers the message ``name`` as a second, concurrent call, while the first call is still in progress."""
         if name.startswith(COPY):
             labels = [self.code.label(number) for number in range(1, len(self.code.messages) + 1)]
-            self._waiting.append(_PendingCall(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
+            self._waiting.append(_PendingSimulatedDelivery(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
         self.recording.consumer = self.code.name
         self._deliver(next((call for call in self._waiting if call.name == name), None) or self.recording.give_up())
 
-    def _deliver(self, pending: _PendingCall) -> None:
+    def _deliver(self, pending: _PendingSimulatedDelivery) -> None:
         recording, code = self.recording, self.code
         self.count(pending.name)
-        fault = self.arrive(BoundaryKind.RECEIVE, pending.name)
+        fault = self.arrive(FaultPointKind.RECEIVE, pending.name)
         if fault is Fault.REORDER:
             self._waiting.rotate(-1)
             return
         if fault is not None:
             self._waiting.insert(
-                1 if fault is Fault.DUPLICATE else len(self._waiting), _PendingCall(pending.name, pending.message)
+                1 if fault is Fault.DUPLICATE else len(self._waiting), _PendingSimulatedDelivery(pending.name, pending.message)
             )
         is_answered = False
 
@@ -290,7 +292,7 @@ class FunctionCallRunner(StandaloneCodeRunner):
         elif code.acknowledges_first and pending not in self._waiting:  # the error is logged, and a person starts it again
             self._waiting.appendleft(pending)
 
-    def _is_final(self, pending: _PendingCall, error: BaseException) -> bool:
+    def _is_final(self, pending: _PendingSimulatedDelivery, error: BaseException) -> bool:
         """Records the ``error`` of a call, and returns whether the sender gives up. It tries once more after a rejection that a
         fault may have caused."""
         recording = self.recording
@@ -304,8 +306,8 @@ class FunctionCallRunner(StandaloneCodeRunner):
         recording.note_error(error)
         return False
 
-    def _acknowledge(self, pending: _PendingCall) -> None:
-        fault = self.recording.arrive(BoundaryKind.ACK, pending.name, durable=True)
+    def _acknowledge(self, pending: _PendingSimulatedDelivery) -> None:
+        fault = self.recording.arrive(FaultPointKind.ACK, pending.name, durable=True)
         if fault is not Fault.LOST_ACK:
             self._waiting.remove(pending)
         if fault is Fault.CRASH_AFTER:

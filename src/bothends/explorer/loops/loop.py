@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 from bothends.base.codecs.json import encode
 from bothends.explorer.databases.connections import SimulationContext
-from bothends.explorer.loops.code import StandaloneCodeRunner, StandaloneUserCode
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
+from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
 from bothends.testing.guard import is_user_file
 from bothends.testing.patches import replacing
@@ -41,7 +41,7 @@ class SimulatedKafkaRecord(NamedTuple):
         return SimulatedKafkaRecord("an unreadable message", None if self.key is None else b"unreadable", b"\xff{", headers)
 
 
-class ConsumerLoopRunner(StandaloneCodeRunner):
+class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
     """Runs the user's Kafka consumer loop, and restarts it whenever it stops before the end of the log, as a supervisor
     would."""
 
@@ -127,7 +127,7 @@ class ConsumerLoopRunner(StandaloneCodeRunner):
             log.insert(offset, log[offset].unreadable())
         entry = log[offset]
         self.count(entry.name)
-        fault = self.arrive(BoundaryKind.POLL, entry.name)
+        fault = self.arrive(FaultPointKind.POLL, entry.name)
         if fault in (Fault.DUPLICATE, Fault.DELAYED_COPY):
             log.insert(offset + 1 if fault is Fault.DUPLICATE else len(log), entry)
         self.positions[topic], self._empty = offset + 1, 0
@@ -156,7 +156,9 @@ class ConsumerLoopRunner(StandaloneCodeRunner):
     def commit(self, offsets: Mapping[str, int], how: str = "") -> None:
         """Commits offsets. If the commit is lost, the group rebalances, and the loop reads from the old offset."""
         for topic, offset in offsets.items():
-            fault = self.recording.arrive(BoundaryKind.ACK, self.name_before(topic, offset) + how, users=not how, durable=True)
+            fault = self.recording.arrive(
+                FaultPointKind.ACK, self.name_before(topic, offset) + how, users=not how, durable=True
+            )
             if fault is Fault.LOST_ACK:
                 self.positions[topic] = self.committed.get(topic, 0)
             else:
@@ -180,7 +182,7 @@ def _raise_past_except(error: BaseException) -> None:
         return trace
 
     frame: FrameType | None = sys._getframe(2)
-    while frame is not None and frame.f_code is not StandaloneCodeRunner.call.__code__:
+    while frame is not None and frame.f_code is not UserConsumerCodeRunner.call.__code__:
         if is_user_file(frame.f_code.co_filename):
             frame.f_trace = trace
         frame = frame.f_back

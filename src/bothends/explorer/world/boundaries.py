@@ -13,7 +13,7 @@ RELAY, WORKER = "relay", "worker"
 """The two simulated processes. All consumers run in the worker."""
 
 
-class BoundaryKind(enum.Enum):
+class FaultPointKind(enum.Enum):
     """The kind of action that follows a boundary."""
 
     BEGIN = "begin"
@@ -73,20 +73,20 @@ class Fault(enum.Enum):
         return self in (Fault.CRASH_BEFORE, Fault.CRASH_AFTER, Fault.TIMER, Fault.CRASH_MEETS, Fault.CRASH_FOR_A_DAY)
 
 
-FAULTS: Mapping[BoundaryKind, tuple[Fault, ...]] = {
-    BoundaryKind.COMMIT: (Fault.HAPPENED, Fault.FAILS),
-    BoundaryKind.CALL: (Fault.HAPPENED, Fault.FAILS),
-    BoundaryKind.ACK: (Fault.LOST_ACK,),
-    BoundaryKind.DELIVER: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.REORDER),
-    BoundaryKind.PUBLISH: (Fault.HAPPENED, Fault.FAILS, Fault.DUPLICATE),
-    BoundaryKind.RECEIVE: (Fault.DUPLICATE, Fault.DELAYED_COPY),
-    BoundaryKind.POLL: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.UNREADABLE),
-    BoundaryKind.STORE: (Fault.TIMER,),
-    BoundaryKind.SQL: (Fault.FAILS,),
-    BoundaryKind.DUE: (Fault.LATE, Fault.MISSED),
-    BoundaryKind.PAUSE: (),
-    BoundaryKind.BEGIN: (),
-    BoundaryKind.ROLLBACK: (),
+FAULTS: Mapping[FaultPointKind, tuple[Fault, ...]] = {
+    FaultPointKind.COMMIT: (Fault.HAPPENED, Fault.FAILS),
+    FaultPointKind.CALL: (Fault.HAPPENED, Fault.FAILS),
+    FaultPointKind.ACK: (Fault.LOST_ACK,),
+    FaultPointKind.DELIVER: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.REORDER),
+    FaultPointKind.PUBLISH: (Fault.HAPPENED, Fault.FAILS, Fault.DUPLICATE),
+    FaultPointKind.RECEIVE: (Fault.DUPLICATE, Fault.DELAYED_COPY),
+    FaultPointKind.POLL: (Fault.DUPLICATE, Fault.DELAYED_COPY, Fault.UNREADABLE),
+    FaultPointKind.STORE: (Fault.TIMER,),
+    FaultPointKind.SQL: (Fault.FAILS,),
+    FaultPointKind.DUE: (Fault.LATE, Fault.MISSED),
+    FaultPointKind.PAUSE: (),
+    FaultPointKind.BEGIN: (),
+    FaultPointKind.ROLLBACK: (),
 }
 """The possible faults by kind of boundary. Crashes are possible everywhere."""
 
@@ -105,7 +105,7 @@ class FaultBoundary:
     ``number`` counts from 0 over all processes."""
 
     number: int
-    kind: BoundaryKind
+    kind: FaultPointKind
     process: str
     text: str
     """The action, in words or as the text of the statement."""

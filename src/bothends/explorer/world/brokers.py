@@ -10,8 +10,8 @@ from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.log.log import Records
 from bothends.brokers.memory import MemoryLog
 from bothends.errors import Blame, PublishError, Undecodable
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.message import Record, RecordPosition
 
 PAGE = 1_000
@@ -20,11 +20,11 @@ PAGE = 1_000
 class FaultInjectingBrokerLog(MemoryLog):
     """The in-memory broker log of one run. It records each publish, and injects the fault that is planned there."""
 
-    def __init__(self, recording: RunRecording) -> None:
+    def __init__(self, recording: FaultInjectingRunRecorder) -> None:
         super().__init__()
         self.recording = recording
 
-    def copy(self, recording: RunRecording) -> FaultInjectingBrokerLog:
+    def copy(self, recording: FaultInjectingRunRecorder) -> FaultInjectingBrokerLog:
         """Returns a copy of this log for another run, with the records but without consumer groups."""
         log = FaultInjectingBrokerLog(recording)
         for name, topic in self._topics.items():
@@ -41,7 +41,7 @@ class FaultInjectingBrokerLog(MemoryLog):
         names = ", ".join(
             name_of(self.recording, Record(RecordPosition(r.topic, 0, 0), r.key, r.value, tuple(r.headers), 0)) for r in records
         )
-        fault = self.recording.arrive(BoundaryKind.PUBLISH, names, durable=True)
+        fault = self.recording.arrive(FaultPointKind.PUBLISH, names, durable=True)
         if fault is Fault.FAILS:  # the client gives up and reports it
             return dict.fromkeys(range(len(records)), _unreachable())
         failures = super().append(records, timeout_s)
@@ -63,7 +63,7 @@ def _unreachable() -> PublishError:
     )
 
 
-def name_of(recording: RunRecording, record: Record) -> str:
+def name_of(recording: FaultInjectingRunRecorder, record: Record) -> str:
     """Returns the name that reports use for the event in a record."""
     try:
         message = from_record(record)

@@ -10,7 +10,7 @@ from typing import Any, Protocol
 from bothends.service import Service
 
 
-class FrameworkAdapter(Protocol):
+class CheckerOrmAdapter(Protocol):
     """The interface through which the checker handles the database connections of a framework such as Django."""
 
     def modules(self) -> list[ModuleType]:
@@ -27,5 +27,5 @@ class FrameworkAdapter(Protocol):
         """Makes the framework drop its references to connections that the checker has closed."""
 
 
-def framework_of(services: Iterable[Service]) -> FrameworkAdapter | None:
+def framework_of(services: Iterable[Service]) -> CheckerOrmAdapter | None:
     return next((make() for service in services if (make := getattr(service, "_framework", None)) is not None), None)

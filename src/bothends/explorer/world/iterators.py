@@ -18,7 +18,7 @@ from typing import Any
 _MODULES = ("builtins", "itertools")
 
 
-class PerProcessValue:
+class PerSimulatedProcessValue:
     """Holds a value, such as an iterator, that is created again for each simulated process."""
 
     __slots__ = ("_make", "_now")
@@ -51,7 +51,7 @@ class IteratorRestorer:
     shared."""
 
     def __init__(self) -> None:
-        self._found: dict[int, PerProcessValue | None] = {}
+        self._found: dict[int, PerSimulatedProcessValue | None] = {}
         self._keep: list[Any] = []
         self._lasting: set[int] = set()
 
@@ -67,15 +67,15 @@ class IteratorRestorer:
         return id(value) in self._lasting
 
     def held(self, value: Any) -> Any:
-        """Returns a ``PerProcessValue`` that recreates ``value`` if it is or contains an iterator, and otherwise ``value``
-        itself."""
+        """Returns a ``PerSimulatedProcessValue`` that recreates ``value`` if it is or contains an iterator, and otherwise
+        ``value`` itself."""
         if not issubclass(type(value), Iterator | MethodWrapperType | BuiltinMethodType | functools.partial | tuple):
             return value
         if id(value) not in self._found:
             self._keep.append(value)
             self._found[id(value)] = None  # ends the recursion if the value contains itself
             make = self._maker(value)
-            self._found[id(value)] = None if make is None else PerProcessValue(make)
+            self._found[id(value)] = None if make is None else PerSimulatedProcessValue(make)
         return self._found[id(value)] or value
 
     def _maker(self, value: Any) -> Callable[[], Any] | None:
@@ -88,7 +88,7 @@ class IteratorRestorer:
             return functools.partial(copy.copy, kept)
         if isinstance(value, MethodWrapperType | BuiltinMethodType):
             owner = self.held(value.__self__)
-            return (lambda: getattr(owner.now, value.__name__)) if isinstance(owner, PerProcessValue) else None
+            return (lambda: getattr(owner.now, value.__name__)) if isinstance(owner, PerSimulatedProcessValue) else None
         if isinstance(value, functools.partial):
             parts = self._parts(value.args)
             named = {name: self.held(part) for name, part in value.keywords.items()}
@@ -148,9 +148,10 @@ def _place(value: GeneratorType[Any, Any, Any]) -> tuple[int, str] | None:
 
 
 def present(value: Any) -> Any:
-    """Unwraps a ``PerProcessValue`` to the value of the current simulated process. Any other value is returned unchanged."""
-    return value.now if isinstance(value, PerProcessValue) else value
+    """Unwraps a ``PerSimulatedProcessValue`` to the value of the current simulated process. Any other value is returned
+    unchanged."""
+    return value.now if isinstance(value, PerSimulatedProcessValue) else value
 
 
 def _any(values: Iterable[Any]) -> bool:
-    return any(isinstance(value, PerProcessValue) for value in values)
+    return any(isinstance(value, PerSimulatedProcessValue) for value in values)

@@ -8,9 +8,9 @@ from collections.abc import Callable, Sequence
 from datetime import timedelta
 
 from bothends.core.schedule import JobSchedule
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from bothends.explorer.world.clock import SimulatedClock
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.service import Consumer, Service
 
 
@@ -30,7 +30,7 @@ class SimulatedJobSchedule:
     def __init__(
         self,
         jobs: Sequence[Consumer],
-        recording: RunRecording,
+        recording: FaultInjectingRunRecorder,
         clock: SimulatedClock,
         plan: Callable[[Consumer, int], None],
         after_s: float,
@@ -67,7 +67,7 @@ class SimulatedJobSchedule:
             self._plan(job, time_s)
             return True
         self._plan(job, time_s - 1)  # The first call only records when the job's schedule began.
-        fault = recording.arrive(BoundaryKind.DUE, planned)
+        fault = recording.arrive(FaultPointKind.DUE, planned)
         if fault is not Fault.MISSED:
             self._plan(job, time_s)
         if fault is Fault.LATE:

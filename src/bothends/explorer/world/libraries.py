@@ -23,7 +23,7 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from bothends.explorer.world.queues import as_arguments, stand_in_for_queues
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import is_user_file
 from bothends.testing.patches import Put, replacing
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
@@ -47,7 +47,7 @@ def ask_platform() -> None:
 
 
 @contextmanager
-def standing_in(recording: Callable[[], RunRecording]) -> Iterator[None]:
+def standing_in(recording: Callable[[], FaultInjectingRunRecorder]) -> Iterator[None]:
     with replacing() as put:
         answer_smtp(put)
         _drop_exit_functions(put, recording)
@@ -61,7 +61,7 @@ def standing_in(recording: Callable[[], RunRecording]) -> Iterator[None]:
         yield
 
 
-def _drop_exit_functions(put: Put, recording: Callable[[], RunRecording]) -> None:
+def _drop_exit_functions(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     """Makes ``atexit.register`` ignore the functions of the checked code. They would run after the check, on the real files."""
     original = atexit.register
 
@@ -89,7 +89,7 @@ def _faststream(put: Put) -> None:
             put(owner, "_basic_publish_batch", publish)
 
 
-def _django_cache(put: Put, recording: Callable[[], RunRecording]) -> None:
+def _django_cache(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     """Replaces each Django cache that is not a database table by a recorded in-memory cache, which is empty at the start of a
     run and survives crashes."""
     from django.core.cache import CacheHandler
@@ -133,7 +133,7 @@ def _django_cache(put: Put, recording: Callable[[], RunRecording]) -> None:
         ("incr", RepeatedCallEffect.NONE),
     ):
         setattr(RecordedDjangoCache, verb, recorded(verb, effect))
-    caches: WeakKeyDictionary[RunRecording, dict[str, RecordedDjangoCache]] = WeakKeyDictionary()
+    caches: WeakKeyDictionary[FaultInjectingRunRecorder, dict[str, RecordedDjangoCache]] = WeakKeyDictionary()
     original = CacheHandler.__getitem__
 
     def cache_of(handler: Any, alias: str) -> Any:

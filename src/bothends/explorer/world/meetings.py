@@ -10,15 +10,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 
-from bothends.explorer.world.boundaries import BoundaryKind, Fault, FaultBoundary
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import writes
 
 COPY = "a copy of "
 """The prefix in the name of a duplicate that races with its original message."""
 TASK, AFTERWARDS = "its task", "afterwards"
 """The names of messages whose code is not disturbed: a queued task, and the function of ``then=``."""
-GETS = (BoundaryKind.DELIVER, BoundaryKind.RECEIVE)
+GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE)
 
 
 def kind_of_message(name: str) -> str:
@@ -67,12 +67,12 @@ class FixedDeliveryOrderPlan(dict[int, Fault]):
         self.sweeps = sweeps
 
 
-class MemoryResetPlan(dict[int, Fault]):
+class ProcessRestartFaultPlan(dict[int, Fault]):
     """A fault plan in which, from the first fault on, each attempt begins with the memory of a new process."""
 
 
 def meetings(
-    recording: RunRecording,
+    recording: FaultInjectingRunRecorder,
     lossy: Set[str],
     closely: Set[str],
     only: ConsumerMessagePair | None = None,
@@ -94,11 +94,11 @@ def meetings(
             if other.consumer not in lossy:
                 after = MessageRacePlan(held | {delivered[handling].number: Fault.MEETS}, other)
                 yield MessageRacePlan(held | {boundary.number: Fault.MEETS}, other), after
-                if boundary.kind is BoundaryKind.CALL and boundary.durable and not other.message.startswith(COPY):
+                if boundary.kind is FaultPointKind.CALL and boundary.durable and not other.message.startswith(COPY):
                     yield MessageRacePlan(held | {boundary.number: Fault.CRASH_MEETS}, other), after
 
 
-def early_tasks(recording: RunRecording) -> Iterator[tuple[MessageRacePlan, MessageRacePlan]]:
+def early_tasks(recording: FaultInjectingRunRecorder) -> Iterator[tuple[MessageRacePlan, MessageRacePlan]]:
     """Yields a plan in which a queued task runs at once, and one in which it runs after all else, for the first task of each
     name and line that is followed by a commit."""
     seen: set[tuple[str, object]] = set()
@@ -108,27 +108,27 @@ def early_tasks(recording: RunRecording) -> Iterator[tuple[MessageRacePlan, Mess
         if (b.call.name, b.where) in seen or b.message == AFTERWARDS:
             continue
         rest = (step for step in recording.boundaries[b.number :] if (step.consumer, step.message) == (b.consumer, b.message))
-        if any(step.durable and step.kind in (BoundaryKind.COMMIT, BoundaryKind.SQL) for step in rest):
+        if any(step.durable and step.kind in (FaultPointKind.COMMIT, FaultPointKind.SQL) for step in rest):
             seen.add((b.call.name, b.where))
             other = ConsumerMessagePair(b.call.name.removesuffix(".delay"), TASK)
             yield MessageRacePlan({b.number: Fault.MEETS}, other, task=b.number), MessageRacePlan({}, other, task=b.number)
 
 
 def _others(
-    recording: RunRecording,
+    recording: FaultInjectingRunRecorder,
     delivered: Mapping[ConsumerMessagePair, FaultBoundary],
     boundary: FaultBoundary,
     only: ConsumerMessagePair | None,
 ) -> Iterator[ConsumerMessagePair]:
     handling = ConsumerMessagePair(boundary.consumer, boundary.message)
-    is_call = delivered[handling].kind is BoundaryKind.RECEIVE
+    is_call = delivered[handling].kind is FaultPointKind.RECEIVE
     if is_call and only is None:
         yield ConsumerMessagePair(handling.consumer, COPY + handling.message)
     met: set[tuple[str, str]] = set()
     for other, delivery in delivered.items():
         if delivery.number <= boundary.number or other == handling or only not in (None, other):
             continue
-        if is_call or delivery.kind is BoundaryKind.RECEIVE:
+        if is_call or delivery.kind is FaultPointKind.RECEIVE:
             if other.consumer == handling.consumer:
                 yield other
         elif other.kind not in met and (only is None or other.kind != handling.kind) and _may_meet(recording, boundary, other):
@@ -147,18 +147,19 @@ def _is_race_point(boundary: FaultBoundary) -> bool:
     That includes the end of ``ctx.reading()``, the only rollback of an undisturbed run. Within it, SQLite in memory lets no
     other connection write.
     """
-    if boundary.kind in (BoundaryKind.ROLLBACK, BoundaryKind.PAUSE):
+    if boundary.kind in (FaultPointKind.ROLLBACK, FaultPointKind.PAUSE):
         return True
     return boundary.users and (
-        boundary.kind is BoundaryKind.CALL or (boundary.kind is BoundaryKind.SQL and not writes(boundary.text))
+        boundary.kind is FaultPointKind.CALL or (boundary.kind is FaultPointKind.SQL and not writes(boundary.text))
     )
 
 
-def _may_meet(recording: RunRecording, boundary: FaultBoundary, other: ConsumerMessagePair) -> bool:
+def _may_meet(recording: FaultInjectingRunRecorder, boundary: FaultBoundary, other: ConsumerMessagePair) -> bool:
     """Returns whether the message ``other`` is already published at ``boundary``, and can run concurrently with the message
     there. Messages with the same key and consumer cannot."""
     if not any(
-        b.kind is BoundaryKind.PUBLISH and other.message in b.text.split(", ") for b in recording.boundaries[: boundary.number]
+        b.kind is FaultPointKind.PUBLISH and other.message in b.text.split(", ")
+        for b in recording.boundaries[: boundary.number]
     ):
         return False
     if boundary.consumer != other.consumer:

@@ -33,7 +33,7 @@ from types import (
 )
 from typing import Any
 
-from bothends.explorer.world.iterators import IteratorRestorer, PerProcessValue, present
+from bothends.explorer.world.iterators import IteratorRestorer, PerSimulatedProcessValue, present
 from bothends.service import Consumer, Handler, Service
 from bothends.testing.guard import is_user_file
 from bothends.testing.stand_ins import CallRecordingProxy
@@ -81,7 +81,7 @@ class _ObjectSnapshot:
         """The names of attributes that are restored, but whose changes are a library's doing and are not reported."""
 
 
-class ProcessMemorySnapshot:
+class UserModuleStateSnapshot:
     """Takes a snapshot of the data in the user's modules when it is created. ``forget`` restores it, as after a restart;
     ``changed`` lists the differences."""
 
@@ -174,7 +174,7 @@ class ProcessMemorySnapshot:
         """Removes the data of stand-ins from the process's snapshots, since it survives a crash, and returns separate snapshots
         of it."""
         held = {id(held) for port in self.ports if (held := port.held()) is not None}
-        reached = StandInDataFinder([port._port for port in self.ports], self._roots)
+        reached = MockStateFinder([port._port for port in self.ports], self._roots)
         outside = [note for note in self._notes if id(note.owner) in reached.ids - held]
         self._notes = [note for note in self._notes if id(note.owner) not in reached.ids | held]
         for note in self._notes:
@@ -391,7 +391,7 @@ def _differs(note: _ObjectSnapshot) -> bool:
 def _same(now: Any, held: Any) -> bool:
     if held is _OUTSIDE:
         return True
-    if isinstance(held, PerProcessValue):
+    if isinstance(held, PerSimulatedProcessValue):
         return not held.has_moved()
     return now is held or (isinstance(now, int | float | str | bytes) and bool(now == held))
 
@@ -449,7 +449,7 @@ def _put_members(owner: Any, held: dict[int, Any]) -> None:
         owner.extend(map(present, held.values()))
 
 
-class StandInDataFinder:
+class MockStateFinder:
     """Finds the objects and globals that the stand-ins ``ports`` use, as far as they are defined in the modules ``roots``.
 
     The data that stand-ins keep belongs to the outside world, and survives the death of a simulated process.

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from bothends.explorer.world.boundaries import BoundaryKind, Fault
-from bothends.explorer.world.recorder import RunRecording
+from bothends.explorer.world.boundaries import Fault, FaultPointKind
+from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.telemetry.logs import one_line
 from bothends.testing.stand_ins import CallFailed, CallTimedOut, RecordedExternalCall, RepeatedCallEffect
 
@@ -26,7 +26,7 @@ _IN_A_PATH = re.compile(r"[^/]*[A-Za-z0-9]{20}[^/]*")
 class OutsideCallRecorder:
     """Records the calls that the checked code makes to other systems in one run, in order, and injects faults into them."""
 
-    def __init__(self, recording: RunRecording) -> None:
+    def __init__(self, recording: FaultInjectingRunRecorder) -> None:
         self.recording = recording
         self.calls: list[RecordedExternalCall] = []
         self._told: set[RecordedExternalCall] = set()
@@ -71,7 +71,7 @@ class OutsideCallRecorder:
     def _arrive(self, call: RecordedExternalCall) -> Fault | None:
         description = ", ".join(f"{name}={shown(name, value)}" for name, value in call.arguments)
         fault = self.recording.arrive(
-            BoundaryKind.CALL, f"{call.name}({description})", users=True, durable=not call.reads, call=call
+            FaultPointKind.CALL, f"{call.name}({description})", users=True, durable=not call.reads, call=call
         )
         if fault is Fault.FAILS:
             raise CallFailed("the connection was reset (made by the crash explorer)")

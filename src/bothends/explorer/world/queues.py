@@ -29,7 +29,7 @@ from weakref import WeakKeyDictionary
 from bothends.explorer.world.boundaries import Fault, FaultBoundary
 from bothends.explorer.world.meetings import AFTERWARDS, TASK, ConsumerMessagePair, MessageRacePlan
 from bothends.explorer.world.outside import OutsideCallRecorder
-from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.testing.patches import Put
 from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
 
@@ -45,7 +45,7 @@ _BACK_OFF_FROM = 3
 expires."""
 
 
-def stand_in_for_queues(put: Put, recording: Callable[[], RunRecording]) -> None:
+def stand_in_for_queues(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     """Only touches the libraries that have been imported."""
     if "celery" in sys.modules:
         _celery(put, recording)
@@ -119,12 +119,15 @@ def _celery_time(value: Any) -> Any:
     return moment.replace(tzinfo=UTC) if isinstance(moment, datetime) and moment.tzinfo is None else moment
 
 
-def _is_early_follow_up(recording: RunRecording) -> bool:
+def _is_early_follow_up(recording: FaultInjectingRunRecorder) -> bool:
     return isinstance(recording.plan, MessageRacePlan) and recording.plan.is_of_follow_up and recording.is_beside
 
 
 def _retried(
-    name: str, run: Callable[[], object], retries: Callable[[Exception], object], recording: Callable[[], RunRecording]
+    name: str,
+    run: Callable[[], object],
+    retries: Callable[[Exception], object],
+    recording: Callable[[], FaultInjectingRunRecorder],
 ) -> Callable[[], object]:
     """Wraps the task function ``run``. If it runs as an early follow-up and fails, it is queued again, provided that its queue
     ``retries`` that error."""
@@ -142,7 +145,7 @@ def _retried(
     return retried
 
 
-def _celery(put: Put, recording: Callable[[], RunRecording]) -> None:
+def _celery(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     from celery import Celery
     from celery.app.task import Task
     from celery.backends.cache import CacheBackend
@@ -198,13 +201,13 @@ def _celery(put: Put, recording: Callable[[], RunRecording]) -> None:
     put(Celery, "backend", property(functools.cache(lambda app: CacheBackend(app=app, backend="memory"))))
 
 
-def _huey(put: Put, recording: Callable[[], RunRecording]) -> None:
+def _huey(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     """Replaces Huey's ``enqueue``, so that tasks are recorded and not sent. Huey's storage, which has the locks and results, is
     empty at the start of a run."""
     api = import_module("huey.api")
     in_memory = import_module("huey.storage").MemoryStorage
     original = api.Huey.enqueue
-    storages: WeakKeyDictionary[RunRecording, dict[str, object]] = WeakKeyDictionary()
+    storages: WeakKeyDictionary[FaultInjectingRunRecorder, dict[str, object]] = WeakKeyDictionary()
 
     def storage_of(huey: Any) -> object:
         return storages.setdefault(recording(), {}).setdefault(huey.name, in_memory(huey.name))
@@ -225,7 +228,7 @@ def _huey(put: Put, recording: Callable[[], RunRecording]) -> None:
     put(api.Huey, "enqueue", enqueue)
 
 
-def _rq(put: Put, recording: Callable[[], RunRecording]) -> None:
+def _rq(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     def noting(original: Any, *, is_soon: bool) -> Callable[..., object]:
         def enqueue(queue: Any, job: Any, *more: Any, **options: Any) -> object:
             if not queue.is_async:
@@ -245,7 +248,7 @@ def _rq(put: Put, recording: Callable[[], RunRecording]) -> None:
     put(queue_class, "schedule_job", noting(queue_class.schedule_job, is_soon=False))
 
 
-def _dramatiq(put: Put, recording: Callable[[], RunRecording]) -> None:
+def _dramatiq(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) -> None:
     def enqueue(broker: Any, message: Any, *, delay: int | None = None) -> object:
         actor = broker.actors.get(message.actor_name)
         function = getattr(actor, "fn", None)
@@ -276,7 +279,7 @@ def _subclasses(cls: type[object]) -> Iterator[type[object]]:
         yield from _subclasses(subclass)
 
 
-class FollowUpTaskTracker:
+class CheckerPostFaultTaskTracker:
     """Tracks the tasks that the code queues only after a fault, so that the run can execute them. ``usual`` are the steps of
     the undisturbed run, and ``ignore`` the names of calls that are not compared."""
 
@@ -330,13 +333,13 @@ class FollowUpTaskTracker:
         self._outside.calls[:] = [call for call in self._outside.calls if call is not step.call]
 
 
-def due_s(recording: RunRecording, step: FaultBoundary) -> float:
+def due_s(recording: FaultInjectingRunRecorder, step: FaultBoundary) -> float:
     """Returns when the task that ``step`` has queued is due, in seconds since the run began."""
     assert step.call is not None
     return recording.reached_s[step.number] + (step.call.delay_s or 0.0)
 
 
-def early_follow_ups(recording: RunRecording) -> Iterator[MessageRacePlan]:
+def early_follow_ups(recording: FaultInjectingRunRecorder) -> Iterator[MessageRacePlan]:
     """Yields variants of this run's fault plan in which a follow-up task runs as soon as it can be due, if the code that queued
     it still has steps left by then."""
     for b in recording.boundaries[max(recording.plan) + 1 : recording.follow_ups_from or 0]:
@@ -347,7 +350,7 @@ def early_follow_ups(recording: RunRecording) -> Iterator[MessageRacePlan]:
             yield MessageRacePlan({**recording.plan, after: Fault.MEETS}, other, task=b.number, sweeps=recording.sweeps)
 
 
-def _last_before_due(recording: RunRecording, queued: FaultBoundary) -> int | None:
+def _last_before_due(recording: FaultInjectingRunRecorder, queued: FaultBoundary) -> int | None:
     """Returns the number of the first boundary after which the delayed task that was ``queued`` can run ahead of its caller's
     next step, or None."""
     ends = [

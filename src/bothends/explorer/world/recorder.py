@@ -16,7 +16,7 @@ from itertools import islice
 from types import FrameType
 from typing import Any, NoReturn, TypeVar
 
-from bothends.explorer.world.boundaries import RELAY, BoundaryKind, Crash, Fault, FaultBoundary, Plan
+from bothends.explorer.world.boundaries import RELAY, Crash, Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.turns import ConcurrentMessageThread
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
@@ -55,7 +55,7 @@ class RunTimelineEvent:
 
 
 @dataclass(frozen=True, slots=True)
-class RecordedDeadLetter:
+class CheckerDeadLetterCause:
     """Describes why a message became a dead letter during a run."""
 
     reason: str
@@ -66,7 +66,7 @@ class RecordedDeadLetter:
     """Whether the handler raised ``Permanent`` or ``Transient`` itself."""
 
 
-class RunRecording:
+class FaultInjectingRunRecorder:
     """Records the boundaries and events of one run, and decides where a fault is injected. ``plan`` holds the faults by number
     of boundary.
 
@@ -90,7 +90,7 @@ class RunRecording:
         self.running = False
         """Whether a handler runs. Statements then come from the user's code."""
         self.dead = self.over = False
-        self.given_up: dict[tuple[str, str], RecordedDeadLetter] = {}
+        self.given_up: dict[tuple[str, str], CheckerDeadLetterCause] = {}
         """Dead letters by (consumer, message)."""
         self.raised_at: SourceLocation | None = None
         """The line at which a loop or a function of the user's last raised an error."""
@@ -141,7 +141,7 @@ class RunRecording:
         self._names: dict[tuple[str, str], str] = {}
         self._members: dict[str, tuple[str, ...]] = {}
 
-    def resume(self, before: RunRecording) -> None:
+    def resume(self, before: FaultInjectingRunRecorder) -> None:
         """Continues from the recording ``before``: copies its boundaries, events and message names into this one."""
         self.boundaries = list(before.boundaries)
         self.reached_s = dict(before.reached_s)
@@ -172,7 +172,7 @@ class RunRecording:
 
     def through(
         self,
-        kind: BoundaryKind,
+        kind: FaultPointKind,
         text: str,
         do: Callable[[], T],
         fail: Callable[[], BaseException],
@@ -198,7 +198,7 @@ class RunRecording:
 
     def arrive(
         self,
-        kind: BoundaryKind,
+        kind: FaultPointKind,
         text: str,
         *,
         users: bool = False,
@@ -234,7 +234,7 @@ class RunRecording:
         self.reached_s[number] = self.passed_s()
         if where is not None:
             self.places[number] = (where, *users_place(self._is_users))
-        if self.applied and kind in (BoundaryKind.DELIVER, BoundaryKind.RECEIVE, BoundaryKind.POLL):
+        if self.applied and kind in (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL):
             self.between_attempts()
         fault = self.plan.get(number)
         if fault is not None:

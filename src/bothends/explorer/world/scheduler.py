@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from bothends.explorer.world.boundaries import Crash
 from bothends.explorer.world.clock import SimulatedClock
-from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.testing.guard import is_user_file
 
 TURN_S = 1.0
@@ -92,7 +92,7 @@ class DeterministicThreadScheduler:
     """Lets the threads of one handler run one at a time in a fixed order. ``first`` is the handler's own thread, which has the
     first turn. ``_lock`` guards the other fields."""
 
-    def __init__(self, clock: SimulatedClock, recording: RunRecording) -> None:
+    def __init__(self, clock: SimulatedClock, recording: FaultInjectingRunRecorder) -> None:
         self._clock = clock
         self._recording = recording
         self._is_beside = recording.is_beside

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-from bothends.explorer.world.boundaries import BoundaryKind
+from bothends.explorer.world.boundaries import FaultPointKind
 
 _KINDS = {
-    "begin": BoundaryKind.BEGIN,
-    "commit": BoundaryKind.COMMIT,
-    "end": BoundaryKind.COMMIT,
-    "rollback": BoundaryKind.ROLLBACK,
+    "begin": FaultPointKind.BEGIN,
+    "commit": FaultPointKind.COMMIT,
+    "end": FaultPointKind.COMMIT,
+    "rollback": FaultPointKind.ROLLBACK,
 }
 _WRITING = re.compile(
     r"\b(insert|(?<!for )(?<!key )update|delete|replace(?!\s*\()|create|drop|alter|truncate|copy)\b|^\s*(call|do)\b",
@@ -73,15 +73,15 @@ _OURS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
 
 
 @lru_cache(maxsize=4096)
-def kind_of(text: str) -> BoundaryKind:
+def kind_of(text: str) -> FaultPointKind:
     """Returns the kind of a statement: COMMIT, ROLLBACK, BEGIN, or a plain statement. Savepoints are plain statements."""
     words = _COMMENT.sub("", text[:200]).split(None, 2)
     if not words:
-        return BoundaryKind.SQL
+        return FaultPointKind.SQL
     first = words[0].rstrip(";").lower()
     if first == "rollback" and len(words) > 1 and words[1].lower() in ("to", "transaction"):
-        return BoundaryKind.SQL
-    return _KINDS.get(first, BoundaryKind.SQL)
+        return FaultPointKind.SQL
+    return _KINDS.get(first, FaultPointKind.SQL)
 
 
 @lru_cache(maxsize=4096)
@@ -119,10 +119,12 @@ def tables_in(text: str) -> set[str]:
 def describe_statement(text: str, *, users: bool) -> str:
     """Describes a statement for a report: one of bothends in words, one of the user's code by its shortened text."""
     kind = kind_of(text)
-    if kind is not BoundaryKind.SQL:
-        return {BoundaryKind.BEGIN: "begins a transaction", BoundaryKind.COMMIT: "COMMIT", BoundaryKind.ROLLBACK: "ROLLBACK"}[
-            kind
-        ]
+    if kind is not FaultPointKind.SQL:
+        return {
+            FaultPointKind.BEGIN: "begins a transaction",
+            FaultPointKind.COMMIT: "COMMIT",
+            FaultPointKind.ROLLBACK: "ROLLBACK",
+        }[kind]
     plain = " ".join(text.split())
     if not users or _JOINED.search(plain):
         for pattern, words in _OURS:

@@ -23,7 +23,7 @@ from typing import Any, Protocol
 
 from bothends.explorer.world.boundaries import Crash
 from bothends.explorer.world.clock import SimulatedClock
-from bothends.explorer.world.recorder import EndlessRun, RunRecording
+from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.scheduler import (
     LAST_TURN_S,
     DeterministicThreadScheduler,
@@ -45,10 +45,10 @@ _POOLS = "/concurrent/futures/"
 _LOOK_S = 0.05
 
 
-class ThreadSimulationContext(Protocol):
+class SimulatedSchedulerContext(Protocol):
     """The parts of a simulation that thread scheduling needs."""
 
-    recording: RunRecording
+    recording: FaultInjectingRunRecorder
     """The recording of the current run."""
     clock: SimulatedClock
     guard: SideEffectGuard
@@ -72,7 +72,7 @@ class _StartedUserThread:
 
 
 @dataclass(eq=False, slots=True)
-class _HandlerThreadGroup:
+class _HandlerSpawnedThreads:
     """The threads that one run of a handler has started, with their scheduler."""
 
     scheduler: DeterministicThreadScheduler
@@ -82,7 +82,7 @@ class _HandlerThreadGroup:
 
 
 class _SchedulerThreadLocal(threading.local):
-    team: _HandlerThreadGroup | None = None
+    team: _HandlerSpawnedThreads | None = None
     started: _StartedUserThread | None = None
     is_starting = False
     skipped_s = 0.0
@@ -90,7 +90,7 @@ class _SchedulerThreadLocal(threading.local):
 
 
 @contextmanager
-def scheduling(scene: ThreadSimulationContext, modules: Iterable[ModuleType]) -> Iterator[None]:
+def scheduling(scene: SimulatedSchedulerContext, modules: Iterable[ModuleType]) -> Iterator[None]:
     """Patches ``threading`` and ``time.sleep`` within the block, so that the user's threads take turns under a scheduler. Enter
     it before ``clients.watched``, which must see the user's own calls."""
     threads = _ThreadingInterceptor(scene)
@@ -124,17 +124,17 @@ def _with_plain(method: Callable[..., Any], original: Callable[..., Any]) -> Cal
 class _ThreadingInterceptor:
     """The replacements for the methods that start threads and wait for them, which put the user's threads under a scheduler."""
 
-    def __init__(self, scene: ThreadSimulationContext) -> None:
+    def __init__(self, scene: SimulatedSchedulerContext) -> None:
         self._scene = scene
         self.plain_sleep = time.sleep
         self.is_over = False
         self._has_ended_worker = False
         self._plain_join = threading.Thread.join
         self._own = _SchedulerThreadLocal()
-        self._teams: dict[bool, _HandlerThreadGroup] = {}
+        self._teams: dict[bool, _HandlerSpawnedThreads] = {}
         """The thread groups, by whether they serve the second of two concurrent messages."""
 
-    def _find_team(self) -> _HandlerThreadGroup | None:
+    def _find_team(self) -> _HandlerSpawnedThreads | None:
         local = self._own
         return local.team if local.started is not None or local.team in self._teams.values() else None
 
@@ -145,7 +145,7 @@ class _ThreadingInterceptor:
 
     def _add(
         self, work: threading.Thread | AbortableThreadJob, may_begin: Callable[[], bool]
-    ) -> tuple[_HandlerThreadGroup, _StartedUserThread] | None:
+    ) -> tuple[_HandlerSpawnedThreads, _StartedUserThread] | None:
         """Registers a thread or pool job with the handler's scheduler, and returns its group and its record. Returns None
         unless a handler's synchronous code starts ``work`` directly."""
         recording = self._scene.recording
@@ -156,7 +156,7 @@ class _ThreadingInterceptor:
         if not is_user_file(caller.f_code.co_filename) or (team is None and recording.is_beside in self._teams):
             return None
         if team is None:
-            team = self._own.team = self._teams[recording.is_beside] = _HandlerThreadGroup(
+            team = self._own.team = self._teams[recording.is_beside] = _HandlerSpawnedThreads(
                 DeterministicThreadScheduler(self._scene.clock, recording)
             )
         where = SourceLocation(caller.f_code.co_filename, caller.f_lineno, caller.f_code.co_name)
@@ -166,7 +166,7 @@ class _ThreadingInterceptor:
         return team, started
 
     @contextmanager
-    def _starting(self, team: _HandlerThreadGroup, started: _StartedUserThread) -> Iterator[None]:
+    def _starting(self, team: _HandlerSpawnedThreads, started: _StartedUserThread) -> Iterator[None]:
         self._own.is_starting = True
         try:
             yield
@@ -199,7 +199,7 @@ class _ThreadingInterceptor:
         future.add_done_callback(partial(self._end_job, *added))
         return future
 
-    def _end_job(self, team: _HandlerThreadGroup, started: _StartedUserThread, future: Any) -> None:
+    def _end_job(self, team: _HandlerSpawnedThreads, started: _StartedUserThread, future: Any) -> None:
         """Ends the turn of a finished pool job. It calls the future's other callbacks first, since they belong to that turn."""
         local = self._own
         before = local.team, local.started
@@ -215,7 +215,7 @@ class _ThreadingInterceptor:
             local.team, local.started = before
             _finish(team, started)
 
-    def _run(self, team: _HandlerThreadGroup, started: _StartedUserThread, function: Callable[[], object]) -> object:
+    def _run(self, team: _HandlerSpawnedThreads, started: _StartedUserThread, function: Callable[[], object]) -> object:
         local = self._own
         local.team = team
         local.started = started
@@ -235,7 +235,7 @@ class _ThreadingInterceptor:
         finally:
             local.team = local.started = None
 
-    def _run_thread(self, team: _HandlerThreadGroup, started: _StartedUserThread, function: Callable[[], object]) -> None:
+    def _run_thread(self, team: _HandlerSpawnedThreads, started: _StartedUserThread, function: Callable[[], object]) -> None:
         recording = self._scene.recording
 
         def run() -> None:
@@ -263,7 +263,7 @@ class _ThreadingInterceptor:
         local = self._own
         clock = self._scene.clock
         # A thread that has no group waits on an empty recording, so that no simulated crash ends its wait.
-        team = self._find_team() or _HandlerThreadGroup(DeterministicThreadScheduler(clock, RunRecording({})))
+        team = self._find_team() or _HandlerSpawnedThreads(DeterministicThreadScheduler(clock, FaultInjectingRunRecorder({})))
         began_s = clock.passed_s
         has_met = team.scheduler.wait(local.started.actor if local.started else team.scheduler.first, until, is_met, timeout_s)
         if until is WaitTimeoutKind.TIMEOUT:
@@ -437,7 +437,7 @@ def _call_users_hook(error: Exception) -> None:
         hook(threading.ExceptHookArgs((type(error), error, error.__traceback__, threading.current_thread())))
 
 
-def _finish(team: _HandlerThreadGroup, started: _StartedUserThread) -> None:
+def _finish(team: _HandlerSpawnedThreads, started: _StartedUserThread) -> None:
     team.scheduler.finish(started.actor)
     started.ended.release()
 

@@ -22,7 +22,7 @@ from bothends.core.retry import Retry
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.transactions.batch import NewMessageBatch
+from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import (
     CallHandlerCommand,
     Commands,
@@ -32,15 +32,15 @@ from bothends.engine.handling.transactions.commands import (
     Released,
 )
 from bothends.engine.handling.transactions.delivery import Delivery, read
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetry
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import Permanent, StoreUnavailable, Transient
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
 from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.frameworks import framework_of
-from bothends.explorer.world.recorder import EndlessRun, RecordedDeadLetter, RunRecording
+from bothends.explorer.world.recorder import CheckerDeadLetterCause, EndlessRun, FaultInjectingRunRecorder
 from bothends.features import wiring
 from bothends.features.outages.gate import OutageGate
 from bothends.message import Record
@@ -48,7 +48,7 @@ from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.contract import SessionSteps
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor, Steps, run
 from bothends.testing.guard import SideEffectGuard, SourceLocation
@@ -72,7 +72,7 @@ No sum of them equals a backoff."""
 def _is_locked_out(error: BaseException | None, store: Store) -> bool:
     """Returns whether ``error`` means that SQLite would have waited for the other worker's commit. On PostgreSQL a statement
     really waits."""
-    return error is not None and fault_of(error) is StoreFault.CONTENTION and not store.dialect.many_writers
+    return error is not None and fault_of(error) is DatabaseErrorKind.CONTENTION and not store.dialect.many_writers
 
 
 def defined_at(function: Any) -> SourceLocation | None:
@@ -82,10 +82,10 @@ def defined_at(function: Any) -> SourceLocation | None:
 
 
 def is_outage(error: BaseException) -> bool:
-    return isinstance(error, StoreUnavailable) or fault_of(error) is StoreFault.UNAVAILABLE
+    return isinstance(error, StoreUnavailable) or fault_of(error) is DatabaseErrorKind.UNAVAILABLE
 
 
-class _NeverNotifiedRelayWakeUp:
+class _SimulatedRelayWakeUp:
     """Replaces a relay's RelayWakeUpListener: no notification ever comes, and waiting moves the virtual clock."""
 
     def __init__(self, clock: SimulatedClock) -> None:
@@ -134,7 +134,7 @@ class SimulatedRelay(Relay):
 
     def relay(self, idle: Callable[[], bool]) -> None:
         """Publishes until ``idle()`` returns True. Raises Crash."""
-        wake_up: Any = _NeverNotifiedRelayWakeUp(self._clock)
+        wake_up: Any = _SimulatedRelayWakeUp(self._clock)
         self._publish_until_stopped(_StopRelayWhenIdleEvent(idle, self._clock), 60.0, wake_up)
 
     def _check_tables(self, connection: Connection) -> None:
@@ -155,7 +155,7 @@ class SimulatedConsumer:
         consumer: Consumer,
         store: Store,
         broker: FaultInjectingBroker,
-        recording: RunRecording,
+        recording: FaultInjectingRunRecorder,
         clock: SimulatedClock,
         life: int,
         *,
@@ -255,7 +255,7 @@ class SimulatedConsumer:
     def _handle(self, deliveries: Sequence[tuple[Delivery, str]]) -> None:
         self._recording.versions |= {(self.consumer.name, label) for delivery, label in deliveries if delivery.sequence}
         self._recording.message = self._recording.together([label for _, label in deliveries])
-        self._drive(NewMessageBatch(self.plan, [delivery for delivery, _ in deliveries]))
+        self._drive(FetchedBatchProcessor(self.plan, [delivery for delivery, _ in deliveries]))
         self._recording.take_turns(to_the_end=True)
         self._settle_all(deliveries)
 
@@ -292,7 +292,7 @@ class SimulatedConsumer:
         recording = self._recording
         recording.consumer = self.consumer.name
         label = recording.message = name_of(recording, record)
-        fault = recording.arrive(BoundaryKind.DELIVER, label)
+        fault = recording.arrive(FaultPointKind.DELIVER, label)
         key = recording.keys[label] = (record.origin.topic, record.key)
         if fault is Fault.REORDER:
             self.held.add(key)
@@ -341,7 +341,7 @@ class SimulatedConsumer:
     def _settle(self, delivery: Delivery, label: str) -> bool:
         """Acknowledges a message, unless the plan has a fault here. Returns False if the broker will deliver it again."""
         origin = delivery.record.origin
-        fault = self._recording.arrive(BoundaryKind.ACK, label, durable=True)
+        fault = self._recording.arrive(FaultPointKind.ACK, label, durable=True)
         if fault is Fault.LOST_ACK:
             self._again_from(delivery.record)
             return False
@@ -370,7 +370,7 @@ class SimulatedConsumer:
             self.store.inbox.lease_due(self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX)
         )
         for lease in leases:
-            retry = ParkedKeyRetry(self.plan, lease)
+            retry = ParkedKeyRetryTransaction(self.plan, lease)
             self._drive(retry)
             for delivery in retry.done:
                 self._tell(delivery, self._label(delivery))
@@ -388,17 +388,17 @@ class SimulatedConsumer:
         self._recording.note("outcome", outcome if failure is None else f"{outcome}: {failure.error}")
         if delivery.outcome is DeliveryOutcome.DEAD and failure is not None:
             where, refused = self._raised.get(label, (None, False))
-            self._recording.given_up[self.consumer.name, label] = RecordedDeadLetter(
+            self._recording.given_up[self.consumer.name, label] = CheckerDeadLetterCause(
                 failure.reason, failure.error, where, refused
             )
             report = None if delivery.on_dead is None else delivery.on_dead.report
             if report is not None and report["state"] == "failed":
                 error_text = f"its on_dead function fails: {report['error']}"
-                self._recording.given_up[self.consumer.name, label] = RecordedDeadLetter(
+                self._recording.given_up[self.consumer.name, label] = CheckerDeadLetterCause(
                     failure.reason, error_text, where, False
                 )
 
-    def _drive(self, work: NewMessageBatch | ParkedKeyRetry) -> None:
+    def _drive(self, work: FetchedBatchProcessor | ParkedKeyRetryTransaction) -> None:
         """Runs a batch or a key's retry to its end, again on a new connection if the database was unavailable."""
         for _ in range(DRIVES_MAX):
             runner = self.runner

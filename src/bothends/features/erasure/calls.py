@@ -17,7 +17,7 @@ _TOKEN = re.compile(r"[^\W_]+|.", re.DOTALL)
 """A run of letters and digits, or any other character."""
 
 
-class TaskArgumentSearch:
+class TaskCallErasureSearch:
     """Finds keys in the arguments and results of task calls, as a value or as whole words in a text: 7 is in
     ``"/customers/7/"``, but not in 17."""
 

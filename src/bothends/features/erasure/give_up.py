@@ -11,15 +11,15 @@ from functools import partial
 from typing import TypeVar
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.keys import ConsumerWithReplyOutbox, answer, receiver_of
+from bothends.admin.keys import ConsumerReplyOutboxPair, answer, receiver_of
 from bothends.base.codecs import erased
 from bothends.engine.repairs.dead_letters import release_held_key
 from bothends.features.erasure.search import ErasureKeySearch, is_gone
 from bothends.features.erasure.survey import (
-    ConsumerEventView,
     ErasableMessageRow,
     ErasureSearchResult,
-    StartedConsumer,
+    ErasureSurveyConsumer,
+    EventDecodedByConsumer,
     UnhandledMessageToErase,
     chunks,
     grouped,
@@ -29,7 +29,7 @@ from bothends.stores.common.parked_messages import Name
 from bothends.stores.contract import AdminSteps
 from bothends.stores.erasure import erased_rows, key_search
 from bothends.stores.erasure.key_search import EventTable
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.operations import dead_letter_rows, dropped_rows, inbox_rows, key_rows
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.operations.key_rows import ConsumerOrderingKey
@@ -81,7 +81,7 @@ def _try(search: ErasureKeySearch, database: AdminDatabase, make: Callable[[], S
     try:
         return database.transact(steps)
     except Exception as error:
-        if fault_of(error) is not StoreFault.CONTENTION:
+        if fault_of(error) is not DatabaseErrorKind.CONTENTION:
             raise
         return []
 
@@ -127,7 +127,7 @@ def _discard_parked(
     store: Store,
     queue: ConsumerOrderingKey,
     messages: Sequence[ErasableMessageRow],
-    receiver: ConsumerWithReplyOutbox | None,
+    receiver: ConsumerReplyOutboxPair | None,
     *,
     frees: bool,
 ) -> Steps[list[tuple[Name, bool]]]:
@@ -174,7 +174,7 @@ def _discard_dead_letters(admin: AdminSteps, rows: Sequence[ErasableMessageRow])
     return discarded
 
 
-def _discard_unread(reader: StartedConsumer, arrivals: Sequence[ConsumerEventView]) -> Steps[list[str]]:
+def _discard_unread(reader: ErasureSurveyConsumer, arrivals: Sequence[EventDecodedByConsumer]) -> Steps[list[str]]:
     """Adds "discarded" inbox rows for events that a consumer has not received, and returns their ids. Unpublished events get
     such rows too: a relay may have sent one, and died before it recorded that."""
     names = {arrival.name for arrival in arrivals if arrival.name[1] and reader.declared.inbox}
@@ -183,7 +183,7 @@ def _discard_unread(reader: StartedConsumer, arrivals: Sequence[ConsumerEventVie
     return ids
 
 
-def mark_versions_handled(reader: StartedConsumer, arrivals: Sequence[ConsumerEventView]) -> Steps[None]:
+def mark_versions_handled(reader: ErasureSurveyConsumer, arrivals: Sequence[EventDecodedByConsumer]) -> Steps[None]:
     """Marks the entity versions up to those of these events as handled, since later versions would otherwise wait for them."""
     highest = dict(sorted(arrival.sequence for arrival in arrivals if arrival.sequence is not None))
     if highest:

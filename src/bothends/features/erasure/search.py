@@ -23,13 +23,13 @@ from bothends.core.display import shown
 from bothends.core.lanes import LANES, lane
 from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at, rows_to_records
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.features.erasure.calls import TaskArgumentSearch
+from bothends.features.erasure.calls import TaskCallErasureSearch
 from bothends.features.erasure.survey import (
-    ConsumerEventView,
     ErasableMessageRow,
     ErasureSearchResult,
-    ErasureTarget,
-    StartedConsumer,
+    ErasureSurveyConsumer,
+    EventDecodedByConsumer,
+    KeysToErase,
     State,
     TaskCallMentioningKey,
     UnhandledMessageToErase,
@@ -92,7 +92,7 @@ class ErasureKeySearch:
     erasing removes their link to the keys. ``advance`` is called after each part of a table and each page of a topic."""
 
     def __init__(
-        self, console: AdminSession, target: ErasureTarget, newest: int, advance: Callable[[], object] = lambda: None
+        self, console: AdminSession, target: KeysToErase, newest: int, advance: Callable[[], object] = lambda: None
     ) -> None:
         self.console = console
         self.target = target
@@ -106,14 +106,14 @@ class ErasureKeySearch:
         self.seen: set[bytes] = set()
         """The keys that were found in a row, a digest or a record. The others may be misspelt."""
         self._newest = newest
-        self._calls = TaskArgumentSearch(target.keys)
+        self._calls = TaskCallErasureSearch(target.keys)
         self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
-        self._readers: list[StartedConsumer] = []
+        self._readers: list[ErasureSurveyConsumer] = []
         self._own: set[tuple[AdminDatabase, int]] = set()
         self._survey = ErasureSearchResult()
-        self._published: list[tuple[str, float, ConsumerEventView]] = []
+        self._published: list[tuple[str, float, EventDecodedByConsumer]] = []
         """The published events in ``kept`` and in the outbox, each with its table and its time."""
 
     def _add_consumers(self, database: AdminDatabase) -> None:
@@ -127,7 +127,7 @@ class ErasureKeySearch:
                 self._own.add((database, row.id))
             if declared is not None and not declared.built_in:
                 note = database.ask(carried(database.store.admin, row))
-                self._readers.append(StartedConsumer(database, row, as_carried(declared, note), note))
+                self._readers.append(ErasureSurveyConsumer(database, row, as_carried(declared, note), note))
 
     def survey(self) -> ErasureSearchResult:
         """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than
@@ -209,7 +209,7 @@ class ErasureKeySearch:
         self.topics_of_rows.add(row.topic)
         self._note_message(record, [row.name])
 
-    def _arrivals(self, record: Record) -> list[ConsumerEventView]:
+    def _arrivals(self, record: Record) -> list[EventDecodedByConsumer]:
         readers = [reader for reader in self._readers if record.origin.topic in reader.declared.topics]
         return [arrival for reader in readers if (arrival := reader.arrival(record)) is not None]
 
@@ -266,7 +266,7 @@ class ErasureKeySearch:
 
     # Between producer and consumer
 
-    def _search_topics(self) -> list[ConsumerEventView]:
+    def _search_topics(self) -> list[EventDecodedByConsumer]:
         """Searches the brokers' topics for the keys. Returns the matching records that consumers have not read."""
         app = self.console.app
         for service in app.services:
@@ -293,7 +293,7 @@ class ErasureKeySearch:
             for arrival in search.read(self.target, self._calls, self._newest, self._note_message, self.advance)
         ]
 
-    def _find_owed(self) -> list[ConsumerEventView]:
+    def _find_owed(self) -> list[EventDecodedByConsumer]:
         """Returns the published events that lie within a consumer's coverage, so that it must handle them. The broker may have
         lost them, or hold them in a queue. An outbox row that the relay has passed may also belong to a discarded event, so it
         counts only if the topic is not a searchable log."""
@@ -314,7 +314,7 @@ class ErasureKeySearch:
             ]
         return owed
 
-    def _add_unread(self, arrivals: list[ConsumerEventView]) -> None:
+    def _add_unread(self, arrivals: list[EventDecodedByConsumer]) -> None:
         for (reader, source), group in grouped(arrivals, lambda arrival: (arrival.reader, arrival.name[0])).items():
             admin = reader.database.store.admin
             for batch in chunks(group):
@@ -511,7 +511,7 @@ class ErasureKeySearch:
             self.advance()
 
 
-def _marker_of(target: ErasureTarget) -> bytes:
+def _marker_of(target: KeysToErase) -> bytes:
     """Returns bytes that every matching row must contain, so that the database can skip most rows. That is the key, if there is
     only one and JSON does not escape it; otherwise the result is empty."""
     key, *others = target.keys

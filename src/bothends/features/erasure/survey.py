@@ -31,7 +31,7 @@ _AUDITED_MAX = 1_000
 """The maximum length, in characters, of the target of an audit row."""
 
 
-class ErasureTarget:
+class KeysToErase:
     """The keys to erase, in one topic or, if ``topic`` is None, in all. A message without a key is matched by its id, as in
     ``bothends keys``."""
 
@@ -93,7 +93,7 @@ def name_of(record: Record) -> Name:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class StartedConsumer:
+class ErasureSurveyConsumer:
     """A consumer that the application declares and that has run at least once, with its database and its stored record."""
 
     database: AdminDatabase
@@ -104,20 +104,20 @@ class StartedConsumer:
     def envelope(self, record: Record) -> Delivery:
         return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))
 
-    def arrival(self, record: Record) -> ConsumerEventView | None:
+    def arrival(self, record: Record) -> EventDecodedByConsumer | None:
         """Decodes a record as this consumer would. Returns None if the consumer would ignore it."""
         delivery = read(self.declared, record if self.carried is None else self.carried.as_then(record))
         if delivery.decoded is DecodeResult.IGNORE:
             return None
         if delivery.message is None:
-            return ConsumerEventView(self, record.origin.topic, ("", ""), "", None)
-        return ConsumerEventView(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
+            return EventDecodedByConsumer(self, record.origin.topic, ("", ""), "", None)
+        return EventDecodedByConsumer(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
 
 
-class ConsumerEventView(NamedTuple):
+class EventDecodedByConsumer(NamedTuple):
     """An event as one consumer decodes it, whether or not the consumer has received it yet."""
 
-    reader: StartedConsumer
+    reader: ErasureSurveyConsumer
     topic: str
     name: Name
     type: str
@@ -173,9 +173,9 @@ class ErasureSearchResult:
     replies: set[Name] = field(default_factory=set)
     """The source and id of each reply among ``rows``. A reply is linked to a key only through its request."""
     unhandled: list[UnhandledMessageToErase] = field(default_factory=list)
-    expected: list[ConsumerEventView] = field(default_factory=list)
+    expected: list[EventDecodedByConsumer] = field(default_factory=list)
     """The events that consumers have not received. Once these are discarded, consumers must treat them as duplicates."""
-    abandoned: list[ConsumerEventView] = field(default_factory=list)
+    abandoned: list[EventDecodedByConsumer] = field(default_factory=list)
     """Parked messages and dead letters with an entity version, which must be marked as handled."""
     awaited: list[Name] = field(default_factory=list)
     """Requests whose callers are still waiting for a reply."""

@@ -12,8 +12,14 @@ from bothends.base.events import queue_of
 from bothends.brokers.contract import Broker
 from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, PositionLost, PublishError
-from bothends.features.erasure.calls import TaskArgumentSearch
-from bothends.features.erasure.survey import ConsumerEventView, ErasureTarget, StartedConsumer, TaskCallMentioningKey, name_of
+from bothends.features.erasure.calls import TaskCallErasureSearch
+from bothends.features.erasure.survey import (
+    ErasureSurveyConsumer,
+    EventDecodedByConsumer,
+    KeysToErase,
+    TaskCallMentioningKey,
+    name_of,
+)
 from bothends.message import Record, RecordPosition
 from bothends.service import Service
 from bothends.stores.common.parked_messages import Name
@@ -29,7 +35,7 @@ class ErasureTopicSearch:
     console: AdminSession
     service: Service
     topic: str
-    readers: Sequence[StartedConsumer]
+    readers: Sequence[ErasureSurveyConsumer]
     is_log: bool = False
     """Whether the topic could be scanned as a log. Queues cannot."""
     is_missing: bool = False
@@ -37,20 +43,20 @@ class ErasureTopicSearch:
     """Whether the topic has older records than those that were scanned."""
     error: str | None = None
     has_key: bool = False
-    _arrivals: list[tuple[RecordPosition, ConsumerEventView]] = field(default_factory=list)
-    unread_calls: list[tuple[ConsumerEventView, TaskCallMentioningKey]] = field(default_factory=list)
+    _arrivals: list[tuple[RecordPosition, EventDecodedByConsumer]] = field(default_factory=list)
+    unread_calls: list[tuple[EventDecodedByConsumer, TaskCallMentioningKey]] = field(default_factory=list)
     """The calls of tasks that have a key in their arguments, and that consumers' positions have not passed."""
-    _calls: list[tuple[RecordPosition, ConsumerEventView, TaskCallMentioningKey]] = field(default_factory=list)
+    _calls: list[tuple[RecordPosition, EventDecodedByConsumer, TaskCallMentioningKey]] = field(default_factory=list)
     _read_until: dict[int, int] = field(default_factory=dict)
 
     def read(
         self,
-        target: ErasureTarget,
-        calls: TaskArgumentSearch,
+        target: KeysToErase,
+        calls: TaskCallErasureSearch,
         newest: int,
         on_match: Callable[[Record, Iterable[Name], bytes | None], None],
         advance: Callable[[], object],
-    ) -> list[ConsumerEventView]:
+    ) -> list[EventDecodedByConsumer]:
         """Scans the topic's new records. Calls ``on_match`` for each record with a key to erase, passing the record, its
         (source, id) pairs, and the key that a consumer's format derives. Returns the matching events that consumers have not
         read yet."""
@@ -92,7 +98,7 @@ class ErasureTopicSearch:
                 yield page
                 self._read_until[lag.partition] = page[-1].origin.offset + 1
 
-    def _note_record(self, target: ErasureTarget, record: Record) -> tuple[Collection[Name], bytes | None]:
+    def _note_record(self, target: KeysToErase, record: Record) -> tuple[Collection[Name], bytes | None]:
         """Returns the (source, id) pairs of a record with a key to erase, or none for any other record. Also returns the key if
         a consumer's format derives it; a format may also derive another id."""
         name = name_of(record)
@@ -115,7 +121,7 @@ class ErasureTopicSearch:
         self.has_key |= bool(names)
         return names, key
 
-    def _read_positions(self, readers: Iterable[StartedConsumer]) -> dict[tuple[StartedConsumer, int], int]:
+    def _read_positions(self, readers: Iterable[ErasureSurveyConsumer]) -> dict[tuple[ErasureSurveyConsumer, int], int]:
         """Returns the next offset of each consumer in each partition; -1 if it has stored none."""
         return {
             (reader, lag.partition): lag.position
@@ -123,12 +129,12 @@ class ErasureTopicSearch:
             for lag in self.console.broker(reader.declared.service).lag(reader.row.group, [self.topic])
         }
 
-    def _find_unread(self) -> list[ConsumerEventView]:
+    def _find_unread(self) -> list[EventDecodedByConsumer]:
         positions = self._read_positions(
             {arrival.reader for _, arrival in self._arrivals} | {arrival.reader for _, arrival, _ in self._calls}
         )
 
-        def is_unread(origin: RecordPosition, arrival: ConsumerEventView) -> bool:
+        def is_unread(origin: RecordPosition, arrival: EventDecodedByConsumer) -> bool:
             return origin.offset >= positions.get((arrival.reader, origin.partition), -1)
 
         self.unread_calls = [(arrival, call) for origin, arrival, call in self._calls if is_unread(origin, arrival)]

@@ -24,7 +24,7 @@ from bothends.core.states import BlockedKeyState
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_envelope
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.topic_records import pages
-from bothends.engine.worker.hooks import InheritedConsumerSettings
+from bothends.engine.worker.hooks import PriorReleaseConsumerSettings
 from bothends.errors import PositionLost
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
@@ -43,7 +43,7 @@ from bothends.stores.carried_over import (
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.inbox_types import NewInboxEntry
-from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
+from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
@@ -64,7 +64,7 @@ _SILENT_S = 60.0
 _log = logs.get("worker")
 
 
-class LegacyConsumerMigration:
+class FirstReleaseConsumerUpgrade:
     """Migrates the consumer ``row`` from the legacy release ``deacb9c``, by parking the unread messages of its retry topics.
     ``group`` is its full name in the code."""
 
@@ -87,10 +87,12 @@ class LegacyConsumerMigration:
         self.note = run(carried(self._admin, row), connection)
         """The stored state of the migration. None if the consumer does not come from the legacy release."""
 
-    def inherited(self) -> InheritedConsumerSettings | None:
+    def inherited(self) -> PriorReleaseConsumerSettings | None:
         if self.note is None:
             return None
-        return InheritedConsumerSettings(as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then)
+        return PriorReleaseConsumerSettings(
+            as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then
+        )
 
     def steps(self) -> Iterator[None]:
         """Runs the remaining migration steps, and yields between them. Raises PositionLost if unread records may be gone."""
@@ -304,7 +306,7 @@ def _read_number(record: Record, header: str) -> float:
     return float(value) if _NUMBER.fullmatch(value) else 0.0
 
 
-def _make_parked_message(delivery: Delivery, copy: Record) -> StoredMessage:
+def _make_parked_message(delivery: Delivery, copy: Record) -> ParkedOrDeadMessage:
     """Returns the message to park, with the attempts and the error from its retry ``copy``. A message that cannot be decoded is
     parked under its log position, and becomes a dead letter at its retry."""
     error = plain(delivery.hide(dict(copy.headers).get(_ERROR, b"").decode(errors="replace"))[:ERROR_MAX])[:ERROR_MAX]

@@ -32,7 +32,7 @@ _log = logs.get("worker")
 
 
 class JobRunPlanner:
-    """Plans the runs of one job for a worker, as its ``RunPlanner``. ``now_s`` returns the database's time."""
+    """Plans the runs of one job for a worker, as its ``ScheduledMessagePlanner``. ``now_s`` returns the database's time."""
 
     def __init__(self, config: ConsumerConfig, schedule: JobSchedule, now_s: Callable[[], float]) -> None:
         self._config = config

@@ -13,8 +13,8 @@ from bothends.core.limits import STUCK_S, AppliedLimit, RateAndConcurrencyBounds
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, begin_with
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.gates import WaitQueueCapacity
-from bothends.features.limits.slots import LimitCounterState, LimitSlotAllocation, LimitSlotRequest, allot
+from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
+from bothends.features.limits.slots import LimitCounterState, LimitSlotRequest, MessageAdmissionDecision, allot
 from bothends.features.limits.uses import find_applicable_limits
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits, pacing_limits
@@ -38,7 +38,7 @@ class LimitSlotGrant(NamedTuple):
     ``BatchSizer.clock``."""
 
     asking: Sequence[Delivery]
-    allotment: LimitSlotAllocation
+    allotment: MessageAdmissionDecision
     offset_s: float
 
     @property
@@ -127,10 +127,10 @@ class LimitCounters:
         self._unswept += len(counters)
         return LimitSlotGrant(asking, allotment, offset_s)
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         """Returns how many keys may be woken in each of these wait queues. The queue of a limit that this release does not
         declare is not limited."""
-        capacities = dict.fromkeys(lines, WaitQueueCapacity(WOKEN_MAX, POLL_S))
+        capacities = dict.fromkeys(lines, ParkedKeyReleaseQuota(WOKEN_MAX, POLL_S))
         uses = {line: use for line in lines if (use := AppliedLimit.of_line(line)).limit in self._declared}
         if not uses:
             return capacities
@@ -142,7 +142,7 @@ class LimitCounters:
             counter = counters[use.counter]
             ready_s = counter.find_ready_time(slots.now_s)
             again_s = ready_s - until_s if until_s < ready_s < math.inf else POLL_S
-            capacities[line] = WaitQueueCapacity(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
+            capacities[line] = ParkedKeyReleaseQuota(int(min(counter.count_room(slots.now_s, until_s), WOKEN_MAX)), again_s)
         yield from self._note_refused_lines(
             config, {line: use for line, use in uses.items() if not capacities[line].keys}, slots
         )
@@ -178,7 +178,7 @@ class LimitCounters:
         counters: Mapping[str, LimitCounterState],
         now_s: float,
         pace_s: float,
-    ) -> LimitSlotAllocation:
+    ) -> MessageAdmissionDecision:
         is_woken = self._may_pause and any(delivery.stored is not None for delivery in asking[:1])
         demands = [LimitSlotRequest(delivery.queue, find_applicable_limits(config.consumer, delivery)) for delivery in asking]
         if any(counter.is_contested for counter in counters.values()):

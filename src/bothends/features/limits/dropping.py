@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.keys import ConsumerWithReplyOutbox
+from bothends.admin.keys import ConsumerReplyOutboxPair
 from bothends.base.codecs.erased import NOT_BEGUN_REPLY
 from bothends.base.codecs.requests import REPLY_TO
 from bothends.core.display import shown
@@ -24,7 +24,7 @@ from bothends.stores.carried_over import carried
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.lost_events.kept_events import now_s
 from bothends.stores.operations import dropped_rows
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 
 LISTED_MAX = 100
@@ -35,11 +35,11 @@ WHY_LEFT = {
     "unreadable": "this code cannot read its value or version; use the application of the newest workers",
     "version_gap": "an earlier version of its entity is not handled yet; run this command again afterwards",
 }
-_Page = dict[StoredMessage, Delivery]
+_Page = dict[ParkedOrDeadMessage, Delivery]
 
 
 @dataclass
-class DroppedMessagesReport:
+class ParkedMessageDropReport:
     """Counts the parked messages that were dropped and left, or would be in a dry run. ``listed`` has the first ``LISTED_MAX``
     messages that were left for each reason."""
 
@@ -53,7 +53,7 @@ class ParkedMessageDropper:
     """Drops the messages that are parked at a consumer when this object is created, optionally only those with one limit or
     circuit ``value``. Raises OperatorCommandRefused for a consumer that receives replies, which must not be lost."""
 
-    def __init__(self, database: AdminDatabase, name: str, receiver: ConsumerWithReplyOutbox | None, value: str | None) -> None:
+    def __init__(self, database: AdminDatabase, name: str, receiver: ConsumerReplyOutboxPair | None, value: str | None) -> None:
         if receiver is None:
             raise OperatorCommandRefused(
                 f"this application does not declare {name}; name its own with --app, or `bothends consumers forget`"
@@ -74,13 +74,15 @@ class ParkedMessageDropper:
         """The versions that entities would have reached in the dry run."""
         self.parked, self._last_position = database.ask(dropped_rows.extent(self._store.admin, self._row.id))
 
-    def dry_run(self, advance: Callable[[int], object]) -> DroppedMessagesReport:
-        report = DroppedMessagesReport()
+    def dry_run(self, advance: Callable[[int], object]) -> ParkedMessageDropReport:
+        report = ParkedMessageDropReport()
         for page in self._pages(advance, self.matches):
             self._count(report, page, self._database.ask(self._decide(page, is_dry=True)))
         return report
 
-    def run(self, planned: DroppedMessagesReport, actor: AuditActor, advance: Callable[[int], object]) -> DroppedMessagesReport:
+    def run(
+        self, planned: ParkedMessageDropReport, actor: AuditActor, advance: Callable[[int], object]
+    ) -> ParkedMessageDropReport:
         """Drops the messages, and returns the counts. Writes the audit row first, so that an interrupted command is audited
         too."""
         labels = {use.label for use in self.matches}
@@ -88,7 +90,7 @@ class ParkedMessageDropper:
         target = self._row.name if self._digest is None else f"value {value} of {self._row.name}"
         detail = {"messages": planned.dropped, "left": dict(planned.left)}
         self._database.transact(partial(audit, self._store.admin, actor, "consumers drop", target, detail))
-        report = DroppedMessagesReport()
+        report = ParkedMessageDropReport()
         for page in self._pages(advance, Counter()):
             self._count(report, page, self._database.transact(partial(self._drop, page)))
         return report
@@ -108,7 +110,7 @@ class ParkedMessageDropper:
                 yield page
             advance(len(read))
 
-    def _read(self, after: StoredMessage | None) -> Steps[list[Delivery]]:
+    def _read(self, after: ParkedOrDeadMessage | None) -> Steps[list[Delivery]]:
         rows = yield from dropped_rows.page(self._store.admin, self._row.id, after, self._last_position)
         return [read_stored(self._consumer, stored) for stored in rows]
 
@@ -122,7 +124,7 @@ class ParkedMessageDropper:
         matches.update(matching[:1])
         return bool(matching) or delivery.decoded is not DecodeResult.RUN
 
-    def _drop(self, page: _Page) -> Steps[dict[StoredMessage, str]]:
+    def _drop(self, page: _Page) -> Steps[dict[ParkedOrDeadMessage, str]]:
         """Drops the page's messages, and sends a failure reply for each dropped request. Returns the reason for each message
         that was left."""
         admin = self._store.admin
@@ -141,7 +143,7 @@ class ParkedMessageDropper:
                 yield from self._outbox.add(addressed)
         return left
 
-    def _decide(self, page: _Page, *, is_dry: bool) -> Steps[dict[StoredMessage, str]]:
+    def _decide(self, page: _Page, *, is_dry: bool) -> Steps[dict[ParkedOrDeadMessage, str]]:
         """Returns the reason for each message that must not be dropped. Marks the entity versions of the other messages as
         handled, since later versions would otherwise wait for them."""
         waiting = yield from dropped_rows.not_begun(
@@ -178,7 +180,7 @@ class ParkedMessageDropper:
         is_command = delivery.handler is None or delivery.handler.event.command
         return is_command and REPLY_TO in dict(delivery.record.headers)
 
-    def _count(self, report: DroppedMessagesReport, page: _Page, left: dict[StoredMessage, str]) -> None:
+    def _count(self, report: ParkedMessageDropReport, page: _Page, left: dict[ParkedOrDeadMessage, str]) -> None:
         for stored, delivery in page.items():
             if (why := left.get(stored)) is None:
                 report.dropped += 1

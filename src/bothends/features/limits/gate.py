@@ -13,8 +13,8 @@ from collections.abc import Callable, Collection, Sequence
 from bothends.core.limits import WAIT_QUEUE_PREFIX, AppliedLimit
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, SleepCommand
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement
-from bothends.engine.handling.transactions.gates import AdmissionGate, WaitQueueCapacity, cut_before
+from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision
+from bothends.engine.handling.transactions.gates import AdmissionGate, ParkedKeyReleaseQuota, cut_before
 from bothends.features.limits.counters import POLL_S, LimitCounters, LimitSlotGrant
 from bothends.features.limits.slots import AHEAD_MAX_S, RateSlotLatenessTracker
 from bothends.features.limits.uses import find_applicable_limits, separate_known_outcomes
@@ -163,11 +163,11 @@ class LimitGate(AdmissionGate):
 
     # Wait queues
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         return self._counters.find_room(config, lines)
 
     def _send_to_line(self, delivery: Delivery, use: AppliedLimit) -> None:
-        delivery.waiting = WaitQueuePlacement(use.line)
+        delivery.waiting = ParkMessageDecision(use.line)
         if len(self._occupied_wait_queues) >= _REMEMBERED_MAX:
             self._occupied_wait_queues.clear()
         self._occupied_wait_queues.add(use.line)

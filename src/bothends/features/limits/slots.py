@@ -76,7 +76,7 @@ class LimitSlotRequest(NamedTuple):
 
 
 @dataclass(slots=True)
-class LimitSlotAllocation:
+class MessageAdmissionDecision:
     """The result of handing out limit slots to a list of messages. The first ``decided`` messages run at ``start_s`` in one
     transaction, except for those in ``refused``."""
 
@@ -101,14 +101,14 @@ def allot(
     *,
     pace_s: float,
     grace_s: float,
-) -> LimitSlotAllocation:
+) -> MessageAdmissionDecision:
     """Decides which of the messages in ``demands`` get slots from their limits, and when they start together.
 
     The first run may begin up to ``pace_s`` from now for a counter that paces, and up to ``grace_s`` for any other. The
     messages of a transaction run one after another, so together they take one slot of ``running``.
     """
     counters = dict(counters)
-    allotment = LimitSlotAllocation()
+    allotment = MessageAdmissionDecision()
     waiting: dict[Hashable, AppliedLimit] = {}
     for number, (key, uses) in enumerate(demands):
         ready = {use: counters[use.counter].find_ready_time(now_s) for use in uses}

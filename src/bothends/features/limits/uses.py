@@ -8,7 +8,7 @@ from bothends.base.codecs.casts import event_of
 from bothends.core.error_texts import describe_error, quote_error
 from bothends.core.limits import AppliedLimit, By, text_of_value
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, WaitQueuePlacement
+from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, ParkMessageDecision
 from bothends.engine.handling.transactions.gates import cut_before
 from bothends.errors import Undecodable
 from bothends.service import Consumer
@@ -99,5 +99,5 @@ def separate_known_outcomes(config: ConsumerConfigView, part: Sequence[Delivery]
     part = cut_before(part, [delivery for delivery in new if delivery not in idle])
     for delivery in part:
         if delivery.is_runnable:
-            delivery.waiting = WaitQueuePlacement(find_applicable_limits(config.consumer, delivery)[0].line)
+            delivery.waiting = ParkMessageDecision(find_applicable_limits(config.consumer, delivery)[0].line)
     return part

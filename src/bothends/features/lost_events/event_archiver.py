@@ -16,7 +16,7 @@ from bothends.base.codecs import manifests
 from bothends.engine.relay.records import BODY, ID, SOURCE, TOPIC, TYPE, Row
 from bothends.stores.contract import AdminSteps, HeldEventSteps
 from bothends.stores.lost_events import kept_events
-from bothends.stores.lost_events.kept_events import NewRetainedEventPage, PublishedEventRetention
+from bothends.stores.lost_events.kept_events import EventBatchToRetain, PublishedEventRetention
 from bothends.stores.steps import Steps
 
 _PAGE_BYTES = 4 * 1024 * 1024
@@ -119,7 +119,7 @@ class PublishedEventArchiver:
             return
         gathered, self._rows = self._rows, {}
         self._count = self._size = 0
-        pages: list[NewRetainedEventPage] = []
+        pages: list[EventBatchToRetain] = []
         for (source, topic), rows in gathered.items():
             for page in _pack_pages(source, topic, rows):
                 if len(pages) == _PAGES_MAX or sum([len(pending.events) for pending in pages]) >= _PAGE_BYTES:
@@ -128,11 +128,11 @@ class PublishedEventArchiver:
                 pages.append(page)
         self._send_pages(pages)
 
-    def store(self, pages: Sequence[NewRetainedEventPage]) -> None:
+    def store(self, pages: Sequence[EventBatchToRetain]) -> None:
         self._send_pages(pages)
         self._wait_for_insert()
 
-    def _send_pages(self, pages: Sequence[NewRetainedEventPage]) -> None:
+    def _send_pages(self, pages: Sequence[EventBatchToRetain]) -> None:
         self._wait_for_insert()
         self._pending_insert = self._begin(kept_events.keep(self._admin, self._held, self._me, pages))
 
@@ -168,14 +168,14 @@ def _revise_keep(
     return None
 
 
-def _pack_pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[NewRetainedEventPage]:
+def _pack_pages(source: str, topic: str, rows: Sequence[Row]) -> Iterator[EventBatchToRetain]:
     """Packs rows into pages that each fit into a manifest."""
     for begin in range(0, len(rows), manifests.IDS_MAX):
         batch = rows[begin : begin + manifests.IDS_MAX]
         by_type: dict[str, list[str]] = {type_: [] for type_ in dict.fromkeys([row[TYPE] for row in batch])}
         for row in batch:
             by_type[row[TYPE]].append(row[ID].decode(errors="replace"))
-        page = NewRetainedEventPage(source, topic, len(batch), _json(by_type), _pack(batch))
+        page = EventBatchToRetain(source, topic, len(batch), _json(by_type), _pack(batch))
         if len(batch) > 1 and (len(page.ids) > manifests.BYTES_MAX or len(page.events) > _PAGE_BYTES):
             yield from _pack_pages(source, topic, batch[: len(batch) // 2])
             yield from _pack_pages(source, topic, batch[len(batch) // 2 :])

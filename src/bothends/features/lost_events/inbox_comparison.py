@@ -14,9 +14,9 @@ from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import is_paused, seen
-from bothends.stores.coverage import NEVER, ConsumerEventCoverage, answered
+from bothends.stores.coverage import NEVER, ConsumerCoveredPeriods, answered
 from bothends.stores.lost_events import received_manifests
-from bothends.stores.lost_events.received_manifests import ManifestSourceState, UnresolvedManifest
+from bothends.stores.lost_events.received_manifests import EventLossTrackingRow, IncompleteEventManifest
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
@@ -41,7 +41,7 @@ _log = logs.get("worker")
 
 
 @dataclass(slots=True)
-class _ManifestScanState:
+class _LostEventScanState:
     """The state of the repeated scans over one kind of manifests: those that wait for events, or those with missing events."""
 
     missing: bool
@@ -53,7 +53,7 @@ class _ManifestScanState:
     """Rounds until the next scan."""
 
 
-class ManifestInboxComparison:
+class LostEventDetector:
     """Compares a consumer's manifests with its inbox, in rounds, to find lost events. A *scan* reads open manifests, and looks
     up their events in the inbox. If a scan finds far fewer events than it misses, the next rounds skip scanning, so that a
     backlog, a pause or a large loss does not load the database. Any number of workers may compare at once."""
@@ -69,11 +69,11 @@ class ManifestInboxComparison:
         self._ended: dict[str, dict[str, float]] = {}
         """The time at which a handler was removed, by topic and event type."""
         self._paused = False
-        self._sources: dict[int, ManifestSourceState] = {}
+        self._sources: dict[int, EventLossTrackingRow] = {}
         self._foreign_sources: list[int] = []
         """The sources in topics that only workers of another release read. Those workers compare their manifests."""
-        self._waiting = _ManifestScanState(missing=False)
-        self._missing = _ManifestScanState(missing=True)
+        self._waiting = _LostEventScanState(missing=False)
+        self._missing = _LostEventScanState(missing=True)
         """Each scan of waiting manifests begins with the oldest. Manifests with missing events are scanned in rotation."""
         self._awaits_events = False
         """Whether the last scan left an event waiting that has a handler. If so, the broker is asked for the consumer's
@@ -98,7 +98,7 @@ class ManifestInboxComparison:
         more = self._scan_manifests(connection, waiting, caught_up_to)
         return self._scan_manifests(connection, self._missing, 0) or more
 
-    def _scan_manifests(self, connection: Connection, scan: _ManifestScanState, caught_up_to: int) -> bool:
+    def _scan_manifests(self, connection: Connection, scan: _LostEventScanState, caught_up_to: int) -> bool:
         """Compares a limited number of open manifests with the inbox, unless ``scan`` skips this round. Returns whether another
         scan is likely to settle more manifests now."""
         if scan.skips:
@@ -161,7 +161,7 @@ class ManifestInboxComparison:
         self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
 
     def _compare_manifest(
-        self, connection: Connection, manifest: UnresolvedManifest, source: ManifestSourceState | None, *, final: bool
+        self, connection: Connection, manifest: IncompleteEventManifest, source: EventLossTrackingRow | None, *, final: bool
     ) -> int:
         """Looks up a manifest's events in the inbox, and stores the result. With ``final``, absent events are declared missing.
         Returns how many events are still absent without having just been declared missing."""
@@ -207,7 +207,7 @@ class ManifestInboxComparison:
         return 0 if final else count_of(left)
 
     def _find_absent(
-        self, connection: Connection, manifest: UnresolvedManifest, source: ManifestSourceState, types: Container[str]
+        self, connection: Connection, manifest: IncompleteEventManifest, source: EventLossTrackingRow, types: Container[str]
     ) -> set[str]:
         wanted = [id for _, by_type in manifest.pages for type_, ids in by_type.items() if type_ in types for id in ids]
         absent = (
@@ -219,7 +219,7 @@ class ManifestInboxComparison:
             self._progress.note_arrival(manifest.id, whole=not absent)
         return absent
 
-    def _select_owed(self, pages: list[Page], source: ManifestSourceState, record: ConsumerEventCoverage) -> list[Page]:
+    def _select_owed(self, pages: list[Page], source: EventLossTrackingRow, record: ConsumerCoveredPeriods) -> list[Page]:
         """Returns the events in ``pages`` that lie within the consumer's coverage, and that the broker still had when the
         consumer began."""
         began = record.topics[source.topic].oldest if source.topic in record.topics else None
@@ -228,7 +228,7 @@ class ManifestInboxComparison:
         types = {type_ for _, by_type in pages for type_ in by_type}
         ended = record.ended(source.topic)
 
-        def since_of(record: ConsumerEventCoverage, type_: str) -> float:
+        def since_of(record: ConsumerCoveredPeriods, type_: str) -> float:
             clocked = max(began, record.clocked(source.topic, type_))
             return max(record.since(source.topic, type_), clocked + _START_S if source.began < clocked else 0.0)
 

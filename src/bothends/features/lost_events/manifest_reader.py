@@ -12,7 +12,7 @@ from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, 
 from bothends.engine.worker.worker import Worker
 from bothends.errors import BothendsError, PositionLost, PublishError
 from bothends.features.lost_events.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
-from bothends.features.lost_events.inbox_comparison import ManifestInboxComparison
+from bothends.features.lost_events.inbox_comparison import LostEventDetector
 from bothends.message import Record, RecordPosition
 from bothends.stores import coverage, warnings
 from bothends.stores.common.running import has_slow_run
@@ -37,7 +37,7 @@ _UNFIT = ("22", "54000")
 _log = logs.get("worker")
 
 
-class ManifestReader:
+class EventManifestReader:
     """Receives and stores the manifests of one consumer's topics, and compares them with its inbox. Only the verifier's thread
     may use it. With ``create``, the verifier creates the queues for the manifests."""
 
@@ -67,7 +67,7 @@ class ManifestReader:
         """Records that were fetched, but are not yet stored or acknowledged."""
         self._subscription: Subscription | None = None
         self._assigned: set[Partition] = set()
-        self._comparison: ManifestInboxComparison  # set in ``begin``
+        self._comparison: LostEventDetector  # set in ``begin``
         self._connection: Connection  # set in ``compare``
         self._young_since = self._round_at = 0.0
         self._idle_count = self._events_together_max = 0
@@ -109,7 +109,7 @@ class ManifestReader:
         # On queues, only a comparison shows that events are still arriving. So no manifest with events may take the shortcut
         # that skips it.
         self._events_together_max = _EVENTS_TOGETHER_MAX if progress.has_positions else 0
-        self._comparison = ManifestInboxComparison(self._consumer, self.consumer_id, self.name, self._store, progress)
+        self._comparison = LostEventDetector(self._consumer, self.consumer_id, self.name, self._store, progress)
         if topics:
             self._subscription = broker.subscribe(
                 manifests.group_for(self.group), topics, start=StartAt(), assigned=self._on_assigned, revoked=self._on_revoked

@@ -16,7 +16,7 @@ from bothends.features.lost_events.event_archiver import PublishedEventArchiver
 from bothends.features.lost_events.later_events import ResendHeaderCompleter
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
-from bothends.stores.lost_events.kept_events import NewRetainedEventPage, RetainedPageMetadata, TopicManifestState
+from bothends.stores.lost_events.kept_events import EventBatchToRetain, EventManifestCountersRow, RetainedPageMetadata
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Steps
 
@@ -33,7 +33,7 @@ def epoch_of(store: Store) -> Steps[str]:
     return sha256(str(identity).encode()).hexdigest()[:16]
 
 
-class ManifestWriter:
+class EventManifestWriter:
     """Periodically adds manifests to the outbox. A *manifest* lists the ids of the events that one source has published to one
     topic. A *heartbeat* is a manifest without ids."""
 
@@ -75,13 +75,13 @@ class ManifestWriter:
         return bool(due)
 
     def _add_heartbeats(
-        self, known: dict[tuple[str, str], TopicManifestState], unlisted: Sequence[RetainedPageMetadata], now_s: float
+        self, known: dict[tuple[str, str], EventManifestCountersRow], unlisted: Sequence[RetainedPageMetadata], now_s: float
     ) -> bool:
         """Stores an empty page for each topic that is due for a heartbeat, and returns whether there was one. A topic whose
         last manifest is dated in the future is due too, since the clock was set back."""
         busy = {(head.source, head.topic) for head in unlisted}
         quiet = [
-            NewRetainedEventPage(*source_topic, 0, b"{}", b"")
+            EventBatchToRetain(*source_topic, 0, b"{}", b"")
             for source_topic, topic in known.items()
             if source_topic not in busy and not topic.ended and not 0 <= now_s - topic.listed_at < manifests.HEARTBEAT_S
         ]
@@ -90,10 +90,10 @@ class ManifestWriter:
         return bool(quiet)
 
     def _number_manifests(
-        self, topic: TopicManifestState | None, pages: Sequence[Sequence[RetainedPageMetadata]], now_s: float
-    ) -> TopicManifestState:
+        self, topic: EventManifestCountersRow | None, pages: Sequence[Sequence[RetainedPageMetadata]], now_s: float
+    ) -> EventManifestCountersRow:
         head = pages[0][0]
-        topic = topic or TopicManifestState(
+        topic = topic or EventManifestCountersRow(
             head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False
         )
         busy_at = now_s if any(page.count for manifest_pages in pages for page in manifest_pages) else topic.busy_at
@@ -105,7 +105,7 @@ class ManifestWriter:
         )
         return topic
 
-    def _add_to_outbox(self, topic: TopicManifestState) -> None:
+    def _add_to_outbox(self, topic: EventManifestCountersRow) -> None:
         last = min(topic.listed, topic.added + _MANIFESTS_MAX)
         epoch = self._run(epoch_of(self._store))
         for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():

@@ -24,8 +24,8 @@ from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.lost_events import missing_events as stored
 from bothends.stores.lost_events import received_manifests
-from bothends.stores.lost_events.kept_events import TopicManifestState, attributes_of
-from bothends.stores.lost_events.received_manifests import ManifestSourceState
+from bothends.stores.lost_events.kept_events import EventManifestCountersRow, attributes_of
+from bothends.stores.lost_events.received_manifests import EventLossTrackingRow
 from bothends.stores.message_names import name_in
 from bothends.stores.steps import Steps
 from bothends.stores.troubles import HealthProblem
@@ -77,7 +77,7 @@ def verification(
     if declared is not None and (why := cannot_verify(declared)) is not None:
         return {"verified": [], "not_verified": [f"all events: {why}"] if topics else []}
     number, group = (yield from stored.id_and_group(admin, name)) or (0, name)
-    families: dict[tuple[str, str, str], list[ManifestSourceState]] = {}
+    families: dict[tuple[str, str, str], list[EventLossTrackingRow]] = {}
     for origin in (yield from received_manifests.sources(admin, number)):
         if origin.topic in topics:
             families.setdefault((origin.topic, origin.source, origin.outbox), []).append(origin)
@@ -98,7 +98,7 @@ def verification(
     return {"verified": verified, "not_verified": others}
 
 
-def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[ManifestSourceState]) -> Steps[Comparison]:
+def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[EventLossTrackingRow]) -> Steps[Comparison]:
     latest = max(family, key=lambda source: source.until)
     origins = [source.id for source in family]
     now_s, open_since, missing_since, missing, forgotten = yield from stored.totals(admin, consumer, origins)
@@ -133,7 +133,7 @@ def _of_outbox(admin: AdminSteps, consumer: int, group: str, family: Sequence[Ma
     }
 
 
-def _command(source: ManifestSourceState, choice: Sequence[str], group: str) -> str:
+def _command(source: EventLossTrackingRow, choice: Sequence[str], group: str) -> str:
     """Returns the ``bothends outbox resend`` command that sends the events in ``choice`` to ``group``. A single command must
     select all missing events: with two commands, earlier events could arrive after later ones."""
     return shlex.join(
@@ -153,7 +153,9 @@ def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
     return [(at, type_, id) for at, by_type in pages for type_, ids in by_type.items() for id in ids]
 
 
-def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[TopicManifestState]) -> Steps[list[HealthProblem]]:
+def unheard(
+    admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[EventManifestCountersRow]
+) -> Steps[list[HealthProblem]]:
     """Returns a problem report for each topic whose manifests an outbox has ``sent`` for a long time, although the consumer has
     received none of them."""
     heard = {(comparison["topic"], comparison["source"]) for comparison in consumer["verified"]}

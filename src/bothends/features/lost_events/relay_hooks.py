@@ -10,7 +10,7 @@ from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.engine.relay.records import TYPE, Row, is_resent
 from bothends.features.lost_events.event_archiver import PublishedEventArchiver
 from bothends.features.lost_events.later_events import ResendHeaderCompleter
-from bothends.features.lost_events.manifest_writer import EVERY_S, ManifestWriter
+from bothends.features.lost_events.manifest_writer import EVERY_S, EventManifestWriter
 from bothends.stores import Store
 
 
@@ -19,7 +19,7 @@ class VerificationRelayHooks(RelayHooks):
         self._pipeline = pipeline
         self._keeper = PublishedEventArchiver(pipeline.me, store.admin, pipeline.steps.held, pipeline.begin_fenced)
         self._later_events = ResendHeaderCompleter(store.admin)
-        self._manifest_writer = ManifestWriter(store, pipeline, self._keeper, self._later_events)
+        self._manifest_writer = EventManifestWriter(store, pipeline, self._keeper, self._later_events)
         pipeline.run(self._keeper.declare(pipeline.settings.keeps, starts=True))
         self._next_declaration_at = 0.0
 

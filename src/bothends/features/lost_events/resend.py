@@ -21,7 +21,7 @@ from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import ConfigError
 from bothends.features.lost_events.resend_rows import is_event, make_copies, make_manifest_copies
-from bothends.features.lost_events.resend_selection import ResendSelection, add_unsettled
+from bothends.features.lost_events.resend_selection import SelectedResendEvents, add_unsettled
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.lost_events import kept_events
@@ -61,7 +61,7 @@ class ResendOptions:
 def resend(
     store: Store,
     connection: Connection,
-    selection: ResendSelection,
+    selection: SelectedResendEvents,
     options: ResendOptions,
     actor: AuditActor,
     sent: Callable[[int], object] = lambda _: None,
@@ -155,7 +155,7 @@ def _split_into_chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[Ou
         yield chunk
 
 
-def _describe_for_audit(selection: ResendSelection, options: ResendOptions) -> dict[str, Any]:
+def _describe_for_audit(selection: SelectedResendEvents, options: ResendOptions) -> dict[str, Any]:
     """Returns the details of a resend for its audit row. Keys are only counted, since they may be personal data."""
     criteria = selection.criteria
     return {

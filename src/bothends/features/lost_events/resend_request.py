@@ -16,7 +16,7 @@ from bothends.core.times import rfc3339
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError
 from bothends.features.lost_events.resend import ResendOptions
-from bothends.features.lost_events.resend_selection import ResendCriteria, ResendSelection, select_events
+from bothends.features.lost_events.resend_selection import ResendCriteria, SelectedResendEvents, select_events
 from bothends.service.verifiable import cannot_verify
 from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import run
@@ -47,10 +47,10 @@ def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
 
 def find(
     console: AdminSession, request: ResendRequest, searched: Callable[[int], object] = lambda _: None
-) -> list[tuple[AdminDatabase, ResendSelection]]:
+) -> list[tuple[AdminDatabase, SelectedResendEvents]]:
     """Returns each database's selection of the kept events that match a resend request. The caller must close each selection.
     Raises ConfigError for an invalid value, and OperatorTargetNotFound if nothing matches."""
-    selections: list[tuple[AdminDatabase, ResendSelection]] = []
+    selections: list[tuple[AdminDatabase, SelectedResendEvents]] = []
     try:
         for database, criteria in list(_parse_criteria(console, request)):
             selections.append(
@@ -147,7 +147,7 @@ def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:
         ) from None
 
 
-def report(console: AdminSession, selections: Sequence[ResendSelection], options: ResendOptions) -> dict[str, Any]:
+def report(console: AdminSession, selections: Sequence[SelectedResendEvents], options: ResendOptions) -> dict[str, Any]:
     """Summarises a planned resend: the numbers of events and manifests by topic, what was requested but is not kept, and
     ``notes`` on the risks."""
     topics = [

@@ -17,7 +17,7 @@ from bothends.core.times import rfc3339
 from bothends.engine.relay.records import ID, SOURCE, added_at, rows_to_records
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.lost_events.manifest_writer import epoch_of
-from bothends.features.lost_events.resend_selection import ResendSelection
+from bothends.features.lost_events.resend_selection import SelectedResendEvents
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
 from bothends.stores.lost_events.resend_plan import PlannedResendEvent, ResendPlan
@@ -29,7 +29,7 @@ _MANIFESTS = 25
 
 
 def make_copies(
-    store: Store, run: StepFunctionRunner, selection: ResendSelection, common: ResentEventHeader
+    store: Store, run: StepFunctionRunner, selection: SelectedResendEvents, common: ResentEventHeader
 ) -> Iterator[OutboxRow]:
     """Yields the outbox rows that resend the selected events, in the order of their first publication. If a key has too many
     later events for one header, probe messages that list them come first. ``common`` has the values that all headers share."""
@@ -127,7 +127,7 @@ def is_event(row: OutboxRow) -> bool:
     return not row.type and not (resent.find(row.headers[:1]) or ResentEventHeader("", 0, 0)).probe
 
 
-def make_manifest_copies(store: Store, run: StepFunctionRunner, selection: ResendSelection) -> Iterator[OutboxRow]:
+def make_manifest_copies(store: Store, run: StepFunctionRunner, selection: SelectedResendEvents) -> Iterator[OutboxRow]:
     epoch = run(epoch_of(store))
     for topic in run(kept_events.topics(store.admin)):
         for first, last in selection.manifests.get(topic.topic, ()) if topic.source == selection.criteria.source else ():

@@ -47,7 +47,7 @@ class ResendCriteria:
 
 
 @dataclass(slots=True)
-class ResendSelection:
+class SelectedResendEvents:
     """The kept events and manifests that were selected for a resend. The caller must close it."""
 
     criteria: ResendCriteria
@@ -70,13 +70,13 @@ class ResendSelection:
 
 def select_events(
     store: Store, run: StepFunctionRunner, criteria: ResendCriteria, searched: Callable[[int], object] = lambda _: None
-) -> ResendSelection:
+) -> SelectedResendEvents:
     """Selects the kept events that match ``criteria``, reading from the first matching page to the newest. Calls ``searched``
     with the number of events in each page that it reads."""
     admin = store.admin
     oldest = run(kept_events.oldest(admin, criteria.source))
     keep = run(kept_events.keeps(admin)).get(criteria.source)
-    selection = ResendSelection(
+    selection = SelectedResendEvents(
         criteria, run(kept_events.newest(admin)), oldest, keep.whole_since if keep is not None and keep.on else math.inf
     )
     try:
@@ -96,7 +96,7 @@ def select_events(
 def _add_pages(
     store: Store,
     run: StepFunctionRunner,
-    selection: ResendSelection,
+    selection: SelectedResendEvents,
     after: int,
     newest: int,
     searched: Callable[[int], object],
@@ -121,7 +121,7 @@ def _add_pages(
             searched(head.count)
 
 
-def _add_manifests(store: Store, run: StepFunctionRunner, selection: ResendSelection) -> None:
+def _add_manifests(store: Store, run: StepFunctionRunner, selection: SelectedResendEvents) -> None:
     criteria = selection.criteria
     topics = [
         topic
@@ -146,7 +146,7 @@ def _add_manifests(store: Store, run: StepFunctionRunner, selection: ResendSelec
             selection.manifests[topic] = [(first, last) for first, last in wanted if first <= last]
 
 
-def add_unsettled(store: Store, run: StepFunctionRunner, selection: ResendSelection) -> None:
+def add_unsettled(store: Store, run: StepFunctionRunner, selection: SelectedResendEvents) -> None:
     """Adds to the resend plan, as later events, those that were kept after the search, and those that a stopped relay may have
     published without keeping them: the first events of the outbox and of the write-ahead log, and the held and due ones. Needed
     only if the copies are sent ahead of these events."""

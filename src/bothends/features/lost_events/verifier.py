@@ -19,7 +19,7 @@ from bothends.brokers.contract import Broker, queues_for
 from bothends.engine.worker.worker import Worker
 from bothends.errors import PublishError
 from bothends.features.lost_events.inbox_comparison import REPORTED_S
-from bothends.features.lost_events.manifest_reader import ManifestReader
+from bothends.features.lost_events.manifest_reader import EventManifestReader
 from bothends.stores.connection import Connection
 from bothends.stores.steps import run
 from bothends.stores.transactions import in_transaction
@@ -50,7 +50,7 @@ class DeliveryVerifier:
         self._store = worker.store
         self._workers_broker = worker.broker
         self._open_broker = open_broker
-        self._readers = [ManifestReader(worker, create=create)]
+        self._readers = [EventManifestReader(worker, create=create)]
         self._own_broker: Broker | None = None
         self._open_connection: Connection | None = None
         self._states: dict[str, tuple[float, str | PublishError]] = {}
@@ -62,7 +62,7 @@ class DeliveryVerifier:
 
     def add(self, worker: Worker, *, create: bool = False) -> None:
         """Adds another worker whose events are to be verified. Must be called before ``run``."""
-        self._readers.append(ManifestReader(worker, create=create))
+        self._readers.append(EventManifestReader(worker, create=create))
 
     def join_timeout_s(self) -> float:
         """Returns how long a shutdown should wait for ``run`` to return, since an unresponsive broker can block it."""
@@ -97,11 +97,11 @@ class DeliveryVerifier:
         waits_s += [reader.look_at - time.monotonic() for reader in self._readers]
         return max(0.0, min(waits_s))
 
-    def _active_readers(self) -> list[ManifestReader]:
+    def _active_readers(self) -> list[EventManifestReader]:
         return [reader for reader in self._readers if reader.serves]
 
     @contextmanager
-    def _restart_on_error(self, readers: Sequence[ManifestReader]) -> Iterator[None]:
+    def _restart_on_error(self, readers: Sequence[EventManifestReader]) -> Iterator[None]:
         """Catches an error in the block, closes ``readers`` and schedules their restart. The other readers continue."""
         try:
             yield
@@ -135,7 +135,7 @@ class DeliveryVerifier:
 
     # Looking for manifests
 
-    def _look_for_manifests(self, reader: ManifestReader, now: float) -> None:
+    def _look_for_manifests(self, reader: EventManifestReader, now: float) -> None:
         if not reader.is_registered():
             reader.schedule_look(LOOK_S, now)
             return
@@ -147,7 +147,7 @@ class DeliveryVerifier:
             reader.begin(broker, topics, young_s=young_s, reported_s=REPORTED_S, quiet_s=QUIET_S)
         reader.schedule_look(LOOK_MAX_S if reader.serves else min(2 * reader.wait_s, LOOK_MAX_S), now)
 
-    def _can_subscribe(self, broker: Broker, reader: ManifestReader, topic: str) -> bool:
+    def _can_subscribe(self, broker: Broker, reader: EventManifestReader, topic: str) -> bool:
         """Returns whether the reader can subscribe to a manifest topic, and creates its queue if that is allowed. A queue may
         outlive its topic, so the first check always looks for the queue. If there was none, later checks look for it only while
         the topic exists."""
@@ -228,7 +228,7 @@ class DeliveryVerifier:
                 elif reader.fetched:
                     reader.receive(self._get_connection())
 
-    def _sync_with_database(self, readers: Sequence[ManifestReader]) -> None:
+    def _sync_with_database(self, readers: Sequence[EventManifestReader]) -> None:
         """Records in the database that these readers are receiving manifests, and checks for open manifests that other
         processes have stored."""
         hosts = self._store.hosts

@@ -19,8 +19,8 @@ from bothends.core.retry import Retry
 from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement, needs_run
-from bothends.engine.handling.transactions.gates import FailureGate, WaitQueueCapacity
+from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision, needs_run
+from bothends.engine.handling.transactions.gates import FailureGate, ParkedKeyReleaseQuota
 from bothends.errors import StoreUnavailable
 from bothends.features.limits.uses import find_circuit_use
 from bothends.features.outages.unavailability import MessageOutageWait, as_outage, find_unavailability, last_wait, wait_in
@@ -45,7 +45,7 @@ _TRIES_MAX = 20
 """The number of tries to update a circuit that other workers are updating at the same time. Giving up is harmless, because they
 report much the same."""
 _SOON_S, _LATER_S = 0.05, 0.5
-_ALL = WaitQueueCapacity(1_000, _SOON_S)
+_ALL = ParkedKeyReleaseQuota(1_000, _SOON_S)
 _REMEMBERED_MAX = 10_000
 _log = logs.get("worker")
 
@@ -104,7 +104,7 @@ class OutageGate(FailureGate):
                 continue
             if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, circuits.now_s))):
                 is_tried = last_wait(delivery.history) is not None
-                delivery.waiting = WaitQueuePlacement(
+                delivery.waiting = ParkMessageDecision(
                     _wait_queues_of(name)[is_tried],
                     "" if is_tried else f"waits for {circuit.system}, which is unavailable",
                     last=is_tried and not _was_woken(delivery),
@@ -187,7 +187,7 @@ class OutageGate(FailureGate):
         if not self._has_circuits:
             self._open_names.clear()
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         circuits = yield from self._read(config, {line.split(":", 2)[-1] for line in lines})
         has_probes = any(circuit.probe and circuit.is_due(circuits.now_s) for circuit in circuits.by_name.values())
         leased = (yield from outage_rows.read_leased_keys(config.store.admin, config.number)) if has_probes else set()
@@ -199,7 +199,7 @@ class OutageGate(FailureGate):
             if not (circuit.is_tripped and held):
                 continue
             is_due = circuit.is_due(circuits.now_s)
-            capacities |= dict.fromkeys(held, WaitQueueCapacity(0, _LATER_S if is_due else circuit.next_s - circuits.now_s))
+            capacities |= dict.fromkeys(held, ParkedKeyReleaseQuota(0, _LATER_S if is_due else circuit.next_s - circuits.now_s))
             if is_due and circuit.probe not in leased:
                 capacities[held[0]] = yield from self._find_keys_to_wake(
                     config, circuits, name, from_both_ends=held[0] == untried
@@ -208,18 +208,18 @@ class OutageGate(FailureGate):
 
     def _find_keys_to_wake(
         self, config: ConsumerConfigView, circuits: StoredCircuitBreakers, name: str, *, from_both_ends: bool
-    ) -> Steps[WaitQueueCapacity]:
+    ) -> Steps[ParkedKeyReleaseQuota]:
         """Returns how many keys to wake for a circuit's probe, or for its next step of resuming. Untried keys are taken from
         both ends of their wait queue, so that one tenant's burst cannot hide that the others work. Only the worker that stores
         a step wakes its keys."""
         circuit = circuits.by_name[name]
         if circuit.is_open:
             newest = int(from_both_ends and circuit.probes % 2 == 0)
-            return WaitQueueCapacity(1 - newest, _SOON_S, newest)
+            return ParkedKeyReleaseQuota(1 - newest, _SOON_S, newest)
         stepped = rules.after_step(circuit, circuits.now_s)
         keys = stepped.pace if (yield from self._write(config, circuits, name, stepped)) else 0
         newest = keys // 2 if from_both_ends else 0
-        return WaitQueueCapacity(keys - newest, _LATER_S, newest)
+        return ParkedKeyReleaseQuota(keys - newest, _LATER_S, newest)
 
     # The table
 

@@ -12,7 +12,7 @@ from bothends.core.capped_counts import at_least
 from bothends.core.display import amount
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX
-from bothends.stores.requests.request_rows import RequestRow, count_unanswered, latest_requests
+from bothends.stores.requests.request_rows import RequestReplyRow, count_unanswered, latest_requests
 from bothends.stores.steps import Steps
 
 _OVERDUE_S, _RECENT_S = 60.0, 3_600.0
@@ -38,7 +38,7 @@ def requests(admin: AdminSteps, source: str, *, id: str | None = None, limit: in
     ]
 
 
-def _describe_state(row: RequestRow) -> str:
+def _describe_state(row: RequestReplyRow) -> str:
     if row.reply_type is None:
         return "unanswered" if row.past_deadline else "waiting"
     return "failed" if row.reply_type == FAILED else "answered"

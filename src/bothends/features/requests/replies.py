@@ -20,14 +20,14 @@ from bothends.base.codecs.requests import (
     failure,
 )
 from bothends.base.events import describe
-from bothends.core.states import DeliveryOutcome, InboxState
+from bothends.core.states import DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, needs_run, skip_run
-from bothends.engine.handling.transactions.hooks import TransactionHook
+from bothends.engine.handling.transactions.hooks import HandlerTransactionHook
 from bothends.service import Handler
 from bothends.service.requests.reply_rows import ReplyRow, is_over, reply_row
 from bothends.stores.requests.request_rows import read_failure, read_state, record_deadline, store_reply
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
@@ -36,7 +36,7 @@ _NO_REPLY = failure("no_reply", "the command was carried out, but its handler ga
 _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of the command; send a newer one")
 
 
-class RequestReplyHook(TransactionHook):
+class RequestReplyHook(HandlerTransactionHook):
     """Answers the requests that a consumer receives, and skips those whose caller has given up."""
 
     def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
@@ -62,7 +62,7 @@ class RequestReplyHook(TransactionHook):
         self,
         config: ConsumerConfigView,
         outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
-        dead_letters: Mapping[Delivery, StoredMessage],
+        dead_letters: Mapping[Delivery, ParkedOrDeadMessage],
         rows_added: Sequence[OutboxRow],
     ) -> Steps[None]:
         """Adds a reply to the outbox for each request that this transaction settles."""
@@ -95,9 +95,9 @@ def _read_stored_reply(config: ConsumerConfigView, delivery: Delivery) -> Steps[
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
     inbox_row = yield from read_state(admin, config.number, delivery.name)
-    if inbox_row is None or inbox_row.state == InboxState.PARKED.value:
+    if inbox_row is None or inbox_row.state == InboxMessageState.PARKED.value:
         return None
-    if inbox_row.state != InboxState.PROCESSED.value:
+    if inbox_row.state != InboxMessageState.PROCESSED.value:
         letter = yield from read_failure(admin, config.number, delivery.name)
         if letter is None:
             return failure("discarded", DISCARDED_LETTER)

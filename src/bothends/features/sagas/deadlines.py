@@ -10,7 +10,7 @@ from bothends.service import Consumer
 from bothends.service.sagas.handler import SagaDeadlineMessage, request_of
 from bothends.stores import Store
 from bothends.stores.contract import OutboxSteps
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.sagas import instance_rows
 from bothends.stores.sagas.instance import instance_of, message_id
 from bothends.stores.steps import Steps
@@ -54,7 +54,7 @@ class SagaDeadlineEmitter:
             after = page[-1]
         return parked
 
-    def _note_instance(self, stored: StoredMessage, parked: SagasWithParkedMessages) -> None:
+    def _note_instance(self, stored: ParkedOrDeadMessage, parked: SagasWithParkedMessages) -> None:
         delivery = read_stored(self._consumer, stored)
         if stored.queue.topic == self._saga.replies and delivery.message is not None:
             parked.ids.add(instance_of(request_of(delivery.message)))

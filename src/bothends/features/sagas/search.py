@@ -15,7 +15,7 @@ from bothends.base.events import describe
 from bothends.engine.handling.running.missing_awaits import watch_dropped
 from bothends.errors import Permanent
 from bothends.features.sagas.endings import EmittedEventsNotStored, SagaEnd
-from bothends.features.sagas.transitions import SagaSearchNode, SagaTransition, SagaTransitionGenerator
+from bothends.features.sagas.transitions import SagaSearchNode, SagaTransitionGenerator, SagaTransitionTrigger
 from bothends.service.handlers import name_of
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import TIMELINE_MAX
@@ -36,7 +36,7 @@ class VisitedSagaState(NamedTuple):
 
     node: SagaSearchNode
     before: VisitedSagaState | None = None
-    move: SagaTransition | None = None
+    move: SagaTransitionTrigger | None = None
     change: SagaStateChange | None = None
     view: Hashable = None
     """The parts of the state that determine what the saga's handlers do from here on."""
@@ -91,7 +91,7 @@ def search_from_samples(saga: SagaDefinition, states_max: int = STATES_MAX) -> S
         except Permanent as error:
             outcome.flaws["key"] = SagaFlaw("raises", "an event names no instance", root, error)
             break
-        search.try_move(root, SagaTransition(f"{type(event).__qualname__} starts it", SagaEventSignal(event), number))
+        search.try_move(root, SagaTransitionTrigger(f"{type(event).__qualname__} starts it", SagaEventSignal(event), number))
         search.run()
     if not (outcome.flaws or outcome.gaps or "finished" in outcome.endings):
         outcome.flaws["finish"] = SagaFlaw("never_ends", "no order lets it finish: each one aborts", root)
@@ -169,7 +169,7 @@ class _SagaStateExplorer:
             for move in self._moves.after(visit.node):
                 self.try_move(visit, move)
 
-    def try_move(self, visit: VisitedSagaState, move: SagaTransition) -> None:
+    def try_move(self, visit: VisitedSagaState, move: SagaTransitionTrigger) -> None:
         node = visit.node
         self._outcome.moves += 1
         try:

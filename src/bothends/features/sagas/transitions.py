@@ -35,7 +35,7 @@ class SagaSearchNode(NamedTuple):
     emitted: tuple[EncodedSagaValue, ...] = ()
 
 
-class SagaTransition(NamedTuple):
+class SagaTransitionTrigger(NamedTuple):
     """One thing that can happen to a saga instance, such as an event, a reply or a timeout, with its description."""
 
     text: str
@@ -82,7 +82,7 @@ class SagaTransitionGenerator:
             return _build(type(event), event, {saga.key: type(getattr(event, saga.key))(key)})
         return event
 
-    def after(self, node: SagaSearchNode) -> Iterator[SagaTransition]:
+    def after(self, node: SagaSearchNode) -> Iterator[SagaTransitionTrigger]:
         """Yields every transition that is possible in the state ``node``. No handler sees the result of a step that was given
         up, so such results are tried only after the saga has ended, and in only one order."""
         instance = node.instance
@@ -92,25 +92,25 @@ class SagaTransitionGenerator:
         for step in instance.steps:
             if step.is_awaited:
                 for answer in self._list_answers(step):
-                    yield SagaTransition(
+                    yield SagaTransitionTrigger(
                         f"{step.name} is answered with {type(answer).__qualname__}", SagaReplySignal(step, answer)
                     )
-                yield SagaTransition(f"{step.name} fails, and is a dead letter", SagaReplySignal(step, _FAILURE))
-                yield SagaTransition(
+                yield SagaTransitionTrigger(f"{step.name} fails, and is a dead letter", SagaReplySignal(step, _FAILURE))
+                yield SagaTransitionTrigger(
                     f"{step.name} is carried out, and its receiver does not reply", SagaReplySignal(step, CARRIED_OUT)
                 )
                 if step.due_s is not None:
-                    yield SagaTransition(f"{step.name} times out", SagaDeadlineSignal(step.name))
+                    yield SagaTransitionTrigger(f"{step.name} times out", SagaDeadlineSignal(step.name))
                 if step.due_s is not None and step.undo is not None:
-                    yield SagaTransition(f"{step.name} is withdrawn by its receiver", SagaReplySignal(step, WITHDRAWN))
+                    yield SagaTransitionTrigger(f"{step.name} is withdrawn by its receiver", SagaReplySignal(step, WITHDRAWN))
         for wait in instance.waits:
             if wait.due_s is not None:
-                yield SagaTransition(f"the wait for {' or '.join(wait.types)} times out", SagaDeadlineSignal(wait.name))
+                yield SagaTransitionTrigger(f"the wait for {' or '.join(wait.types)} times out", SagaDeadlineSignal(wait.name))
         yield from self.events(node)
         if AbortRequested in self._saga.handlers:
-            yield SagaTransition("an operator asks for an abort", AbortRequested())
+            yield SagaTransitionTrigger("an operator asks for an abort", AbortRequested())
 
-    def events(self, node: SagaSearchNode) -> Iterator[SagaTransition]:
+    def events(self, node: SagaSearchNode) -> Iterator[SagaTransitionTrigger]:
         sent = {
             None,
             *self._emitted,
@@ -120,18 +120,18 @@ class SagaTransitionGenerator:
         for number in sorted(node.samples):
             for event in self._events[number] if self._saga.samples[number].after in sent else ():
                 if type(event) in self._saga.handlers:
-                    yield SagaTransition(f"{type(event).__qualname__} comes", SagaEventSignal(event), number)
+                    yield SagaTransitionTrigger(f"{type(event).__qualname__} comes", SagaEventSignal(event), number)
 
-    def _settle_one_step(self, instance: SagaInstanceState) -> Iterator[SagaTransition]:
+    def _settle_one_step(self, instance: SagaInstanceState) -> Iterator[SagaTransitionTrigger]:
         unsettled = [step for step in instance.steps if step.is_unsettled]
         step = min(unsettled, key=lambda step: (step.status != "undoing", step.name), default=None)
         if step is not None and step.status == "undoing":
-            yield SagaTransition(f"{step.name} is undone", SagaReplySignal(step, CARRIED_OUT, is_of_undo=True))
+            yield SagaTransitionTrigger(f"{step.name} is undone", SagaReplySignal(step, CARRIED_OUT, is_of_undo=True))
         elif step is not None:
             # Raises if the step is no longer declared, since a worker could then not read its late reply.
             self._saga.step_of(step.command.type)
-            yield SagaTransition(f"{step.name} is never carried out", SagaReplySignal(step, NOT_CARRIED_OUT))
-            yield SagaTransition(f"{step.name} is carried out after all", SagaReplySignal(step, CARRIED_OUT))
+            yield SagaTransitionTrigger(f"{step.name} is never carried out", SagaReplySignal(step, NOT_CARRIED_OUT))
+            yield SagaTransitionTrigger(f"{step.name} is carried out after all", SagaReplySignal(step, CARRIED_OUT))
 
     def _list_answers(self, step: SagaStepState) -> list[object]:
         if step.command not in self._answers:

@@ -13,17 +13,23 @@ from typing import Any
 from bothends.base.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, needs_run, skip_run
-from bothends.engine.handling.transactions.hooks import AfterTransaction, TransactionHook
+from bothends.engine.handling.transactions.hooks import AfterTransaction, HandlerTransactionHook
 from bothends.features.requests.replies import EXPIRED, has_deadline
 from bothends.service.requests.reply_rows import is_over
-from bothends.stores.common.begun import WaitingMessage, count_runs, record_withdrawals, select_not_begun, uncount_runs
+from bothends.stores.common.begun import (
+    UnfinishedMessageHistory,
+    count_runs,
+    record_withdrawals,
+    select_not_begun,
+    uncount_runs,
+)
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 _log = logs.get("worker")
 
 
-class SagaStepWithdrawalHook(TransactionHook):
+class SagaStepWithdrawalHook(HandlerTransactionHook):
     """Withdraws late saga steps, and records the runs of the others, so that no other worker withdraws them."""
 
     def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
@@ -58,9 +64,9 @@ def _select_withdrawable(deliveries: Sequence[Delivery]) -> list[Delivery]:
     return [step for step in steps if not (step.resent is not None or step.doubtful_runs or _as_waiting(step).has_run)]
 
 
-def _as_waiting(delivery: Delivery) -> WaitingMessage:
+def _as_waiting(delivery: Delivery) -> UnfinishedMessageHistory:
     redrives = 0 if delivery.stored is None else delivery.stored.redrives
-    return WaitingMessage(delivery.name, delivery.history, delivery.crashes, redrives)
+    return UnfinishedMessageHistory(delivery.name, delivery.history, delivery.crashes, redrives)
 
 
 def _reply_withdrawn(_: object, ctx: Any) -> None:

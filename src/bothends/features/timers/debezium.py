@@ -8,7 +8,7 @@ from contextlib import closing
 from functools import partial
 
 from bothends.errors import StoreUnavailable
-from bothends.features.timers.firing import TimerFiring
+from bothends.features.timers.firing import DueTimerFirer
 from bothends.stores import Store
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of
@@ -16,7 +16,7 @@ from bothends.stores.steps import run
 from bothends.stores.troubles import OUTBOX, PermanentErrorReporter
 
 
-class DebeziumTimers:
+class DebeziumTimerFiringLoop:
     """Fires the due timers of an outbox that Debezium publishes. It looks for timers as often as a relay would renew a lease of
     ``lease_s``. ``connect`` lends a connection for each iteration."""
 
@@ -24,7 +24,7 @@ class DebeziumTimers:
         self._url = store.url
         self._connect = connect
         self._probe_every_s = lease_s / 4
-        self._firing = TimerFiring(store.timers, lease_s)
+        self._firing = DueTimerFirer(store.timers, lease_s)
         self._refusals = PermanentErrorReporter(store, OUTBOX, "timers", "the firing of timers", connect)
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:

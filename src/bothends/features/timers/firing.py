@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 
-from bothends.engine.relay.hooks import OutboxRowSchedule
+from bothends.engine.relay.hooks import RelaySchedulerHook
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.contract import TimerSteps
 from bothends.stores.faults import is_refusal, sqlstate_of
@@ -71,7 +71,7 @@ class TimerFiringSchedule:
         self.fire_at = max(self.fire_at, self._rest_until)
 
 
-class TimerFiring:
+class DueTimerFirer:
     """Fires due timers in batches, which adds their events to the outbox. ``ahead_s`` is how far ahead a probe looks for the
     next due timer, and must be longer than the time between two probes."""
 
@@ -131,10 +131,10 @@ class TimerFiring:
         return fired
 
 
-class RelayTimerSchedule(OutboxRowSchedule):
+class RelayTimerSchedule(RelaySchedulerHook):
     """Lets a relay fire timers, on its own thread and connection."""
 
-    def __init__(self, firing: TimerFiring, run: StepFunctionRunner) -> None:
+    def __init__(self, firing: DueTimerFirer, run: StepFunctionRunner) -> None:
         self._firing = firing
         self._run = run
 
@@ -149,6 +149,7 @@ class RelayTimerSchedule(OutboxRowSchedule):
         return self._firing.schedule.back_s(now)
 
     def note_renewal(self, look_back_s: float, result: RelayLeaseRenewalResult) -> None:
+        """Updates the schedule with the next timer that the renewal of the relay's lease has found."""
         self._firing.schedule.record_probe(time.monotonic(), look_back_s, result.timer_in_s)
 
 

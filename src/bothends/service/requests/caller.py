@@ -18,12 +18,12 @@ from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUna
 from bothends.service.requests.request import PendingRequest
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.requests.request_rows import ended_requests
 from bothends.stores.steps import run
 
 if TYPE_CHECKING:
-    from bothends.base.config.resolving import ConfigurableService
+    from bothends.base.config.resolving import DeclaredServiceSettings
     from bothends.base.config.settings import Settings
 
 
@@ -50,7 +50,7 @@ class DatabaseRequestReplyClient:
     """Sends the requests of ``Service.ask`` through the outbox, and polls the database for their replies. Any thread and any
     event loop may use it."""
 
-    def __init__(self, service: ConfigurableService, schema: str, settings: Settings | None = None) -> None:
+    def __init__(self, service: DeclaredServiceSettings, schema: str, settings: Settings | None = None) -> None:
         self._service = service
         self._schema = schema
         self._settings = settings
@@ -189,4 +189,4 @@ class _ReplyPoller:
 
 def _passes(error: Exception) -> bool:
     """Returns whether a database error is temporary, so that a later try may succeed."""
-    return isinstance(error, StoreUnavailable) or fault_of(error) not in (None, StoreFault.OTHER)
+    return isinstance(error, StoreUnavailable) or fault_of(error) not in (None, DatabaseErrorKind.OTHER)

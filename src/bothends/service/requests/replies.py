@@ -26,7 +26,7 @@ class _RawReplyBody(bytes):
     """The undecoded body of any record in the reply topic. The caller that waits for the reply decodes it."""
 
 
-class _ReplyTopicFormat(ForeignJson):
+class _ReplyMessageFormat(ForeignJson):
     """The format of the reply topic. It gives every record, even a CloudEvent, the single type that the reply consumer handles,
     and leaves the headers unchanged."""
 
@@ -56,6 +56,6 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         ):
             _log.warning("reply_unexpected", request=id, effect="this service knows no such request; the reply is dropped")
 
-    replies = consumer("replies", topic=topic, format=_ReplyTopicFormat(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
+    replies = consumer("replies", topic=topic, format=_ReplyMessageFormat(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
     replies.built_in = True
     replies.handle(_RawReplyBody)(store_reply)

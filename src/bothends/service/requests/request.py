@@ -35,7 +35,7 @@ from bothends.errors import (
 )
 from bothends.message import Message
 from bothends.outbox import Outbox
-from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerRunRequests
+from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerSentRequestTracker
 from bothends.stores import Store
 from bothends.stores.requests.request_rows import ASK, add_request, ask_again, record_call
 from bothends.stores.steps import Steps
@@ -171,7 +171,7 @@ class PendingRequest:
         if (run := self._run) is not None and self._is_in_database_of(run, store):
             yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
 
-    def _is_in_database_of(self, run: HandlerRunRequests, store: Store) -> bool:
+    def _is_in_database_of(self, run: HandlerSentRequestTracker, store: Store) -> bool:
         other = run.store
         return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(
             other.url, other.schema

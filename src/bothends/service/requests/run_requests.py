@@ -11,7 +11,7 @@ from bothends.stores.rows import ExternalCallKey
 
 
 @dataclass(eq=False)
-class HandlerRunRequests:
+class HandlerSentRequestTracker:
     """Tracks the requests that one run of a handler with ``effects=True`` sends with ``ask``."""
 
     store: Store
@@ -30,7 +30,7 @@ class HandlerRunRequests:
     """The latest ``ReplyTimeout`` that the consumer's own database has caused."""
 
 
-ASKING: ContextVar[HandlerRunRequests | None] = ContextVar("bothends_asking", default=None)
+ASKING: ContextVar[HandlerSentRequestTracker | None] = ContextVar("bothends_asking", default=None)
 """The requests of the current handler run. None within a call of ``ctx.once``, which records the outcome of all that it
 sends."""
 BLOCKS: ContextVar[Callable[[str, str], bool] | None] = ContextVar("bothends_blocks", default=None)

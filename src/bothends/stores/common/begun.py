@@ -14,7 +14,7 @@ from bothends.stores.steps import Steps
 Name = tuple[str, str]
 
 
-class WaitingMessage(NamedTuple):
+class UnfinishedMessageHistory(NamedTuple):
     """An unfinished message, with the columns of its row in ``parked`` that show whether it has run. The defaults describe a
     message without such a row."""
 
@@ -29,7 +29,7 @@ class WaitingMessage(NamedTuple):
         return bool(self.crashes or self.redrives or history_has_run(self.history))
 
 
-def select_not_begun(store: Store, consumer: int, messages: Iterable[WaitingMessage]) -> Steps[set[Name]]:
+def select_not_begun(store: Store, consumer: int, messages: Iterable[UnfinishedMessageHistory]) -> Steps[set[Name]]:
     """Returns the (source, id) of those ``messages`` that have never started: no run is in progress, and none can have had an
     effect. Runs in or outside a transaction.
 

@@ -12,7 +12,7 @@ from typing import Any, ClassVar, NamedTuple
 
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.inbox_types import HEADS_BYTES_MAX, BlockedKeyLease, ParkedMessageTotals
-from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
+from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
 from bothends.stores.steps import Sql, Steps
 
 Name = tuple[str, str]
@@ -44,7 +44,7 @@ MESSAGE = {
     "history": "text",
     "position": "bigint",
 }
-"""The columns of a stored message, in the order of ``StoredMessage``, with their types on PostgreSQL."""
+"""The columns of a stored message, in the order of ``ParkedOrDeadMessage``, with their types on PostgreSQL."""
 PARKED = ", ".join(name for name in MESSAGE if name not in ("fingerprint", "position"))
 """The columns that are copied to ``parked`` as they are."""
 LETTER = ", ".join(name for name in MESSAGE if name not in ("id", "dead_letter", "position"))
@@ -52,7 +52,7 @@ LETTER = ", ".join(name for name in MESSAGE if name not in ("id", "dead_letter",
 _OF_MESSAGE = "where consumer = :consumer and message_id = :id and source = :source"
 
 
-def message_values(message: StoredMessage) -> tuple[Any, ...]:
+def message_values(message: ParkedOrDeadMessage) -> tuple[Any, ...]:
     """Returns the values of the columns ``MESSAGE``."""
     return (*message.queue, *message[1:-1])
 
@@ -90,12 +90,12 @@ class ParkedMessageSteps(ABC):
         return self._texts.sql(text, consumer=consumer, **key_values(key), **params)
 
     @abstractmethod
-    def park(self, consumer: int, messages: Sequence[StoredMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
+    def park(self, consumer: int, messages: Sequence[ParkedOrDeadMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
         """Parks messages in the given order, and sets their inbox rows to ``k``. A message without a position gets the next
         one. Blocks the keys in ``blocks``; a key that is blocked already keeps its state. Runs in the caller's transaction."""
 
     @abstractmethod
-    def dead_letter(self, consumer: int, owner: str, messages: Sequence[StoredMessage]) -> Steps[None]:
+    def dead_letter(self, consumer: int, owner: str, messages: Sequence[ParkedOrDeadMessage]) -> Steps[None]:
         """Stores messages as dead letters, and sets their inbox rows to ``d``, except for reason ``conflict``, where the inbox
         row belongs to another message. A message that was redriven from a dead letter (``dead_letter``) reopens that one.
         Copies of one record that conflicts or cannot be decoded make one dead letter. Runs in the caller's transaction."""
@@ -165,7 +165,7 @@ class ParkedMessageSteps(ABC):
         outside a transaction. Safe to repeat."""
         yield self._of(f"update {{s}}.blocked_keys set lease_until = null {_LEASE}", consumer, lease.key, epoch=lease.epoch)
 
-    def heads(self, consumer: int, key: OrderingKey, most: int) -> Steps[list[StoredMessage]]:
+    def heads(self, consumer: int, key: OrderingKey, most: int) -> Steps[list[ParkedOrDeadMessage]]:
         """Returns the first parked messages of a key, in order: up to ``most``, and ending with the message whose body takes
         the total over HEADS_BYTES_MAX. Runs outside a transaction."""
         columns = ", ".join("''" if name == "fingerprint" else name for name in MESSAGE)
@@ -177,7 +177,7 @@ class ParkedMessageSteps(ABC):
             key,
             most=most,
         )
-        return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
+        return [ParkedOrDeadMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
 
     def take(self, consumer: int, names: Sequence[Name]) -> Steps[set[Name]]:
         """Changes the inbox rows of these messages from ``k`` (parked) to ``p`` (processed), and returns those that it changed:
@@ -232,7 +232,7 @@ class ParkedMessageSteps(ABC):
         )
         return bool(result.rows)
 
-    def postpone(self, consumer: int, message: StoredMessage) -> Steps[None]:
+    def postpone(self, consumer: int, message: ParkedOrDeadMessage) -> Steps[None]:
         """Updates the attempts, crashes, reason, error and history of a message that stays parked. Runs in the caller's
         transaction, after ``hold``."""
         yield self._of(

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from bothends.base.system.processes import lives
-from bothends.core.start_markers import StartMarkerCallInfo, StartMarkerInboxStatus
+from bothends.core.start_markers import ProcessedSinceRunStart, StartMarkerCallInfo
 from bothends.stores.common.sessions import Session
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Steps
@@ -34,7 +34,7 @@ class HandlerRunInProgress(NamedTuple):
     by an earlier release."""
     age_s: float
     opened_at: str
-    handled: StartMarkerInboxStatus
+    handled: ProcessedSinceRunStart
     worker_lives: bool | None = None
     """Whether the worker's process is alive; None if this process cannot determine that."""
 
@@ -74,7 +74,7 @@ class RunningSteps:
                 StartMarkerCallInfo.decoded(call),
                 age_s,
                 at,
-                StartMarkerInboxStatus(handled or 0),
+                ProcessedSinceRunStart(handled or 0),
                 local_liveness[worker],
             )
             for id, consumer, worker, names, call, age_s, at, handled in result.rows

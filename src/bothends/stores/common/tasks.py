@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.core.begun import failed_runs
 from bothends.stores import Store
-from bothends.stores.common.begun import WaitingMessage, select_not_begun
+from bothends.stores.common.begun import UnfinishedMessageHistory, select_not_begun
 from bothends.stores.common.running import HandlerRunInProgress
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Sql, Steps, prefixed
@@ -148,7 +148,9 @@ def is_parked_and_not_begun(store: Store, call: TaskCallRow) -> Steps[bool]:
         source=call.source,
     )
     for consumer, *columns in result.rows:
-        return bool((yield from select_not_begun(store, consumer, [WaitingMessage((call.source, call.id), *columns)])))
+        return bool(
+            (yield from select_not_begun(store, consumer, [UnfinishedMessageHistory((call.source, call.id), *columns)]))
+        )
     return False
 
 

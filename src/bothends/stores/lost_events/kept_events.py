@@ -44,7 +44,7 @@ class PublishedEventRetention(NamedTuple):
     """When a relay with this option last confirmed it, or when it was turned off."""
 
 
-class NewRetainedEventPage(NamedTuple):
+class EventBatchToRetain(NamedTuple):
     """A batch of published events of one source and topic, encoded and ready to be stored for resending."""
 
     source: str
@@ -68,7 +68,7 @@ class RetainedPageMetadata(NamedTuple):
     ids_size: int
 
 
-class TopicManifestState(NamedTuple):
+class EventManifestCountersRow(NamedTuple):
     """The manifest counters of one source and topic whose published events are kept: a row of ``kept_topics``."""
 
     source: str
@@ -117,7 +117,7 @@ def set_keep(texts: SqlBuilder, source: str, declared: PublishedEventRetention) 
 # Writing
 
 
-def keep(admin: AdminSteps, held: HeldEventSteps, me: int, pages: Sequence[NewRetainedEventPage]) -> Steps[bool]:
+def keep(admin: AdminSteps, held: HeldEventSteps, me: int, pages: Sequence[EventBatchToRetain]) -> Steps[bool]:
     """Stores up to 100 pages of published events, in order, if the relay's registration ``me`` still exists. The commit need
     not reach the disk: the commit that marks these events as published comes later, and cannot survive a crash without it."""
     params: dict[str, Any] = {}
@@ -143,12 +143,12 @@ def keep(admin: AdminSteps, held: HeldEventSteps, me: int, pages: Sequence[NewRe
     return held.fenced(me, [FenceableStatement(text, params, " order by n" if len(pages) > 1 else "")], flush=False)
 
 
-def topics(texts: SqlBuilder) -> Steps[list[TopicManifestState]]:
+def topics(texts: SqlBuilder) -> Steps[list[EventManifestCountersRow]]:
     result = yield texts.sql(
-        f"select {', '.join(TopicManifestState._fields)} from {{s}}.kept_topics order by ended, source, topic limit "
+        f"select {', '.join(EventManifestCountersRow._fields)} from {{s}}.kept_topics order by ended, source, topic limit "
         f"{_TOPICS_MAX}"
     )
-    return [TopicManifestState(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
+    return [EventManifestCountersRow(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
 
 
 def unlisted(texts: SqlBuilder, most: int) -> Steps[list[RetainedPageMetadata]]:
@@ -158,7 +158,11 @@ def unlisted(texts: SqlBuilder, most: int) -> Steps[list[RetainedPageMetadata]]:
 
 
 def list_pages(
-    held: HeldEventSteps, texts: SqlBuilder, me: int, now: TopicManifestState, pages: Sequence[Sequence[RetainedPageMetadata]]
+    held: HeldEventSteps,
+    texts: SqlBuilder,
+    me: int,
+    now: EventManifestCountersRow,
+    pages: Sequence[Sequence[RetainedPageMetadata]],
 ) -> Steps[bool]:
     """Assigns each group of kept ``pages`` to a manifest, numbered up to ``now.listed``, and stores the topic's new state
     ``now``. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""
@@ -168,7 +172,7 @@ def list_pages(
     ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
     values = ", ".join(
-        f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(TopicManifestState._fields, casts, strict=True)
+        f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(EventManifestCountersRow._fields, casts, strict=True)
     )
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
     return held.fenced(
@@ -180,7 +184,7 @@ def list_pages(
                 {"numbers": json.dumps(listed), "pages": texts.values(entry["page"] for entry in listed)},
             ),
             FenceableStatement(
-                f"insert into {{s}}.kept_topics ({', '.join(TopicManifestState._fields)}) select {values} where true",
+                f"insert into {{s}}.kept_topics ({', '.join(EventManifestCountersRow._fields)}) select {values} where true",
                 now._asdict(),
                 texts.on_conflict("source, topic", changed),
             ),
@@ -188,7 +192,7 @@ def list_pages(
     )
 
 
-def note_added(texts: SqlBuilder, topic: TopicManifestState, number: int) -> Steps[None]:
+def note_added(texts: SqlBuilder, topic: EventManifestCountersRow, number: int) -> Steps[None]:
     """Records that the topic's manifests up to ``number`` have been added to the outbox. Safe to repeat."""
     yield texts.change(
         "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number",
@@ -242,7 +246,7 @@ def first_page(
 
 def manifests_of(
     texts: SqlBuilder,
-    topic: TopicManifestState,
+    topic: EventManifestCountersRow,
     *,
     since: float | None,
     until: float | None,
@@ -304,7 +308,7 @@ def attributes_of(texts: SqlBuilder, source: str, topic: str, manifest: int, ids
 
 def manifest_rows(
     texts: SqlBuilder,
-    topic: TopicManifestState,
+    topic: EventManifestCountersRow,
     first: int,
     last: int,
     *,
@@ -350,7 +354,7 @@ def manifest_rows(
     }
 
 
-def _last_page_time(texts: SqlBuilder, topic: TopicManifestState) -> Steps[float]:
+def _last_page_time(texts: SqlBuilder, topic: EventManifestCountersRow) -> Steps[float]:
     """Returns the time of the topic's last page, except for the empty one that ends it. After that time this database may
     have been a backup, whose original went on publishing."""
     result = yield texts.sql(

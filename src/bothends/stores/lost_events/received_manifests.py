@@ -33,7 +33,7 @@ AWAY_S = 60.0
 zero."""
 
 
-class ManifestSourceState(NamedTuple):
+class EventLossTrackingRow(NamedTuple):
     """What a consumer knows about the manifests of one producer for one topic, such as the last number and the gaps: a row of
     ``sources``. An implausible time is 0."""
 
@@ -54,7 +54,7 @@ class ManifestSourceState(NamedTuple):
     checked_at: float
 
 
-class UnresolvedManifest(NamedTuple):
+class IncompleteEventManifest(NamedTuple):
     """A received manifest that is not fully accounted for, with the events that the inbox lacked at the last check."""
 
     id: int
@@ -70,16 +70,16 @@ class UnresolvedManifest(NamedTuple):
 # Receiving
 
 
-def sources(texts: SqlBuilder, consumer: int) -> Steps[list[ManifestSourceState]]:
+def sources(texts: SqlBuilder, consumer: int) -> Steps[list[EventLossTrackingRow]]:
     result = yield texts.sql(
-        f"select {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer "
+        f"select {', '.join(EventLossTrackingRow._fields)}, {{unix}} from {{s}}.sources where consumer = :consumer "
         f"order by id desc limit {_ROWS_MAX}",
         consumer=consumer,
     )
-    return [source_of(ManifestSourceState(*row), now_s) for *row, now_s in reversed(result.rows)]
+    return [source_of(EventLossTrackingRow(*row), now_s) for *row, now_s in reversed(result.rows)]
 
 
-def source_of(stored: ManifestSourceState, now_s: float) -> ManifestSourceState:
+def source_of(stored: EventLossTrackingRow, now_s: float) -> EventLossTrackingRow:
     """Converts the raw values of a ``sources`` row: parses its gaps, and replaces implausible times by 0."""
     return stored._replace(
         gaps=[
@@ -105,8 +105,8 @@ def lock_of(consumer: int) -> str:
 
 
 def after_heartbeats(
-    known: Sequence[ManifestSourceState], received: Sequence[PublishedEventsManifest], now_s: float
-) -> list[ManifestSourceState] | None:
+    known: Sequence[EventLossTrackingRow], received: Sequence[PublishedEventsManifest], now_s: float
+) -> list[EventLossTrackingRow] | None:
     """Applies manifests without events (heartbeats) to the ``known`` sources in memory, and returns the changed sources as
     ``receive`` would leave them. Returns None if more than those rows must be written."""
     rows = {source[1:5]: source for source in reversed(known)}
@@ -184,7 +184,7 @@ def receive(
 def _note_forgotten(
     texts: SqlBuilder,
     consumer: int,
-    known: Sequence[ManifestSourceState],
+    known: Sequence[EventLossTrackingRow],
     received: Sequence[tuple[PublishedEventsManifest, list[Page]]],
 ) -> Steps[None]:
     """Marks stored manifests as ``FORGOTTEN`` if a resent manifest with the same number lists none of their missing events. The
@@ -216,12 +216,12 @@ def _new_source(
     texts: SqlBuilder,
     consumer: int,
     manifest: PublishedEventsManifest,
-    family: Sequence[ManifestSourceState],
+    family: Sequence[EventLossTrackingRow],
     began: float,
     since: float,
     *,
     from_first: bool,
-) -> Steps[ManifestSourceState]:
+) -> Steps[EventLossTrackingRow]:
     """Inserts and returns the ``sources`` row for a new source, as it would be before this manifest. A new epoch continues
     where the latest one has ended."""
     number, until = (0, began) if from_first else (manifest.number - 1, since)
@@ -246,7 +246,7 @@ def _new_source(
         consumer=consumer,
         **values,
     )
-    return ManifestSourceState(
+    return EventLossTrackingRow(
         made.rows[0][0],
         manifest.topic,
         manifest.source,
@@ -265,7 +265,7 @@ def _new_source(
     )
 
 
-def _advanced(was: ManifestSourceState, manifest: PublishedEventsManifest, until: float) -> ManifestSourceState | None:
+def _advanced(was: EventLossTrackingRow, manifest: PublishedEventsManifest, until: float) -> EventLossTrackingRow | None:
     """Returns a source's state after receiving ``manifest``, or None if the manifest is a duplicate."""
     gaps = was.gaps
     is_old = manifest.again or manifest.until <= was.stated
@@ -279,7 +279,7 @@ def _advanced(was: ManifestSourceState, manifest: PublishedEventsManifest, until
     return was._replace(number=manifest.number, gaps=gaps, until=until, stated=manifest.until, ended=manifest.last)
 
 
-def verify_from(texts: SqlBuilder, consumer: int, of: ManifestSourceState, since: float) -> Steps[None]:
+def verify_from(texts: SqlBuilder, consumer: int, of: EventLossTrackingRow, since: float) -> Steps[None]:
     """Records that the events which this source's outbox published to the topic before ``since`` cannot be verified, because
     manifests do not list them all. Runs in the caller's transaction."""
     yield texts.change(
@@ -352,7 +352,7 @@ def open_manifests(
     after: int,
     most: int,
     but: Sequence[int] = (),
-) -> Steps[list[UnresolvedManifest]]:
+) -> Steps[list[IncompleteEventManifest]]:
     """Returns up to ``most`` of the consumer's manifests after the id ``after``: those with ``missing`` events, or else those
     that await their check. Leaves out manifests of the sources in ``but``."""
     result = yield texts.sql(
@@ -364,7 +364,7 @@ def open_manifests(
         but=texts.values(but),
     )
     return [
-        UnresolvedManifest(id, origin, number, missing, manifests.decode_pages(pages))
+        IncompleteEventManifest(id, origin, number, missing, manifests.decode_pages(pages))
         for id, origin, number, pages in result.rows
     ]
 
@@ -384,7 +384,7 @@ def absent(texts: SqlBuilder, consumer: int, source: str, ids: Sequence[str]) ->
 
 
 def settle(
-    texts: SqlBuilder, was: UnresolvedManifest, left: Sequence[Page], *, missing: bool, unverified: int = 0
+    texts: SqlBuilder, was: IncompleteEventManifest, left: Sequence[Page], *, missing: bool, unverified: int = 0
 ) -> Steps[None]:
     """Stores which events of a manifest are still absent (``left``), and whether they count as missing. Deletes the manifest if
     none are. Runs in the caller's transaction."""

@@ -63,7 +63,7 @@ def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[ConsumerPause
     return next((ConsumerPauseRecord(by=by, reason=reason, age_s=age_s) for by, reason, age_s in result.rows), None)
 
 
-class LostSlotOrTopic(NamedTuple):
+class SlotOrTopicLossAuditRow(NamedTuple):
     at: str
     target: str
     """The replication slot that was lost, or the consumer that lost a topic."""
@@ -71,19 +71,19 @@ class LostSlotOrTopic(NamedTuple):
     detail: dict[str, str]
 
 
-def lost_slots(texts: SqlBuilder, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
+def lost_slots(texts: SqlBuilder, rows_max: int) -> Steps[list[SlotOrTopicLossAuditRow]]:
     """Returns the recent losses of replication slots from the audit log, the latest first. ``detail`` has the log positions
     ``after`` and ``until``."""
     return _losses(texts, "lost the slot", rows_max)
 
 
-def lost_topics(texts: SqlBuilder, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
+def lost_topics(texts: SqlBuilder, rows_max: int) -> Steps[list[SlotOrTopicLossAuditRow]]:
     """Returns the recent cases in the audit log of a topic that was deleted and created again, the latest first. ``detail`` has
     the ``topic``."""
     return _losses(texts, LOST_TOPIC, rows_max)
 
 
-def _losses(texts: SqlBuilder, verb: str, rows_max: int) -> Steps[list[LostSlotOrTopic]]:
+def _losses(texts: SqlBuilder, verb: str, rows_max: int) -> Steps[list[SlotOrTopicLossAuditRow]]:
     result = yield texts.sql(
         "select {at:at}, target, reason, detail from {s}.audit where verb = :verb and at > {ago:since_s} "
         "order by at desc limit :cap",
@@ -91,4 +91,4 @@ def _losses(texts: SqlBuilder, verb: str, rows_max: int) -> Steps[list[LostSlotO
         verb=verb,
         since_s=LOST_S,
     )
-    return [LostSlotOrTopic(at, target, reason, json.loads(detail)) for at, target, reason, detail in result.rows]
+    return [SlotOrTopicLossAuditRow(at, target, reason, json.loads(detail)) for at, target, reason, detail in result.rows]

@@ -38,7 +38,7 @@ class ConsumerState(NamedTuple):
     started_age_s: float
 
 
-class IdleConsumer(NamedTuple):
+class ConsumerWithoutWorker(NamedTuple):
     """A consumer without a live worker."""
 
     id: int
@@ -87,14 +87,14 @@ def states(texts: SqlBuilder, only: Collection[int] | None) -> Steps[list[Consum
     ]
 
 
-def idle(texts: SqlBuilder, ids: Collection[int]) -> Steps[list[IdleConsumer]]:
+def idle(texts: SqlBuilder, ids: Collection[int]) -> Steps[list[ConsumerWithoutWorker]]:
     result = yield texts.sql(
         "select id, owner, {age:seen_at}, {age:started_at} from {s}.consumers where id {any:ids} "
         "and seen_at < {ago:gone_s} order by name",
         ids=texts.values(ids),
         gone_s=WORKER_GONE_S,
     )
-    return [IdleConsumer(*row) for row in result.rows]
+    return [ConsumerWithoutWorker(*row) for row in result.rows]
 
 
 def started_age_s(texts: SqlBuilder, consumer: int) -> Steps[float]:

@@ -184,7 +184,7 @@ class DeadLetterContents(NamedTuple):
     changed_at: str
 
 
-class DeadLetterEnvelope(NamedTuple):
+class DeadLetterReplyFields(NamedTuple):
     """The fields of a dead letter that are needed to send a reply to its message."""
 
     message_id: str
@@ -278,13 +278,13 @@ def contents_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterContents]:
     return DeadLetterContents(body, unpack_headers(bytes(headers)), history, hash_, edited_hash, changed_at)
 
 
-def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterEnvelope]:
+def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterReplyFields]:
     """Returns the fields needed to reply to the message of a dead letter, which must exist."""
     result = yield admin.sql(
         "select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
     )
     [(message_id, type_, headers, changed_at)] = result.rows
-    return DeadLetterEnvelope(message_id, type_, unpack_headers(bytes(headers)), changed_at)
+    return DeadLetterReplyFields(message_id, type_, unpack_headers(bytes(headers)), changed_at)
 
 
 def record_of(admin: AdminSteps, letter_id: int) -> Steps[tuple[str, Record] | None]:

@@ -6,12 +6,12 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from bothends.stores import Store
-from bothends.stores.common.begun import WaitingMessage, select_not_begun
+from bothends.stores.common.begun import UnfinishedMessageHistory, select_not_begun
 from bothends.stores.common.parked_messages import MESSAGE, key_values
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.inbox_types import HEADS_BYTES_MAX
 from bothends.stores.operations.queries import listed
-from bothends.stores.rows import OrderingKey, StoredMessage
+from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 
 PAGE_MAX = 500
@@ -33,7 +33,9 @@ def extent(admin: AdminSteps, consumer: int) -> Steps[tuple[int, int]]:
     return result.rows[0][0], result.rows[0][1] or 0
 
 
-def page(admin: AdminSteps, consumer: int, after: StoredMessage | None, last_position: int) -> Steps[list[StoredMessage]]:
+def page(
+    admin: AdminSteps, consumer: int, after: ParkedOrDeadMessage | None, last_position: int
+) -> Steps[list[ParkedOrDeadMessage]]:
     """Returns the next page of a consumer's parked messages, by key and position, without those that were parked after
     ``last_position``."""
     columns = ", ".join("''" if name == "fingerprint" else name for name in MESSAGE)
@@ -47,7 +49,7 @@ def page(admin: AdminSteps, consumer: int, after: StoredMessage | None, last_pos
         position=0 if after is None else after.position,
         last=last_position,
     )
-    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
+    return [ParkedOrDeadMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
 
 
 def lock_idle_keys(admin: AdminSteps, consumer: int, keys: Collection[OrderingKey]) -> Steps[dict[OrderingKey, int]]:
@@ -73,12 +75,14 @@ def not_begun(store: Store, consumer: int, messages: Collection[tuple[str, int |
         f"select position, source, id, history, crashes, redrives from {{s}}.parked where {_MESSAGES}",
         **_of_messages(store.admin, consumer, messages),
     )
-    waiting = {position: WaitingMessage((source, id), *rest) for position, source, id, *rest in result.rows}
+    waiting = {position: UnfinishedMessageHistory((source, id), *rest) for position, source, id, *rest in result.rows}
     names = yield from select_not_begun(store, consumer, waiting.values())
     return {position for position, message in waiting.items() if message.name in names and not message.has_run}
 
 
-def delete(admin: AdminSteps, consumer: int, messages: Sequence[StoredMessage], heads: dict[OrderingKey, int]) -> Steps[None]:
+def delete(
+    admin: AdminSteps, consumer: int, messages: Sequence[ParkedOrDeadMessage], heads: dict[OrderingKey, int]
+) -> Steps[None]:
     """Deletes parked messages, and marks their inbox rows as discarded. Runs in the caller's transaction; ``heads`` is the
     result of ``lock_idle_keys``.
 

@@ -31,7 +31,7 @@ _CONTENT: dict[ContentTable, str] = {
 }
 
 
-class OutboxEventTrace(NamedTuple):
+class TracedOutboxRow(NamedTuple):
     """An event that a trace has found in the outbox. In all classes of this module, times are RFC 3339, and ``name`` is a
     task's name, or None for other messages."""
 
@@ -51,7 +51,7 @@ class InboxTrace(NamedTuple):
     at: str
 
 
-class ParkedMessageTrace(NamedTuple):
+class ParkedMessageLookupRow(NamedTuple):
     source: str
     topic: str
     partition: int
@@ -63,7 +63,7 @@ class ParkedMessageTrace(NamedTuple):
     name: str | None
 
 
-class DeadLetterTrace(NamedTuple):
+class DeadLetterLookupRow(NamedTuple):
     dead_letter: int
     source: str
     state: str
@@ -78,7 +78,7 @@ class DeadLetterTrace(NamedTuple):
     name: str | None
 
 
-class ExternalCallTrace(NamedTuple):
+class ExternalCallStatusRow(NamedTuple):
     effect: str
     source: str
     state: str
@@ -105,7 +105,7 @@ class EventFoundByKey(NamedTuple):
 # One event
 
 
-def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> Steps[list[OutboxEventTrace]]:
+def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> Steps[list[TracedOutboxRow]]:
     """Returns the events with these ids in one of the outbox's tables, from any source."""
     params: dict[str, Any] = {}
     not_withdrawn = f" and {NOT_WITHDRAWN}" if table == "delayed" else ""
@@ -114,7 +114,7 @@ def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> S
         f"where id in ({listed(params, 'id', ids)}){not_withdrawn} limit 1000",
         **params,
     )
-    return [OutboxEventTrace._make(_decode_task_name(row)) for row in result.rows]
+    return [TracedOutboxRow._make(_decode_task_name(row)) for row in result.rows]
 
 
 def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[InboxTrace]]:
@@ -124,34 +124,34 @@ def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[InboxTra
     return [InboxTrace._make(row) for row in result.rows]
 
 
-def parked_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ParkedMessageTrace]]:
+def parked_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ParkedMessageLookupRow]]:
     result = yield texts.sql(
         "select source, topic, record_partition, record_offset, attempts, reason, error, {at:parked_at}, "
         f"{of_task('headers')} from {{s}}.parked where id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [ParkedMessageTrace._make(_decode_task_name(row)) for row in result.rows]
+    return [ParkedMessageLookupRow._make(_decode_task_name(row)) for row in result.rows]
 
 
-def dead_letter_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[DeadLetterTrace]]:
+def dead_letter_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[DeadLetterLookupRow]]:
     result = yield texts.sql(
         "select id, source, state, topic, record_partition, record_offset, attempts, redrives, reason, error, {at:at}, "
         f"{of_task('headers')} from {{s}}.dead_letters where message_id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [DeadLetterTrace._make(_decode_task_name(row)) for row in result.rows]
+    return [DeadLetterLookupRow._make(_decode_task_name(row)) for row in result.rows]
 
 
-def effect_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ExternalCallTrace]]:
+def effect_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ExternalCallStatusRow]]:
     result = yield texts.sql(
         f"select name, source, state, key, runs, {{at:changed_at}} from {{s}}.effects "
         f"where name <> '{ON_DEAD}' and message_id {_OF_ONE_EVENT}",
         consumer=consumer,
         id=id,
     )
-    return [ExternalCallTrace._make(row) for row in result.rows]
+    return [ExternalCallStatusRow._make(row) for row in result.rows]
 
 
 def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:

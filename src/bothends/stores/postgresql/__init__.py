@@ -25,7 +25,7 @@ from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:
     from bothends.stores.guard import Guard
-    from bothends.stores.log_tables import BrokerTables
+    from bothends.stores.log_tables import BrokerTableClient
     from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
 
@@ -95,7 +95,7 @@ class PostgresqlStore(Store):
     def risks(self, connection: Connection) -> list[ConfigurationRisk]:
         return run(risks(pooled=is_pooled(connection)), connection) + run(self.sessions.risks(), connection)
 
-    def log_tables(self, time_left: Callable[[float], float]) -> BrokerTables:
+    def log_tables(self, time_left: Callable[[float], float]) -> BrokerTableClient:
         from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
 
         return PostgresqlBrokerTables(self.url, time_left)

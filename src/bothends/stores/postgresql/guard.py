@@ -25,7 +25,7 @@ from psycopg.errors import InFailedSqlTransaction
 from psycopg.pq import ConnStatus, TransactionStatus
 
 from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
-from bothends.stores.faults import StoreFault, fault_of, is_cancelled_twice
+from bothends.stores.faults import DatabaseErrorKind, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
 from bothends.stores.postgresql.connection import BEGIN, COMMIT, limited
 from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionState, pooler_of
@@ -267,7 +267,7 @@ class _PsycopgConnectionGuard(Guard):
         return super().defers_rollback() or self.pgconn.status != ConnStatus.OK
 
     def _record_error(self, error: BaseException) -> None:
-        if fault_of(error) is StoreFault.CONTENTION:
+        if fault_of(error) is DatabaseErrorKind.CONTENTION:
             self.contended = error
         # Keep the original error. After it, further statements only fail with "transaction is aborted" or on the lost
         # connection, which would hide the cause.

@@ -17,7 +17,7 @@ from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.groups import DIGESTS, RENEW, GroupRows
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.lost_events import received_manifests
-from bothends.stores.lost_events.received_manifests import ManifestSourceState
+from bothends.stores.lost_events.received_manifests import EventLossTrackingRow
 from bothends.stores.meta import BEGINS, beginning, seen_prefix, seen_row
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.postgresql.inbox import WORKER_LIVES
@@ -179,7 +179,7 @@ class PostgresqlMultiConsumerSteps(HostSteps):
         names = {received_manifests.lock_of(consumer): consumer for consumer in received}
         locked = yield self._texts.sql(_LOCK, names=texts(names), schema=self._texts.quoted)
         result = yield self._texts.sql(
-            f"select consumer, {', '.join(ManifestSourceState._fields)}, {{unix}} from {{s}}.sources "
+            f"select consumer, {', '.join(EventLossTrackingRow._fields)}, {{unix}} from {{s}}.sources "
             f"where consumer {{any:consumers}} order by id limit {_SOURCES_MAX}",
             consumers=[names[name] for (name,) in locked.rows],
         )
@@ -188,7 +188,7 @@ class PostgresqlMultiConsumerSteps(HostSteps):
         known = defaultdict(list)
         now_s = result.rows[0][-1]
         for consumer, *row, _ in result.rows:
-            known[consumer].append(received_manifests.source_of(ManifestSourceState(*row), now_s))
+            known[consumer].append(received_manifests.source_of(EventLossTrackingRow(*row), now_s))
         later = {
             consumer: received_manifests.after_heartbeats(sources, received[consumer], now_s)
             for consumer, sources in known.items()

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from bothends.stores import meta
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.steps import Sql, Steps
 
 TABLE_OID = "'{s}.outbox'::regclass::oid::text"
@@ -34,7 +34,7 @@ def identity() -> Steps[DatabaseTimelineIdentity]:
     try:
         result = yield Sql("select left(pg_walfile_name(pg_current_wal_lsn()), 8)")
     except Exception as error:
-        if is_standby or fault_of(error) is not StoreFault.OTHER:
+        if is_standby or fault_of(error) is not DatabaseErrorKind.OTHER:
             raise
         current = False
         result = yield Sql("select upper(lpad(to_hex(timeline_id), 8, '0')) from pg_control_checkpoint()")

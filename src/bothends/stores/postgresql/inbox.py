@@ -33,7 +33,7 @@ from bothends.stores.limits.counter_rows import RateLimitCounters, RateLimitStep
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, apply_corrections, booleans, byteas, texts, wrong_settings
 from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
-from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
+from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
 from bothends.stores.steps import Sql, Steps
 
 _JOIN = """
@@ -116,7 +116,7 @@ class PostgresqlRateLimits(RateLimitSteps):
         return (yield from super().lock_counters(counters))
 
 
-def _columns(messages: Sequence[StoredMessage]) -> dict[str, str]:
+def _columns(messages: Sequence[ParkedOrDeadMessage]) -> dict[str, str]:
     """Returns the messages as one PostgreSQL array literal for each column. They are formatted here because the driver's
     general conversion took a third of a worker's time for parking."""
     columns = zip(*map(message_values, messages), strict=True)
@@ -279,7 +279,7 @@ class PostgresqlInbox(PostgresqlWaitQueues, PostgresqlRateLimits, InboxSteps):
 
     # Parked messages and dead letters
 
-    def park(self, consumer: int, messages: Sequence[StoredMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
+    def park(self, consumer: int, messages: Sequence[ParkedOrDeadMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
         if blocks:
             yield self._texts.change(
                 """
@@ -307,7 +307,7 @@ class PostgresqlInbox(PostgresqlWaitQueues, PostgresqlRateLimits, InboxSteps):
                 **_columns(messages),
             )
 
-    def dead_letter(self, consumer: int, owner: str, messages: Sequence[StoredMessage]) -> Steps[None]:
+    def dead_letter(self, consumer: int, owner: str, messages: Sequence[ParkedOrDeadMessage]) -> Steps[None]:
         if messages:
             yield self._texts.change(
                 f"""

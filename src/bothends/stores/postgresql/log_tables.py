@@ -253,8 +253,8 @@ def _partitions(payloads: Iterable[str]) -> set[tuple[str, int]]:
 
 
 class PostgresqlBrokerTables:
-    """Accesses the tables in which PostgreSQL serves as a broker: see ``BrokerTables``. ``time_left`` gets a timeout in seconds
-    and returns it, shortened to the caller's deadline."""
+    """Accesses the tables in which PostgreSQL serves as a broker: see ``BrokerTableClient``. ``time_left`` gets a timeout in
+    seconds and returns it, shortened to the caller's deadline."""
 
     def __init__(self, url: str, time_left: Callable[[float], float]) -> None:
         self._url = url

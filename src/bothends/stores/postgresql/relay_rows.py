@@ -16,8 +16,8 @@ from bothends.core.relay_rules import (
     PAGE_BYTES,
     FetchedOutboxPage,
     LaneGroupCursor,
-    LaneProgress,
     OutboxRowToHold,
+    RelayCheckpoint,
     advance,
     is_full,
     signed,
@@ -42,7 +42,7 @@ _SEQ, _BODY = 1, 8
 _NO_XID = 2**63 - 1
 
 
-class _FetchQueryVariant(NamedTuple):
+class _OutboxFetchQueryOptions(NamedTuple):
     """The options that determine the SQL of an outbox fetch for one stream: whether it looks for late rows, filters by lane, is
     catching up to a target snapshot, and reads new rows."""
 
@@ -86,7 +86,7 @@ class PostgresqlOutboxReader:
                 stream_params |= {"xmax": xmax, "running": "{" + running + "}"}
             params |= {f"{name}_{n}": value for name, value in stream_params.items()}
             shapes.append(
-                _FetchQueryVariant(stream.hwm > 0, stream.lanes != EVERY_LANE, stream.target is not None, n not in until)
+                _OutboxFetchQueryOptions(stream.hwm > 0, stream.lanes != EVERY_LANE, stream.target is not None, n not in until)
             )
         fetched = (yield Sql(_fetch_text(self._texts, tuple(shapes)), params)).rows
         # The first row is no event. It carries the sequence's last value and the snapshot of this statement.
@@ -131,7 +131,7 @@ class PostgresqlOutboxReader:
         return LateRowRanges((yield Sql(_spans_text(self._texts), params)).rows)
 
     def settle(
-        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+        self, me: int, segments: Sequence[RelayCheckpoint], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
     ) -> Steps[bool]:
         """Stores the cursors of ``segments``, and copies ``holds`` and ``delays`` to their tables, with one fenced statement.
         Published rows are not deleted here; their child table is truncated later."""
@@ -171,7 +171,7 @@ def _spans_text(texts: PostgresqlAdminSteps) -> str:
 
 
 @lru_cache(maxsize=256)
-def _fetch_text(texts: PostgresqlAdminSteps, shapes: tuple[_FetchQueryVariant, ...]) -> str:
+def _fetch_text(texts: PostgresqlAdminSteps, shapes: tuple[_OutboxFetchQueryOptions, ...]) -> str:
     # set_config ends the connection of a relay that freezes before it has read its page: its snapshot would keep vacuum from
     # removing rows. It is also parallel-unsafe, so the statement runs without parallel workers, and rows keep their order.
     s = texts.quoted

@@ -7,7 +7,7 @@ import math
 
 from bothends.core.risks import ConfigurationRisk
 from bothends.stores.connection import ConnectionLimit
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
 
@@ -156,7 +156,7 @@ def _of_identity() -> Steps[list[ConfigurationRisk]]:
         if (yield from identity()).current:
             return []
     except Exception as error:
-        if fault_of(error) is not StoreFault.OTHER:
+        if fault_of(error) is not DatabaseErrorKind.OTHER:
             raise
         message = str(error).partition("\n")[0]
         return [

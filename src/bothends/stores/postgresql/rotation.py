@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from bothends.stores import meta
 from bothends.stores.dialect import SqlBuilder, dollar_quote
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.identity import is_moved
 from bothends.stores.steps import Sql, Steps
 
@@ -34,7 +34,7 @@ _STATE = (
 )
 
 
-class _OutboxPartitionRotation(NamedTuple):
+class _ActiveOutboxPartition(NamedTuple):
     """Which child table currently gets the outbox's rows, and when it and the previous one began to, as stored in ``meta``.
     Times are Unix seconds."""
 
@@ -68,15 +68,15 @@ def free_beside_relays(texts: SqlBuilder) -> Steps[list[str]]:
     return (yield from free(texts)) if allowed.rows[0][0] and not (yield from is_moved(texts)) else []
 
 
-def _turn(texts: SqlBuilder, number: int, now_s: float, recorded: str | None) -> Steps[_OutboxPartitionRotation]:
+def _turn(texts: SqlBuilder, number: int, now_s: float, recorded: str | None) -> Steps[_ActiveOutboxPartition]:
     """Returns the outbox's current rotation state. Advances the sequence to the next child table if that is due, and records in
     ``meta`` when a new child is reached."""
     if recorded is None:  # the rows are at least as old as the oldest cursor
         oldest = yield texts.sql("select {age:at} from {s}.relay_progress order by id limit 1")
         began = now_s - (oldest.rows[0][0] if oldest.rows else 0.0)
-        previous = _OutboxPartitionRotation(number, began, began)
+        previous = _ActiveOutboxPartition(number, began, began)
     else:
-        previous = _OutboxPartitionRotation(*map(int, recorded.split()[:3]))
+        previous = _ActiveOutboxPartition(*map(int, recorded.split()[:3]))
     if number == previous.number and now_s - previous.began >= TURN_S:
         number += 1
         # Not setval, which could set it back behind a number that is being given out.
@@ -87,7 +87,7 @@ def _turn(texts: SqlBuilder, number: int, now_s: float, recorded: str | None) ->
         )
     turn = previous
     if number != previous.number or previous.began > now_s + TURN_S:  # the latter was written by a clock that was far ahead
-        turn = _OutboxPartitionRotation(number, now_s, min(previous.began, now_s))
+        turn = _ActiveOutboxPartition(number, now_s, min(previous.began, now_s))
     if turn != previous or recorded is None:
         yield texts.change(
             "insert into {s}.meta as m (name, value) values (:name, :value) on conflict (name) do update "
@@ -117,7 +117,7 @@ def _truncate(texts: SqlBuilder, child: str) -> Steps[None]:
             rows=False,
         )
     except Exception as error:
-        if fault_of(error) is not StoreFault.CONTENTION:
+        if fault_of(error) is not DatabaseErrorKind.CONTENTION:
             raise
 
 

@@ -127,8 +127,8 @@ def record_reply(texts: SqlBuilder, source: str, id: str, reply: EncodedReply) -
     return bool(result.rows)
 
 
-class RequestInboxState(NamedTuple):
-    """The inbox row of a received request. ``state`` is a value of ``InboxState``, and ``result`` the encoded reply."""
+class RequestReplyInboxRow(NamedTuple):
+    """The inbox row of a received request. ``state`` is a value of ``InboxMessageState``, and ``result`` the encoded reply."""
 
     state: str
     result: bytes | None
@@ -153,13 +153,13 @@ def store_reply(texts: SqlBuilder, consumer: int, name: tuple[str, str], result:
     )
 
 
-def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestInboxState | None]:
+def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestReplyInboxRow | None]:
     """Returns the inbox state and stored reply of the request ``name`` (source, id), or None if it is not in the inbox. Runs in
     the caller's transaction."""
     result = yield texts.sql(
         f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
     )
-    return RequestInboxState(*result.rows[0]) if result.rows else None
+    return RequestReplyInboxRow(*result.rows[0]) if result.rows else None
 
 
 def read_failure(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:
@@ -192,7 +192,7 @@ def record_deadline(texts: SqlBuilder, consumer: int, name: tuple[str, str], *, 
     return bool(stored.rows[0][0] == "missed")
 
 
-class RequestRow(NamedTuple):
+class RequestReplyRow(NamedTuple):
     """A request and its reply, as shown to operators. Times are RFC 3339."""
 
     id: str
@@ -208,7 +208,7 @@ class RequestRow(NamedTuple):
     """The reply's body. Only read when a single request is looked up by its id."""
 
 
-def latest_requests(texts: SqlBuilder, source: str, *, id: str | None, limit: int) -> Steps[list[RequestRow]]:
+def latest_requests(texts: SqlBuilder, source: str, *, id: str | None, limit: int) -> Steps[list[RequestReplyRow]]:
     """Returns the request ``id`` of ``source``, or those with the latest deadlines."""
     result = yield texts.sql(
         "select id, type, {at:asked_at}, {at:deadline}, {at:replied_at}, coalesce(replied_at, {now}) > deadline, replies, "
@@ -219,7 +219,7 @@ def latest_requests(texts: SqlBuilder, source: str, *, id: str | None, limit: in
         limit=limit,
     )
     return [
-        RequestRow(
+        RequestReplyRow(
             id, type, asked_at, deadline, replied_at, bool(is_late), replies, reply_type, None if body is None else bytes(body)
         )
         for id, type, asked_at, deadline, replied_at, is_late, replies, reply_type, body in result.rows

@@ -75,7 +75,7 @@ class SagaEventWait(Struct, frozen=True, omit_defaults=True):
     due_s: float | None = None
 
 
-class StuckSagaAlarm(NamedTuple):
+class StuckSagaAlarmTime(NamedTuple):
     """The time from which a saga instance needs a person's attention unless it makes progress, and the kind of problem."""
 
     at_s: float
@@ -122,9 +122,9 @@ class SagaInstanceState(Struct, frozen=True, omit_defaults=True):
         timed: list[SagaStepState | SagaEventWait] = [*self._awaited_steps, *self.waits]
         return sorted((pending.due_s, pending.name) for pending in timed if pending.due_s is not None)
 
-    def alarm(self) -> StuckSagaAlarm | None:
+    def alarm(self) -> StuckSagaAlarmTime | None:
         first = min(self._list_alarms(), default=None)
-        return None if first is None else StuckSagaAlarm(*first)
+        return None if first is None else StuckSagaAlarmTime(*first)
 
     def _list_alarms(self) -> Iterator[tuple[float, Trouble]]:
         if self.stage == "unstarted":

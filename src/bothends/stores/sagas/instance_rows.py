@@ -10,7 +10,7 @@ import msgspec
 from bothends.errors import ConfigError, InvalidEvent
 from bothends.stores.common.parked_messages import MESSAGE
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.rows import OrderingKey, StoredMessage
+from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage
 from bothends.stores.sagas.instance import SagaInstanceState, SagaTimelineEntry
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -184,7 +184,9 @@ def postpone(texts: SqlBuilder, row: SagaRow, age_s: float) -> Steps[None]:
     yield texts.change(_POSTPONE, consumer=row.consumer, key=row.key.encode(), at=row.started_s + age_s)
 
 
-def read_parked(texts: SqlBuilder, consumer: int, after: StoredMessage | None, most: int) -> Steps[list[StoredMessage]]:
+def read_parked(
+    texts: SqlBuilder, consumer: int, after: ParkedOrDeadMessage | None, most: int
+) -> Steps[list[ParkedOrDeadMessage]]:
     """Returns up to ``most`` of a consumer's parked messages, continuing after the message ``after``. Runs outside a
     transaction."""
     columns = ", ".join("''" if name in ("fingerprint", "history") else name for name in MESSAGE)
@@ -195,4 +197,4 @@ def read_parked(texts: SqlBuilder, consumer: int, after: StoredMessage | None, m
         id="" if after is None else after.id,
         position=-1 if after is None else after.position,
     )
-    return [StoredMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]
+    return [ParkedOrDeadMessage(OrderingKey(row[0], bool(row[1]), bytes(row[2])), *row[3:]) for row in result.rows]

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from bothends.stores.common.inbox import InboxSteps
 from bothends.stores.common.parked_messages import KEY, LETTER, MESSAGE, PARKED, key_values, message_values
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.inbox_types import (
     WAITING_MAX,
     BlockedKeyLease,
@@ -21,7 +21,7 @@ from bothends.stores.inbox_types import (
     ProgressReportReply,
     StartMarkerGone,
 )
-from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
+from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
 from bothends.stores.sqlite.connection import BUSY_TIMEOUT_MS
 from bothends.stores.sqlite.dialect import NOW
 from bothends.stores.steps import Sql, Steps
@@ -33,7 +33,7 @@ _SEEN_EVERY_S = 10.0
 """Seconds between two heartbeats of a worker that has nothing else to write, since each one costs a flush to disk."""
 
 
-def _params(message: StoredMessage) -> dict[str, Any]:
+def _params(message: ParkedOrDeadMessage) -> dict[str, Any]:
     return dict(zip(MESSAGE, message_values(message), strict=True))
 
 
@@ -47,7 +47,7 @@ def _unless_locked(steps: Steps[T]) -> Steps[T | None]:
     try:
         return (yield from steps)
     except Exception as error:
-        if fault_of(error) is not StoreFault.CONTENTION:
+        if fault_of(error) is not DatabaseErrorKind.CONTENTION:
             raise
         return None
     finally:
@@ -190,14 +190,14 @@ class SqliteInbox(InboxSteps):
 
     # Parked messages and dead letters
 
-    def _insert(self, text: str, message: StoredMessage, params: dict[str, Any]) -> Steps[None]:
+    def _insert(self, text: str, message: ParkedOrDeadMessage, params: dict[str, Any]) -> Steps[None]:
         """Inserts a message, with the next position if it has none."""
         if message.position is None:
             result = yield Sql("update bothends_parked_seq set last_value = last_value + 1 returning last_value")
             params = params | {"position": result.rows[0][0]}
         yield Sql(text, params, rows=False)
 
-    def park(self, consumer: int, messages: Sequence[StoredMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
+    def park(self, consumer: int, messages: Sequence[ParkedOrDeadMessage], blocks: Sequence[BlockedKey]) -> Steps[None]:
         for block in blocks:
             yield Sql(
                 "insert into bothends_blocked_keys (consumer, topic, keyed, key, state, next_at) "
@@ -219,7 +219,7 @@ class SqliteInbox(InboxSteps):
                 params,
             )
 
-    def dead_letter(self, consumer: int, owner: str, messages: Sequence[StoredMessage]) -> Steps[None]:
+    def dead_letter(self, consumer: int, owner: str, messages: Sequence[ParkedOrDeadMessage]) -> Steps[None]:
         for message in messages:
             params = _params(message) | {"consumer": consumer, "owner": owner}
             if message.id and message.reason != "conflict":

@@ -17,9 +17,9 @@ from bothends.core.relay_rules import (
     PAGE_BYTES,
     FetchedOutboxPage,
     LaneGroupCursor,
-    LaneProgress,
     OutboxCursor,
     OutboxRowToHold,
+    RelayCheckpoint,
     is_full,
     lanes_of,
     signed,
@@ -175,7 +175,7 @@ class SqliteOutboxReader:
         return FetchedOutboxPage(kept, moved, full)
 
     def settle(
-        self, me: int, segments: Sequence[LaneProgress], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
+        self, me: int, segments: Sequence[RelayCheckpoint], holds: Sequence[OutboxRowToHold], delays: Sequence[int]
     ) -> Steps[bool]:
         """Deletes the outbox rows of ``segments``, after copying ``holds`` and ``delays`` to their tables, and records the
         progress. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""

@@ -17,8 +17,8 @@ from bothends.core.lanes import LANES
 from bothends.core.relay_rules import (
     FetchedOutboxPage,
     LaneGroupCursor,
-    LaneProgress,
     OutboxRowToHold,
+    RelayCheckpoint,
     lanes_of,
     mask_of,
     merge,
@@ -27,9 +27,9 @@ from bothends.stores import Store
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import Dialect
-from bothends.stores.faults import StoreFault, fault_of
-from bothends.stores.inbox_types import NewInboxEntry, RegisteredConsumer
-from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage, pack_headers
+from bothends.stores.faults import DatabaseErrorKind, fault_of
+from bothends.stores.inbox_types import NewInboxEntry, RegisteredConsumerRow
+from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage, pack_headers
 from bothends.stores.steps import Sql, SqlExecutor, Steps, run
 from bothends.testing.clock import clock_forward, earlier, table
 from bothends.testing.conformance.members import WITHIN_S, until
@@ -110,8 +110,8 @@ def hash_of(body: bytes) -> bytes:
     return hashlib.sha256(body).digest()
 
 
-def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **more: Any) -> StoredMessage:
-    """Builds a ``StoredMessage`` with test defaults, as a worker would receive it."""
+def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **more: Any) -> ParkedOrDeadMessage:
+    """Builds a ``ParkedOrDeadMessage`` with test defaults, as a worker would receive it."""
     values: dict[str, Any] = {
         "queue": queue,
         "source": "shop",
@@ -126,7 +126,7 @@ def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **
         "body": body,
         "headers": pack_headers([("ce_id", id.encode())]),
     }
-    return StoredMessage(**(values | more))
+    return ParkedOrDeadMessage(**(values | more))
 
 
 class StoreTestConnection:
@@ -223,7 +223,7 @@ class ManualRelay(StoreTestConnection):
 
     def settle(self, holds: Sequence[OutboxRowToHold] = (), delays: Sequence[int] = ()) -> bool:
         """Stores that the last page is published. Returns False if this relay's registration has ended."""
-        segments = [LaneProgress(s.lanes, s.hwm, s.snapshot, 0) for s in self.page.streams if s.target is None]
+        segments = [RelayCheckpoint(s.lanes, s.hwm, s.snapshot, 0) for s in self.page.streams if s.target is None]
         if segments:
             segments[-1] = segments[-1]._replace(published=len(self.page.rows), pages=(self.page.rows,))
         return bool(self.do(self.steps.rows.settle(self.me, segments, holds, delays)))
@@ -322,13 +322,13 @@ class StoreConformanceBase:
     def consumer(self, work: StoreTestConnection) -> int:
         return int(self.register(work).id)
 
-    def registering(self, work: StoreTestConnection) -> Steps[RegisteredConsumer]:
+    def registering(self, work: StoreTestConnection) -> Steps[RegisteredConsumerRow]:
         """Returns the steps that register the test consumer, as a worker does at each start."""
         return work.store.inbox.register(
             name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
         )
 
-    def register(self, work: StoreTestConnection) -> RegisteredConsumer:
+    def register(self, work: StoreTestConnection) -> RegisteredConsumerRow:
         return work.transact(self.registering(work))
 
     def add(self, work: StoreTestConnection, *rows: OutboxRow) -> None:
@@ -342,7 +342,7 @@ class StoreConformanceBase:
             try:
                 self.add(work, *rows)
             except Exception as error:
-                if fault_of(error) is not StoreFault.CONTENTION:
+                if fault_of(error) is not DatabaseErrorKind.CONTENTION:
                     raise
                 return False
             return True
@@ -368,7 +368,12 @@ class StoreConformanceBase:
             return fresh
 
     def park(
-        self, work: StoreTestConnection, consumer: int, *messages: StoredMessage, delay_s: float = 0.0, state: str = "retrying"
+        self,
+        work: StoreTestConnection,
+        consumer: int,
+        *messages: ParkedOrDeadMessage,
+        delay_s: float = 0.0,
+        state: str = "retrying",
     ) -> None:
         """Admits and parks messages, and blocks their ordering keys unless they are already blocked."""
         queues = dict.fromkeys(message.queue for message in messages)

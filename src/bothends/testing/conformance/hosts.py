@@ -19,7 +19,7 @@ def _news(work: StoreTestConnection, consumer: int) -> PolledConsumerState:
     return news[consumer]
 
 
-class WorkerHostConformance(StoreConformanceBase):
+class WorkerQueriesConformance(StoreConformanceBase):
     """Tests of ``Store.hosts``, ``Store.running`` and ``Store.connection_limit``, whose defaults fit most databases."""
 
     def test_a_look_tells_of_the_next_retry_that_is_not_held(self, work: StoreTestConnection, consumer: int) -> None:

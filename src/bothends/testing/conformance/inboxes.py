@@ -19,7 +19,7 @@ from bothends.stores import Store
 from bothends.stores.common.markers import ExistingInboxRow, StandaloneInboxKey
 from bothends.stores.connection import CommitRefused
 from bothends.stores.consumers import SEEN_MAX, by_name, recorded, seen
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.inbox_types import WAITING_MAX, NewInboxEntry, StartMarkerGone
 from bothends.stores.rows import BlockedKey, OrderingKey
 from bothends.stores.steps import run_async
@@ -206,7 +206,7 @@ class InboxConformance(StoreConformanceBase):
         other = workers()
         with self.admitting(work, consumer, "m1"), pytest.raises(Exception) as refusal:
             self.process(other, consumer, "m1", lock_timeout_ms=20)
-        assert fault_of(refusal.value) is StoreFault.CONTENTION
+        assert fault_of(refusal.value) is DatabaseErrorKind.CONTENTION
 
     @concerns(many_writers=True)
     def test_a_worker_that_freezes_in_its_transaction_is_overtaken(
@@ -221,7 +221,7 @@ class InboxConformance(StoreConformanceBase):
         with pytest.raises(Exception) as refusal:  # noqa: PT012 - the driver's
             work.do(work.store.inbox.check_commit(None, frozen.transaction, last=True))
             work.connection.commit()
-        assert fault_of(refusal.value) in (StoreFault.TIMED_OUT, StoreFault.UNAVAILABLE)
+        assert fault_of(refusal.value) in (DatabaseErrorKind.TIMED_OUT, DatabaseErrorKind.UNAVAILABLE)
 
     @concerns(has_server=True)
     def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(
@@ -340,7 +340,7 @@ class InboxConformance(StoreConformanceBase):
         with pytest.raises(Exception) as refusal:
             work.connection.commit()
         work.connection.rollback()
-        assert fault_of(refusal.value) is StoreFault.OTHER
+        assert fault_of(refusal.value) is DatabaseErrorKind.OTHER
         assert self.state(work, consumer, "m1") is None
 
     # Start markers

@@ -13,9 +13,9 @@ from bothends.admin import causes, dead_letters
 from bothends.engine.repairs import redrive, redrive_jobs
 from bothends.engine.repairs.dead_letters import DeadLetterFilter, discard, edit
 from bothends.stores.common.sequences import JOB, VersionedEntityKey
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.inbox_types import HEADS_BYTES_MAX, NewInboxEntry
-from bothends.stores.rows import BlockedKey, OrderingKey, StoredMessage
+from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 from bothends.testing.clock import table
 from bothends.testing.conformance.bench import (
@@ -31,7 +31,7 @@ from bothends.testing.conformance.bench import (
 from bothends.testing.conformance.operators import ACTOR, NAME
 
 
-def position_of(parked: StoredMessage) -> int:
+def position_of(parked: ParkedOrDeadMessage) -> int:
     assert parked.position is not None
     return parked.position
 
@@ -424,7 +424,7 @@ class DeadLetterCauseConformance(StoreConformanceBase):
             second.do(second.store.admin.give_way(0.01, 60.0))
             with pytest.raises(Exception) as caught:
                 second.do(second.store.admin.lock("taken"))
-        assert fault_of(caught.value) is StoreFault.CONTENTION
+        assert fault_of(caught.value) is DatabaseErrorKind.CONTENTION
 
     def test_a_cause_is_put_on_hold(self, work: StoreTestConnection, consumer: int) -> None:
         """Fails: a dead-letter cause keeps raising alerts while it is on hold, or stays silent after the hold is released."""

@@ -23,7 +23,7 @@ from bothends.stores.steps import SqlResult, Steps
 from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns
 from bothends.testing.conformance.effects import ExternalEffectConformance
 from bothends.testing.conformance.held import HeldEventConformance
-from bothends.testing.conformance.hosts import WorkerHostConformance
+from bothends.testing.conformance.hosts import WorkerQueriesConformance
 from bothends.testing.conformance.inboxes import InboxConformance, ManualInboxConformance
 from bothends.testing.conformance.limits import RateLimitConformance
 from bothends.testing.conformance.operators import OperatorCommandConformance, PurgeConformance
@@ -118,7 +118,7 @@ class StoreConformance(
     PurgeConformance,
     EntitySequenceConformance,
     DeadLetterCauseConformance,
-    WorkerHostConformance,
+    WorkerQueriesConformance,
     SqlDialectConformance,
     TimerConformance,
     RateLimitConformance,

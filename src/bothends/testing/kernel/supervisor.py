@@ -64,7 +64,7 @@ class _SyscallDenial(NamedTuple):
     """The call's descriptor, if it is a connection that was opened before the check."""
 
 
-class _SuspendedThread:
+class _SyscallSuspendedThread:
     """A thread that is suspended in a system call. Its methods read the call's arguments from the thread's memory, and raise
     OSError if that fails."""
 
@@ -142,7 +142,7 @@ class _SyscallPolicy:
             case "seen":
                 self._seen[tid] = values
 
-    def refusal(self, thread: _SuspendedThread, kind: str, paths: _Paths) -> _SyscallDenial | None:
+    def refusal(self, thread: _SyscallSuspendedThread, kind: str, paths: _Paths) -> _SyscallDenial | None:
         if thread.tid in self._exempt or thread.tid == self._importing or (paths and self._between_checks):
             return None
         verb = "run" if kind == "run" else "change" if paths else "call"
@@ -157,7 +157,7 @@ class _SyscallPolicy:
             return _SyscallDenial(verb)
         return self._of_descriptor(thread)
 
-    def _of_descriptor(self, thread: _SuspendedThread) -> _SyscallDenial | None:
+    def _of_descriptor(self, thread: _SyscallSuspendedThread) -> _SyscallDenial | None:
         if (known := self._descriptors.get(descriptor := thread.integer(0))) is None:
             return None
         inode, verb, place = known
@@ -169,7 +169,7 @@ class _SyscallPolicy:
         return None
 
     def _of_path(
-        self, thread: _SuspendedThread, kind: str, folder_position: int | None, position: int
+        self, thread: _SyscallSuspendedThread, kind: str, folder_position: int | None, position: int
     ) -> _SyscallDenial | None:
         raw_path = thread.text(position)
         if not raw_path or raw_path in self._seen.get(thread.tid, ()):
@@ -192,7 +192,7 @@ class _SyscallPolicy:
         return bool(path)
 
 
-def _of_destination(thread: _SuspendedThread, destination: bytes) -> _SyscallDenial | None:
+def _of_destination(thread: _SyscallSuspendedThread, destination: bytes) -> _SyscallDenial | None:
     family = int.from_bytes(destination[:2], sys.byteorder)
     port = int.from_bytes(destination[2:4], "big")
     if family in (socket.AF_UNSPEC, socket.AF_NETLINK):
@@ -256,7 +256,7 @@ class _SeccompSupervisor:
 
     def _answer(self, notification: bytearray) -> None:
         identity, tid, _, number, _, _, *arguments = _NOTIFICATION.unpack(notification)
-        refusal = self._rules.refusal(_SuspendedThread(tid, arguments), *self._calls[number])
+        refusal = self._rules.refusal(_SyscallSuspendedThread(tid, arguments), *self._calls[number])
         if refusal is None:
             self._ask_kernel(_SEND, bytearray(_RESPONSE.pack(identity, 0, 0, _CONTINUE)))
             return
@@ -304,7 +304,9 @@ def main() -> None:
         address, token = setup["token"]
         try:
             control.send(
-                b"ready" if _SuspendedThread(setup["process"], []).read(address, len(token)) == token else b"/proc is foreign"
+                b"ready"
+                if _SyscallSuspendedThread(setup["process"], []).read(address, len(token)) == token
+                else b"/proc is foreign"
             )
         except OSError as error:
             control.send(str(error).encode())

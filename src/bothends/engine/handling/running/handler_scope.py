@@ -18,7 +18,7 @@ from bothends.base.ids import derived_id
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid
-from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner_connections import OrmAttachedConnection
 from bothends.engine.handling.running.spans import traced_once
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
@@ -27,9 +27,9 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.service.requests.reply_rows import ReplyRow, waiting_commands
-from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerRunRequests
+from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerSentRequestTracker
 from bothends.stores.connection import AsyncConnection, Connection
-from bothends.stores.faults import StoreFault, cannot_work, fault_of
+from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
 from bothends.stores.guard import too_late
 from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Calls, Sql, SqlExecutor, Steps
@@ -42,7 +42,7 @@ class HandlerRunnerProtocol(Protocol):
 
     is_async: ClassVar[bool]
     config: ConsumerConfig
-    permit: HandlerRunPermit
+    permit: HandlerFencingCheck
 
     def wait_for(self, calls: Calls[Any]) -> Any: ...
 
@@ -69,7 +69,7 @@ class HandlerScope:
     has_used_transaction = False
     """Whether the handler has accessed its session or connection, or has left something to be written at the commit. Statements
     that reach the connection in another way are counted by the connection's guard."""
-    requests: HandlerRunRequests | None = None
+    requests: HandlerSentRequestTracker | None = None
     _replied = False
 
     def __init__(
@@ -206,7 +206,7 @@ class HandlerScope:
         )
 
 
-class BatchHandlerScope(HandlerScope):
+class BatchHandlerContextBackend(HandlerScope):
     """Implements the ``ctx`` of a batch handler for one call. Each event that the handler emits belongs to one of the messages,
     its cause."""
 
@@ -269,7 +269,7 @@ class EffectsHandlerScope(HandlerScope):
             key_digest=(digest := digest_keys(delivery)),
         )
         message = ExternalCallKey(config.number, *delivery.name, "")
-        self.requests = HandlerRunRequests(
+        self.requests = HandlerSentRequestTracker(
             config.store, config.consumer.service.name, message, digest, lambda: self.over, runner.permit.may_commit
         )
         delivery.asked = self.requests.names
@@ -384,7 +384,7 @@ class EffectsHandlerScope(HandlerScope):
                     return (yield partial(attached.connection.execute, wanted))
             except Exception as error:
                 # The statement of ``ctx.once`` lost against a lock, not one of the handler's, so this must not use a retry.
-                if fault_of(error) is StoreFault.CONTENTION:
+                if fault_of(error) is DatabaseErrorKind.CONTENTION:
                     attached.guard.contended = error
                 self._note_outage(error)
                 raise

@@ -22,7 +22,7 @@ from bothends.base.codecs import erased
 from bothends.base.codecs.json import Codec, codec_for
 from bothends.base.events import NotDone
 from bothends.core.consuming import OutcomeUnknown, is_not_sent
-from bothends.core.effect_states import EffectState, OutsideCallNextAction, next_move, pause_s
+from bothends.core.effect_states import OutsideCallNextAction, OutsideCallStatus, next_move, pause_s
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
@@ -125,7 +125,7 @@ class OnceCallExecutor:
         if (refused := refusal()) is not None:
             may_have_happened = run > 1 and if_unknown == "repeat"  # an earlier run may have made the call
             yield from self._refuse_call(
-                effect, run, EffectState.UNKNOWN if may_have_happened else EffectState.NOT_SENT, refused
+                effect, run, OutsideCallStatus.UNKNOWN if may_have_happened else OutsideCallStatus.NOT_SENT, refused
             )
         if if_unknown == "hold":
             self.unknown[name] = _build_unknown_outcome_error(name, wanted_key)
@@ -141,7 +141,7 @@ class OnceCallExecutor:
     def _record_call_started(self, effect: ExternalCallKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
 
-    def _refuse_call(self, effect: ExternalCallKey, run: int, state: EffectState, refused: Exception) -> _Script:
+    def _refuse_call(self, effect: ExternalCallKey, run: int, state: OutsideCallStatus, refused: Exception) -> _Script:
         """Records that a call was refused, and raises ``refused``. It first waits for the run's other calls, whose outcome
         would be unknown if the handler ended now."""
         with self.calling(effect):
@@ -172,7 +172,7 @@ class OnceCallExecutor:
                     f"ctx.once({effect.name!r}) was called with the idempotency key {row.key!r} before, and with {key!r} now: "
                     f"derive the key from the event alone, so that every run gives the same one"
                 )
-            move = next_move(EffectState(row.state), leased=row.leased, if_unknown=policy)
+            move = next_move(OutsideCallStatus(row.state), leased=row.leased, if_unknown=policy)
             if move is OutsideCallNextAction.RETURN:
                 return _require_stored_result(row, effect.name)
             if move is OutsideCallNextAction.WAIT:
@@ -183,11 +183,14 @@ class OnceCallExecutor:
                 continue
             if move is OutsideCallNextAction.HOLD:
                 yield from self._record_call_failed(
-                    effect, claimed, EffectState.UNKNOWN, row.error or "the worker died in the call"
+                    effect, claimed, OutsideCallStatus.UNKNOWN, row.error or "the worker died in the call"
                 )
                 raise _build_unknown_outcome_error(effect.name, key, row.error)
             if move is OutsideCallNextAction.CALL:
-                if self.retains_doubt and EffectState(row.state) in (EffectState.UNKNOWN, EffectState.IN_PROGRESS):
+                if self.retains_doubt and OutsideCallStatus(row.state) in (
+                    OutsideCallStatus.UNKNOWN,
+                    OutsideCallStatus.IN_PROGRESS,
+                ):
                     self._repeated_names.add(effect.name)
                 return claimed
             result = yield from self._look_up_unknown_outcome(effect, claimed, key, if_unknown)
@@ -218,7 +221,7 @@ class OnceCallExecutor:
             with self.calling(effect):
                 return (yield partial(ask, key))
         except Exception as error:
-            yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, describe_error(error, self.hide))
+            yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, describe_error(error, self.hide))
             raise
 
     def _call_and_store_outcome(
@@ -232,25 +235,25 @@ class OnceCallExecutor:
             stored = _encode_result(codec, value, effect.name)
         except Permanent as error:
             self.answered.add(effect.name)
-            yield from self._record_call_failed(effect, run, EffectState.REFUSED, describe_error(error, self.hide))
+            yield from self._record_call_failed(effect, run, OutsideCallStatus.REFUSED, describe_error(error, self.hide))
             raise
         except Exception as error:
             if is_not_sent(error):
-                yield from self._record_call_failed(effect, run, EffectState.NOT_SENT, describe_error(error, self.hide))
+                yield from self._record_call_failed(effect, run, OutsideCallStatus.NOT_SENT, describe_error(error, self.hide))
                 raise
             # A timeout, a lost connection, a bug after the answer: the effect may have happened.
             error_text = (_UNFIT if returned and isinstance(error, InvalidEvent) else "") + describe_error(error, self.hide)
             if effect.name in self.unknown:
                 self.unknown[effect.name] = _build_unknown_outcome_error(effect.name, key, error_text)
-            yield from self._record_call_failed(effect, run, EffectState.UNKNOWN, error_text)
+            yield from self._record_call_failed(effect, run, OutsideCallStatus.UNKNOWN, error_text)
             raise
         return (yield from self._store_result(effect, stored))
 
-    def _record_call_failed(self, effect: ExternalCallKey, run: int, state: EffectState, error: str) -> Steps[None]:
+    def _record_call_failed(self, effect: ExternalCallKey, run: int, state: OutsideCallStatus, error: str) -> Steps[None]:
         if effect.name in self._repeated_names:
-            state = EffectState.UNKNOWN
+            state = OutsideCallStatus.UNKNOWN
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)
-        if state is not EffectState.UNKNOWN:
+        if state is not OutsideCallStatus.UNKNOWN:
             self.unknown.pop(effect.name, None)
 
     def _check_name_and_key(self, name: str, key: str | None) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, nullcontext
 
-from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun, RequestExclusiveRun
+from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun, RunExclusivelyCommand
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.service import Consumer
 from bothends.stores.guard import Guard
@@ -14,7 +14,7 @@ from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
 
-class HandlerRunPermit:
+class HandlerFencingCheck:
     """Tells a runner whether it may begin a handler and commit. This base class allows everything, as the test kit and the
     explorer need. The worker's implementation is in ``engine/worker/slot_permit.py``.
 
@@ -69,7 +69,7 @@ class HandlerRunPermit:
         the call's error on unchanged: ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""
         return nullcontext()
 
-    def exclude(self, wanted: RequestExclusiveRun) -> ExclusiveRunAnswer:
+    def exclude(self, wanted: RunExclusivelyCommand) -> ExclusiveRunAnswer:
         return ExclusiveRunAnswer.EXCLUSIVE
 
     def lapse_later(self, lapse: ExpireExclusiveRun) -> None:

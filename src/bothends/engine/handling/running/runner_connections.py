@@ -17,7 +17,7 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 
 from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter
-from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.sqlalchemy_orm import orm_of
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.pending_writes import add_emitted
@@ -87,17 +87,17 @@ class ConnectionBorrowerProtocol(Protocol):
         may get a new loan meanwhile."""
 
 
-class ConnectionOwner(ABC, Generic[K]):
+class HandlerConnectionManager(ABC, Generic[K]):
     """Manages a runner's connection: opens or borrows one at a time, and replaces it when it is lost. Without a ``borrower``
     the runner keeps its connection."""
 
     is_async: ClassVar[bool]
 
     def __init__(
-        self, config: ConsumerConfig, permit: HandlerRunPermit | None, borrower: ConnectionBorrowerProtocol | None
+        self, config: ConsumerConfig, permit: HandlerFencingCheck | None, borrower: ConnectionBorrowerProtocol | None
     ) -> None:
         self.config = config
-        self.permit = permit or HandlerRunPermit()
+        self.permit = permit or HandlerFencingCheck()
         self.attached: OrmAttachedConnection[K] | None = None
         self.waited_s = 0.0
         """The total seconds that the runner has waited for connections, by the clock of ``BatchSizer``."""

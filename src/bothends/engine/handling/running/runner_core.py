@@ -16,14 +16,19 @@ from typing import Any, ClassVar, TypeVar
 
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
-from bothends.engine.handling.running.handler_scope import BatchHandlerScope, EffectsHandlerScope, HandlerScope, OnDeadScope
+from bothends.engine.handling.running.handler_scope import (
+    BatchHandlerContextBackend,
+    EffectsHandlerScope,
+    HandlerScope,
+    OnDeadScope,
+)
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.running.missing_awaits import close_unawaited, watch_dropped
 from bothends.engine.handling.running.orm import OrmAdapter
-from bothends.engine.handling.running.permit import HandlerRunPermit
+from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner_connections import (
     ConnectionBorrowerProtocol,
-    ConnectionOwner,
+    HandlerConnectionManager,
     OrmAttachedConnection,
 )
 from bothends.engine.handling.running.spans import traced_call
@@ -40,7 +45,7 @@ from bothends.engine.handling.transactions.commands import (
     HandlerResult,
     NotBegun,
     Released,
-    RequestExclusiveRun,
+    RunExclusivelyCommand,
     SendPipelinedWrites,
     SleepCommand,
 )
@@ -59,7 +64,7 @@ from bothends.telemetry import logs, traces
 K = TypeVar("K", bound=Connection | AsyncConnection)
 
 
-class HandlerRunnerBase(ConnectionOwner[K]):
+class HandlerRunnerBase(HandlerConnectionManager[K]):
     """The base class of the runners, which execute a handler transaction's commands on a connection and call the handlers
     there."""
 
@@ -72,7 +77,7 @@ class HandlerRunnerBase(ConnectionOwner[K]):
         *,
         group: str | None = None,
         resources: object = None,
-        permit: HandlerRunPermit | None = None,
+        permit: HandlerFencingCheck | None = None,
         borrower: ConnectionBorrowerProtocol | None = None,
     ) -> None:
         super().__init__(config, permit, borrower)
@@ -124,7 +129,9 @@ class HandlerRunnerBase(ConnectionOwner[K]):
             guard.move(ConnectionGuardPhase.HANDLER)
             guard.pipelining = command.pipelined
             scope_class = HandlerScope if on_dead is None else OnDeadScope
-            scope = BatchHandlerScope(self, attached, deliveries) if handler.batch else scope_class(self, attached, head)
+            scope = (
+                BatchHandlerContextBackend(self, attached, deliveries) if handler.batch else scope_class(self, attached, head)
+            )
 
         if on_dead is not None:
             call = wrap_in_middleware(self.config, on_dead.bind_failure())
@@ -301,7 +308,7 @@ class HandlerRunnerBase(ConnectionOwner[K]):
             # Return the connection first, so that other consumers can use it during the pause.
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
-        elif isinstance(command, RequestExclusiveRun):
+        elif isinstance(command, RunExclusivelyCommand):
             return self.permit.exclude(command)
         elif isinstance(command, ExpireExclusiveRun):
             self.permit.lapse_later(command)

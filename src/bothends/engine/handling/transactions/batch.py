@@ -36,7 +36,7 @@ from bothends.engine.handling.transactions.old_copies import (
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import BatchStartMarker
-from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
 from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.errors import Undecodable
@@ -45,7 +45,7 @@ from bothends.stores.inbox_types import InboxEntryState, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey
 
 
-class NewMessageBatch(HandlerTransaction):
+class FetchedBatchProcessor(TransactionalWorkItem):
     """Handles newly fetched messages in one or more transactions, in the order of their partitions. ``commands()`` yields the
     commands and sets the outcomes. After ``StoreUnavailable`` it may be called again for a new connection, and continues where
     it stopped."""
@@ -75,7 +75,7 @@ class NewMessageBatch(HandlerTransaction):
             # Each iteration is one transaction. After a rollback its messages still have no outcome, so they are selected
             # again, as ``self.blame`` has arranged: in a smaller part, alone, or with a failure to store.
             while not self._is_out_of_time and (pending := [d for d in self.deliveries if d.outcome is None]):
-                if self._passage is not None and self._has_waited_too_long(pending, until_s):
+                if self._gate_check is not None and self._has_waited_too_long(pending, until_s):
                     break
                 if not (part := (yield from self._select_through_gates(pending, self._select_for_transaction))):
                     continue
@@ -133,7 +133,7 @@ class NewMessageBatch(HandlerTransaction):
         runs = [d for d in part if d not in settled and not self._settle_if_not_runnable(d, waiting, writes)]
         if self.config.consumer.sequenced:
             runs = yield from execute_bookkeeping(self._settle_out_of_sequence(runs, writes))
-        remaining = yield from self.calls.call_all(runs, writes, self._record_success, self._passage)
+        remaining = yield from self.calls.call_all(runs, writes, self._record_success, self._gate_check)
         if remaining:
             yield from self.calls.execute_afterwards(self._postpone_unhandled(part, remaining, fresh, writes))
         yield from self._write_and_commit(part, writes, transaction)

@@ -13,7 +13,7 @@ from bothends.engine.handling.transactions.commands import Commands, SleepComman
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.gates import GatedFailure
+from bothends.engine.handling.transactions.gates import CustomRetryFailure
 from bothends.engine.handling.transactions.handler_calls import HandlerCaller, may_call_user_code
 from bothends.engine.handling.transactions.on_dead import plan_on_dead
 from bothends.engine.handling.transactions.verdict import Contended, may_be_excused, with_cause
@@ -172,7 +172,7 @@ class FailureAttribution:
         else:
             self._count_failed_attempt(delivery, error)
 
-    def _count_failed_attempt(self, delivery: Delivery, error: BaseException, outage: GatedFailure | None = None) -> None:
+    def _count_failed_attempt(self, delivery: Delivery, error: BaseException, outage: CustomRetryFailure | None = None) -> None:
         # The ``on_dead`` function failed, not the handler. The dead letter keeps its original cause.
         if delivery.on_dead is not None:
             delivery.on_dead.fail(error)

@@ -33,7 +33,7 @@ class ControlCommand(enum.Enum):
     """Raises ``Released`` if this worker must not commit. Otherwise the answer says whether more handlers may be called. A run
     that has already begun may commit even after its partition was revoked."""
     SHARED = "shared"
-    """Lets other runs start again after ``RequestExclusiveRun``."""
+    """Lets other runs start again after ``RunExclusivelyCommand``."""
     CONNECT = "connect"
     """Opens and closes one more connection. Raises ``ExtraConnectionFailed``."""
 
@@ -44,7 +44,8 @@ class ExtraConnectionFailed(StoreUnavailable):
 
 
 class ExclusiveRunAnswer(enum.Enum):
-    """The runner's answer to ``RequestExclusiveRun``: whether a crash suspect must wait, runs alone, or runs beside others."""
+    """The runner's answer to ``RunExclusivelyCommand``: whether a crash suspect must wait, runs alone, or runs beside
+    others."""
 
     WAIT = "wait"
     EXCLUSIVE = "exclusive"
@@ -52,7 +53,7 @@ class ExclusiveRunAnswer(enum.Enum):
     """Another run is too slow to wait for, so the suspect runs beside it."""
 
 
-class RequestExclusiveRun(NamedTuple):
+class RunExclusivelyCommand(NamedTuple):
     """A command that asks for a crash suspect to run while nothing else runs in this process, and makes new runs wait. With
     ``whole``, the run is exclusive from start to end, and the answer is never SHARED."""
 
@@ -147,7 +148,7 @@ class HandlerResult(Struct):
 
 Command: TypeAlias = (
     "Sql | ControlCommand | SleepCommand | CallHandlerCommand | SendPipelinedWrites | BeginTransactionCommand"
-    " | CommitCommand | RequestExclusiveRun | ExpireExclusiveRun"
+    " | CommitCommand | RunExclusivelyCommand | ExpireExclusiveRun"
 )
 Commands: TypeAlias = "Generator[Command, Any, T]"
 

@@ -11,11 +11,11 @@ from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspects
 from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
-from bothends.engine.handling.transactions.hooks import ConsumerPolicy, TransactionHook
+from bothends.engine.handling.transactions.hooks import ConsumerPolicy, HandlerTransactionHook
 from bothends.engine.handling.transactions.uncharged_failures import UnchargedFailures
-from bothends.engine.handling.transactions.verdict import UnresponsiveSide
+from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
 from bothends.stores import Store
-from bothends.stores.coverage import LostPositionRecovery
+from bothends.stores.coverage import LostOffsetReplayRange
 
 if TYPE_CHECKING:
     from bothends.service import Consumer, Handler
@@ -44,12 +44,12 @@ class ConsumerConfig:
     """Returns the database's time (RFC 3339), as far as this process knows it."""
     random: Callable[[], float]
     suspects: CrashSuspects = field(default_factory=CrashSuspects)
-    excuses: UnchargedFailures = field(default_factory=UnchargedFailures)
+    uncharged_failures: UnchargedFailures = field(default_factory=UnchargedFailures)
     waiting_calls: list[None] = field(default_factory=list)
     """Has one entry for each ``ctx.once`` call that is waiting for another worker's lease. It is a list instead of a number
     because several threads change it."""
     batch_sizer: BatchSizer = field(default_factory=BatchSizer)
-    watch: Callable[[], Callable[[], UnresponsiveSide]] = lambda: lambda: UnresponsiveSide.NONE
+    watch: Callable[[], Callable[[], UnresponsiveWorkerOrDatabase]] = lambda: lambda: UnresponsiveWorkerOrDatabase.NONE
     """Starts watching this process and the database for long pauses. Returns a function that reports which of them has paused
     since then."""
     by_message: bool = False
@@ -64,7 +64,7 @@ class ConsumerConfig:
     """The setting ``group_prefix``."""
     on_queues: bool = False
     """Whether the broker has queues instead of a log with positions."""
-    recovered: Mapping[str, LostPositionRecovery] = field(default_factory=dict)
+    recovered: Mapping[str, LostOffsetReplayRange] = field(default_factory=dict)
     """By topic, the records that the consumer reads again because the broker has lost its position."""
     former_types: Mapping[str, float] = field(default_factory=dict)
     """The event types that only another release of the consumer had a handler for, each with the Unix time at which that
@@ -74,7 +74,7 @@ class ConsumerConfig:
     failure_gate: FailureGate = field(default_factory=FailureGate)
     """Becomes the first of the gates, so that a message that it parks uses up nothing at the others."""
     policy: ConsumerPolicy = field(default_factory=ConsumerPolicy)
-    hooks: Sequence[TransactionHook] = ()
+    hooks: Sequence[HandlerTransactionHook] = ()
     context_extensions: Mapping[str, Callable[[Any], object]] = field(default_factory=dict)
     """The parts of a handler's ``ctx`` that features implement, by name. Each is called with the ``HandlerScope`` of the
     run."""

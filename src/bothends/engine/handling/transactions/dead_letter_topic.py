@@ -15,7 +15,7 @@ from bothends.base.codecs import resent
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.ids import uuid7
 from bothends.core.content_hash import content_hash
-from bothends.core.states import DeliveryOutcome, InboxState
+from bothends.core.states import DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import edit
@@ -24,7 +24,7 @@ from bothends.engine.repairs.redrive import redrive
 from bothends.message import Record
 from bothends.stores.common.parked_messages import lock_dead_letter, reopen_dead_letter, was_edited_to
 from bothends.stores.inbox_types import InboxEntryState
-from bothends.stores.rows import KEY_MAX, StoredMessage
+from bothends.stores.rows import KEY_MAX, ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
@@ -45,7 +45,7 @@ _ANY_REDRIVE = 1_000_000_000
 _log = logs.get("worker")
 
 
-def build_dead_letter_copy(config: ConsumerConfig, stored: StoredMessage) -> OutboxRow:
+def build_dead_letter_copy(config: ConsumerConfig, stored: ParkedOrDeadMessage) -> OutboxRow:
     """Returns the outbox row for a dead letter's copy. It has no type, so that relays publish its headers unchanged."""
     topic = config.consumer.dead_letter_topic
     assert topic is not None
@@ -109,7 +109,7 @@ def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: Inbox
         return None
     admin = config.store.admin
     body = delivery.record.value
-    if known.state not in (InboxState.DEAD.value, InboxState.DISCARDED.value):
+    if known.state not in (InboxMessageState.DEAD.value, InboxMessageState.DISCARDED.value):
         was_edited = yield from was_edited_to(admin, config.number, delivery.name, content_hash(body))
         return DeliveryOutcome.DUPLICATE if was_edited or known.hash == delivery.hash else None
     letter = yield from lock_dead_letter(admin, config.number, delivery.name, hash=delivery.hash, inbox_hash=known.hash)

@@ -28,7 +28,7 @@ from bothends.message import Message, Record
 from bothends.service import Handler
 from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.outages.circuit import HandlerCircuitBreaker
-from bothends.stores.rows import OrderingKey, StoredMessage, pack_headers, queue_key
+from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage, pack_headers, queue_key
 from bothends.stores.steps import Steps
 from bothends.telemetry import traces
 
@@ -50,7 +50,7 @@ class DecodeResult(enum.Enum):
     """The record cannot be decoded."""
 
 
-class WaitQueuePlacement(NamedTuple):
+class ParkMessageDecision(NamedTuple):
     """Says that a message must be parked without using a retry, and that its key joins the wait queue named ``line``."""
 
     line: str
@@ -75,7 +75,7 @@ class PendingOnDeadCall(Protocol):
 
     def save_cause(self, crashes: int) -> Steps[None]: ...
 
-    def claim(self, pending: list[tuple[Delivery, bool, StoredMessage]]) -> Steps[bool]: ...
+    def claim(self, pending: list[tuple[Delivery, bool, ParkedOrDeadMessage]]) -> Steps[bool]: ...
 
     def fail(self, error: BaseException) -> None: ...
 
@@ -94,7 +94,7 @@ class Delivery(msgspec.Struct, eq=False):
     attempts: int = 0
     crashes: int = 0
     history: str = "[]"
-    stored: StoredMessage | None = None
+    stored: ParkedOrDeadMessage | None = None
     """The parked message from which this delivery was read. None if it came from the broker."""
     failure: FailureDecision | None = None
     outcome: DeliveryOutcome | None = None
@@ -148,7 +148,7 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether the COMMIT of one of the message's runs got no answer, and no later run can show that it failed."""
     on_dead: PendingOnDeadCall | None = None
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
-    waiting: WaitQueuePlacement | None = None
+    waiting: ParkMessageDecision | None = None
     """Set if the message must not run now, although nothing is wrong with it."""
     uses: Sequence[AppliedLimit] | None = None
     """The limits that apply to the message. None until they have been read."""
@@ -225,7 +225,7 @@ class Delivery(msgspec.Struct, eq=False):
                 self._quotable |= self.redactor.quotable(body, ())
         return self._quotable
 
-    def to_stored(self, *, reason: str, error: str, fingerprint: str) -> StoredMessage:
+    def to_stored(self, *, reason: str, error: str, fingerprint: str) -> ParkedOrDeadMessage:
         """Returns the message as it is stored when it is parked or dead, with the position of its first delivery."""
         fingerprint = cause_of_subtype(fingerprint, subtype_of(self.message))
         self.why = reason, error, fingerprint
@@ -241,7 +241,7 @@ class Delivery(msgspec.Struct, eq=False):
                 fingerprint=fingerprint,
             )
         origin = self.record.origin
-        return StoredMessage(
+        return ParkedOrDeadMessage(
             queue=self.queue,
             source=self.name[0],
             id=self.name[1],
@@ -339,7 +339,7 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     )
 
 
-def read_stored(consumer: Consumer, stored: StoredMessage) -> Delivery:
+def read_stored(consumer: Consumer, stored: ParkedOrDeadMessage) -> Delivery:
     """Decodes a parked message again, with the handlers and events that are declared now."""
     record = stored.record()
     stored_fields: dict[str, Any] = {

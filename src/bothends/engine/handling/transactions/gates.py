@@ -18,13 +18,13 @@ from bothends.core.consuming import FailureDecision
 from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, WaitQueuePlacement, needs_run
+from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision, needs_run
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
 
-class WaitQueueCapacity(NamedTuple):
+class ParkedKeyReleaseQuota(NamedTuple):
     """How many keys at the front of a wait queue may be woken now, and after how many seconds there may be capacity for
     more."""
 
@@ -81,7 +81,7 @@ class AdmissionGate:
         too late even for the first. Called once, right before the first handler."""
         return math.inf
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, WaitQueueCapacity]]:
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         """Returns how many keys may be woken in each of these wait queues. No key is woken in a queue that is missing from the
         result."""
         yield from ()
@@ -92,7 +92,7 @@ class AdmissionGate:
         return ()
 
 
-class GatedFailure(Protocol):
+class CustomRetryFailure(Protocol):
     """A failed run for which a ``FailureGate`` replaces the ordinary decision about a retry."""
 
     @property
@@ -110,7 +110,9 @@ class FailureGate(AdmissionGate):
     def is_active(self) -> bool:
         return False
 
-    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[GatedFailure | None]:
+    def note_failure(
+        self, config: ConsumerConfigView, delivery: Delivery, error: BaseException
+    ) -> Steps[CustomRetryFailure | None]:
         """Is told of the failed run of a single message. Returns None if it is an ordinary failure."""
         yield from ()
         return None
@@ -124,7 +126,7 @@ class FailureGate(AdmissionGate):
         yield from ()
 
 
-class _ClosedGate(AdmissionGate):
+class _DenyAllAdmissionGate(AdmissionGate):
     """A gate that lets no handler run. It replaces the real gates for messages that are not expected to run. If one must run
     after all, it has to pass the real gates first."""
 
@@ -132,7 +134,7 @@ class _ClosedGate(AdmissionGate):
         return None if runs else math.inf
 
 
-class GateCheck:
+class MessageAdmissionFilter:
     """Takes the messages of one transaction through the active gates, in the order of the gates."""
 
     def __init__(self, config: ConsumerConfigView, gates: Sequence[AdmissionGate]) -> None:
@@ -167,7 +169,7 @@ class GateCheck:
         if is_misplaced := runnable[0] in misplaced:
             # These messages will only be parked or ignored, so the real gates are skipped. If the missing version arrives
             # before their transaction, the closed gate keeps them from running without having passed.
-            self._gates = [_ClosedGate()]
+            self._gates = [_DenyAllAdmissionGate()]
         return cut_before(part, [delivery for delivery in runnable if (delivery in misplaced) != is_misplaced])
 
     def confirm(self, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
@@ -195,7 +197,7 @@ def wait_behind(deliveries: Sequence[Delivery]) -> None:
         if delivery.waiting is not None:
             wait_queues.setdefault(delivery.queue, delivery.waiting.line)
         elif wait_queues and delivery.is_runnable and (wait_queue := wait_queues.get(delivery.queue)) is not None:
-            delivery.waiting = WaitQueuePlacement(wait_queue)
+            delivery.waiting = ParkMessageDecision(wait_queue)
 
 
 def cut_before(part: Sequence[Delivery], later: Sequence[Delivery]) -> Sequence[Delivery]:

@@ -20,12 +20,12 @@ from bothends.engine.handling.transactions.commands import (
 )
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery, PendingOnDeadCall
-from bothends.engine.handling.transactions.gates import GateCheck
+from bothends.engine.handling.transactions.gates import MessageAdmissionFilter
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.start_marker import RunningHandlerCall, StartMarker
 from bothends.engine.handling.transactions.verdict import (
     HandlerFailed,
-    UnresponsiveSide,
+    UnresponsiveWorkerOrDatabase,
     execute_bookkeeping,
     is_cut_off,
     verdict,
@@ -42,7 +42,7 @@ _OVERTIME_FACTOR = 2
 COMMIT would cost more."""
 
 
-class DiscardedRunGroup(NamedTuple):
+class RolledBackHandlerCalls(NamedTuple):
     """The runs of one transaction that were thrown away. ``reason`` never quotes a message."""
 
     deliveries: Sequence[Delivery]
@@ -51,7 +51,7 @@ class DiscardedRunGroup(NamedTuple):
     """Whether this is a normal cost of sharing a transaction or a row, and does not indicate a problem."""
 
 
-class DiscardedRunCollector:
+class RolledBackCallCollector:
     """Collects the runs of one work item that were rolled back without using a retry, so that they can be logged. Only the
     thread that owns the work item uses it."""
 
@@ -60,7 +60,7 @@ class DiscardedRunCollector:
         """The handler calls of the open transaction."""
         self._failed: list[Delivery] = []
         """The messages whose run counts as a failed attempt. That takes effect only once the failure is stored."""
-        self._unreported: list[DiscardedRunGroup] = []
+        self._unreported: list[RolledBackHandlerCalls] = []
 
     def committed(self) -> None:
         self.runs.clear()
@@ -71,7 +71,7 @@ class DiscardedRunCollector:
         self.runs.clear()
         self._failed += [delivery for delivery in ran if delivery.failure is not None]
         if unspent := [delivery for delivery in ran if delivery.failure is None]:
-            self._unreported.append(DiscardedRunGroup(unspent, reason, is_routine))
+            self._unreported.append(RolledBackHandlerCalls(unspent, reason, is_routine))
 
     def lost(self, error: Exception) -> bool:
         """Records that an error that uses no retry has ended the open transaction, whose COMMIT may have succeeded all the
@@ -89,12 +89,12 @@ class DiscardedRunCollector:
         self.runs = []
         self._failed = []
         if unstored := [delivery for delivery in ran if delivery.outcome is None]:
-            self._unreported.append(DiscardedRunGroup(unstored, reason(), False))
+            self._unreported.append(RolledBackHandlerCalls(unstored, reason(), False))
 
     def has_any(self) -> bool:
         return bool(self._unreported)
 
-    def take(self) -> list[DiscardedRunGroup]:
+    def take(self) -> list[RolledBackHandlerCalls]:
         """Returns what was discarded since the last call."""
         discarded, self._unreported = self._unreported, []
         return discarded
@@ -104,7 +104,7 @@ class HandlerCaller:
     """Calls the handlers of one work item, and tracks what has happened in its current transaction. It does not count failed
     attempts; ``FailureAttribution`` does."""
 
-    def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: DiscardedRunCollector) -> None:
+    def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: RolledBackCallCollector) -> None:
         self._config = config
         self._marker = marker
         self._discarded_runs = discarded_runs
@@ -125,7 +125,7 @@ class HandlerCaller:
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
         self._has_several_messages = False
         """Whether the current transaction has several messages."""
-        self._read_silence: Callable[[], UnresponsiveSide] = lambda: UnresponsiveSide.NONE
+        self._read_silence: Callable[[], UnresponsiveWorkerOrDatabase] = lambda: UnresponsiveWorkerOrDatabase.NONE
         self._handler_overran = False
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
 
@@ -144,7 +144,7 @@ class HandlerCaller:
         runs: Sequence[Delivery],
         writes: W,
         record_success: Callable[[Sequence[Delivery], W], None],
-        passage: GateCheck | None,
+        gate_check: MessageAdmissionFilter | None,
     ) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns the messages that are left for another transaction, because time is up,
         no more handlers may begin, or the first of them is a ``late_failure``. Raises GatePermissionExpired if the gates let
@@ -154,8 +154,8 @@ class HandlerCaller:
         batch_sizer = self._config.batch_sizer
         groups = self._group_into_handler_calls(runs)
         until_s = compute_deadline_s(self._config)
-        if passage is not None:
-            until_s = min(until_s, passage.admit(runs))
+        if gate_check is not None:
+            until_s = min(until_s, gate_check.admit(runs))
         may_pipeline = self._config.pipeline and len(groups) > 1
         ran = 0
         for group in groups:
@@ -244,11 +244,15 @@ class HandlerCaller:
         except Exception as error:
             raise verdict_at_end(error, self.find_silent_side()) from error
 
-    def find_silent_side(self) -> UnresponsiveSide:
+    def find_silent_side(self) -> UnresponsiveWorkerOrDatabase:
         """Returns which side, this process or the database, has been unresponsive during the current transaction. A handler
         that returned after its timeout counts as a pause of this process."""
         silence = self._read_silence()
-        return UnresponsiveSide.PROCESS if silence is UnresponsiveSide.NONE and self._handler_overran else silence
+        return (
+            UnresponsiveWorkerOrDatabase.PROCESS
+            if silence is UnresponsiveWorkerOrDatabase.NONE and self._handler_overran
+            else silence
+        )
 
     def _group_into_handler_calls(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
         """Returns the handler calls for these messages, as groups."""
@@ -299,7 +303,7 @@ class HandlerCaller:
         lost = ending.__cause__ if isinstance(ending, ExtraConnectionFailed) else None
         # A lost extra connection normally counts as an outage. If the same message keeps losing one, charge it, or it would be
         # repeated forever.
-        if lost is not None and not self._config.excuses.excuse_lost_connection(deliveries[0].name):
+        if lost is not None and not self._config.uncharged_failures.excuse_lost_connection(deliveries[0].name):
             raise HandlerFailed(lost, deliveries)
         if isinstance(ending, HandlerFailed):
             ending.needs_no_rollback = run.needs_no_rollback

@@ -12,7 +12,7 @@ from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, needs_run, skip_run
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 
 AfterTransaction = Callable[[Sequence[Delivery]], Steps[None]]
@@ -31,10 +31,10 @@ class ConsumerPolicy:
     keys_are_independent: bool = True
     """Whether messages with different keys may change their order, so that more of them share a call of a batch handler."""
     reads_broker: bool = True
-    """False if the consumer's messages are only created in its database, by a ``RunPlanner``."""
+    """False if the consumer's messages are only created in its database, by a ``ScheduledMessagePlanner``."""
 
 
-class TransactionHook:
+class HandlerTransactionHook:
     """The base class of the hooks that a feature adds to a consumer's handler transactions. This class does nothing.
 
     All threads of a consumer share its hooks. An ordinary consumer has none.
@@ -66,14 +66,14 @@ class TransactionHook:
         self,
         config: ConsumerConfigView,
         outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
-        dead_letters: Mapping[Delivery, StoredMessage],
+        dead_letters: Mapping[Delivery, ParkedOrDeadMessage],
         rows_added: Sequence[OutboxRow],
     ) -> Steps[None]:
         """Runs at the end of a transaction, after the engine's own writes."""
         yield from ()
 
 
-class CancelledMessageHook(TransactionHook):
+class SkipCancelledMessagesHook(HandlerTransactionHook):
     """Skips the runs of the messages that ``Consumer.find_cancelled`` finds."""
 
     def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:

@@ -14,25 +14,25 @@ from itertools import takewhile
 
 from bothends.core.consuming import FailureDecision, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
-from bothends.core.states import BlockedKeyState, DeliveryOutcome, InboxState
+from bothends.core.states import BlockedKeyState, DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import (
     DecodeResult,
     Delivery,
-    WaitQueuePlacement,
+    ParkMessageDecision,
     problem_failure,
     read_stored,
 )
 from bothends.engine.handling.transactions.pending_writes import PendingWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import StartMarker
-from bothends.engine.handling.transactions.transaction import HandlerTransaction
+from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
 from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
 from bothends.stores.message_names import is_parked, reopen_inbox_row
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 
 RETRIED_MAX = 1_000
@@ -51,13 +51,13 @@ class _KeyRetryWrites(PendingWrites):
     removed: list[int] = field(default_factory=list)
     redriven: list[int] = field(default_factory=list)
     """The ids of the dead letters whose redriven messages are now done."""
-    postponed: StoredMessage | None = None
+    postponed: ParkedOrDeadMessage | None = None
     state: BlockedKeyState | None = None
     delay_s: float = 0.0
-    waiting: WaitQueuePlacement | None = None
+    waiting: ParkMessageDecision | None = None
 
 
-class ParkedKeyRetry(HandlerTransaction):
+class ParkedKeyRetryTransaction(TransactionalWorkItem):
     """Runs the parked messages of one leased key in order, until none is left, one must wait again, or time is up.
     ``commands()`` yields the commands. After ``StoreUnavailable`` it may be called again, for a new connection."""
 
@@ -175,7 +175,7 @@ class ParkedKeyRetry(HandlerTransaction):
                 yield from execute_bookkeeping(self._settle_unless_in_sequence(delivery, writes))
             ):
                 runs.append(delivery)
-        remaining = writes.given_back = yield from self.calls.call_all(runs, writes, self._record_success, self._passage)
+        remaining = writes.given_back = yield from self.calls.call_all(runs, writes, self._record_success, self._gate_check)
         # These messages were marked as processed in the inbox, but have not run. Set them back to parked before the commit, or
         # they would later be dropped as duplicates.
         if remaining and self.config.consumer.inbox:
@@ -295,7 +295,7 @@ class ParkedKeyRetry(HandlerTransaction):
             writes.removed.append(_get_parked_position(delivery))
             writes.redriven += _list_redriven_dead_letters(delivery)
 
-    def _postpone_in_line(self, delivery: Delivery, waiting: WaitQueuePlacement, writes: _KeyRetryWrites) -> None:
+    def _postpone_in_line(self, delivery: Delivery, waiting: ParkMessageDecision, writes: _KeyRetryWrites) -> None:
         assert delivery.stored is not None
         error = waiting.error or delivery.stored.error
         stored = delivery.to_stored(reason=BlockedKeyState.WAITING.value, error=error, fingerprint="")
@@ -389,7 +389,7 @@ class ParkedKeyRetry(HandlerTransaction):
             return not _list_redriven_dead_letters(delivery)
         known = yield from self.inbox.known(self.config.number, [delivery.name])
         state = known[delivery.name].state if delivery.name in known else None
-        return state is not None and (state != InboxState.PARKED.value or not _was_stored_with_id(delivery))
+        return state is not None and (state != InboxMessageState.PARKED.value or not _was_stored_with_id(delivery))
 
     def _begin_for_one_message(self, delivery: Delivery) -> Commands[str | None]:
         transaction, taken = yield from self._begin_and_take_parked([delivery])
@@ -438,11 +438,11 @@ def find_reused_ids(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps
     rows = (yield from config.store.inbox.known(config.number, [delivery.name for delivery in parked])) if parked else {}
     for delivery in parked:
         row = rows.get(delivery.name)
-        if row is None or row.state == InboxState.PROCESSED.value or not (row.hash and delivery.hash):
+        if row is None or row.state == InboxMessageState.PROCESSED.value or not (row.hash and delivery.hash):
             continue
         if row.hash != delivery.hash:
             if (yield from is_parked(admin, config.number, delivery.name, row.hash)):
                 reused.add(delivery)
-        elif row.state != InboxState.PARKED.value:
+        elif row.state != InboxMessageState.PARKED.value:
             yield from reopen_inbox_row(admin, config.number, delivery.name, row.hash)
     return reused

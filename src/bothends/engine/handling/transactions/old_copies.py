@@ -13,7 +13,7 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import coverage
-from bothends.stores.coverage import ConsumerEventCoverage
+from bothends.stores.coverage import ConsumerCoveredPeriods
 from bothends.stores.rows import queue_key
 from bothends.stores.steps import Steps
 
@@ -94,7 +94,7 @@ def find_reason_to_refuse(
     delivery: Delivery,
     part: Sequence[Delivery],
     fresh: Collection[Name],
-    record: ConsumerEventCoverage | None = None,
+    record: ConsumerCoveredPeriods | None = None,
 ) -> Steps[tuple[str, str] | None]:
     """Returns the reason and error text of the dead letter that a resent event must become, or None if it may run. The event
     must not have been in the inbox before. ``part`` are the messages of its transaction, and ``record`` is the consumer's
@@ -125,7 +125,7 @@ def find_reason_to_refuse(
 
 
 def _explain_why_maybe_handled(
-    config: ConsumerConfig, delivery: Delivery, resent: ResentEventHeader, record: ConsumerEventCoverage
+    config: ConsumerConfig, delivery: Delivery, resent: ResentEventHeader, record: ConsumerCoveredPeriods
 ) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
     topic = delivery.record.origin.topic

@@ -31,7 +31,7 @@ from bothends.stores import on_dead
 from bothends.stores.faults import within
 from bothends.stores.on_dead import OnDeadCallbackState
 from bothends.stores.requests.request_rows import ASK
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import sentry
 
@@ -118,7 +118,7 @@ class OnDeadCall:
         if sentry.active() is not None:
             self.error = error
 
-    def claim(self, pending: list[tuple[Delivery, bool, StoredMessage]]) -> Steps[bool]:
+    def claim(self, pending: list[tuple[Delivery, bool, ParkedOrDeadMessage]]) -> Steps[bool]:
         """Returns whether the function must be called now. Records that decision in the database, and in the history of the
         dead letter in ``pending``. Runs in the caller's transaction, so both take effect only if that commits."""
         self.report = None

@@ -18,7 +18,7 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.sequences import OutOfSequenceDecision, record_versions
 from bothends.errors import DuplicateEventId
 from bothends.stores.coverage import note_dropped
-from bothends.stores.rows import BlockedKey, StoredMessage
+from bothends.stores.rows import BlockedKey, ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
@@ -32,7 +32,7 @@ class PendingWrites:
 
     outcomes: list[tuple[Delivery, DeliveryOutcome]] = field(default_factory=list)
     blocks: list[tuple[Delivery, BlockedKey]] = field(default_factory=list)
-    stored: list[tuple[Delivery, bool, StoredMessage]] = field(default_factory=list)
+    stored: list[tuple[Delivery, bool, ParkedOrDeadMessage]] = field(default_factory=list)
     """Messages to park or dead-letter; the bool is True for dead letters. They must be in the order of their messages,
     which becomes the order of their positions: a dead letter that is redriven goes before messages that were parked
     behind it."""

@@ -15,7 +15,7 @@ from bothends.engine.handling.transactions.consumer_view import ConsumerConfigVi
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import Undecodable
 from bothends.stores.common.sequences import VersionedEntityKey, may_be_parked
-from bothends.stores.rows import StoredMessage
+from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
 
 _GAP = "sequence_gap"
@@ -26,7 +26,7 @@ class OutOfSequenceDecision(NamedTuple):
     becomes a dead letter."""
 
     outcome: DeliveryOutcome
-    stored: StoredMessage | None = None
+    stored: ParkedOrDeadMessage | None = None
     wait_s: float = 0.0
 
 

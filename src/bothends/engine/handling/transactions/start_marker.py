@@ -19,7 +19,7 @@ from bothends.engine.handling.transactions.commands import (
     ExclusiveRunAnswer,
     ExpireExclusiveRun,
     NotBegun,
-    RequestExclusiveRun,
+    RunExclusivelyCommand,
     SleepCommand,
 )
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
@@ -133,7 +133,7 @@ class StartMarker:
                 yield from _pause_before_run(_CROWD_BACKOFF.after(tries := tries + 1, self._config.random()))
             return ExclusiveRunAnswer.SHARED
         while True:
-            turn: ExclusiveRunAnswer = yield RequestExclusiveRun(whole)
+            turn: ExclusiveRunAnswer = yield RunExclusivelyCommand(whole)
             if turn is not ExclusiveRunAnswer.WAIT:
                 return turn
             yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))

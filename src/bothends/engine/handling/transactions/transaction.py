@@ -18,11 +18,11 @@ from bothends.engine.handling.transactions.commands import Commands, ControlComm
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.gates import GateCheck, GatePermissionExpired
+from bothends.engine.handling.transactions.gates import GatePermissionExpired, MessageAdmissionFilter
 from bothends.engine.handling.transactions.handler_calls import (
     DEADLOCK,
-    DiscardedRunCollector,
     HandlerCaller,
+    RolledBackCallCollector,
     may_call_user_code,
 )
 from bothends.engine.handling.transactions.hooks import AfterTransaction
@@ -51,9 +51,9 @@ _PROCESSED = repeat(DeliveryOutcome.PROCESSED)
 _IGNORED = repeat(DeliveryOutcome.IGNORED)
 
 
-class HandlerTransaction(ABC):
-    """The base class of ``NewMessageBatch`` and ``ParkedKeyRetry``, which handle messages in one or more database transactions.
-    Only the thread that owns the work item uses it."""
+class TransactionalWorkItem(ABC):
+    """The base class of ``FetchedBatchProcessor`` and ``ParkedKeyRetryTransaction``, which handle messages in one or more
+    database transactions. Only the thread that owns the work item uses it."""
 
     writes_class: ClassVar[type[PendingWrites]] = PendingWrites
 
@@ -61,12 +61,12 @@ class HandlerTransaction(ABC):
         self.config = config
         self.inbox = config.store.inbox
         self.marker = marker
-        self.discarded_runs = DiscardedRunCollector()
+        self.discarded_runs = RolledBackCallCollector()
         self.calls = HandlerCaller(config, marker, self.discarded_runs)
         self.blame = FailureAttribution(config, self.calls)
         self._suspect: CrashSuspect | None = None
         """Set while the current transaction runs a crash suspect."""
-        self._passage: GateCheck | None = None
+        self._gate_check: MessageAdmissionFilter | None = None
         """Set if the messages of the current transaction have to pass gates."""
         self._judged_suspects: set[Delivery] = set()
         """The crash suspects whose crashes were already counted before they reached the gates."""
@@ -105,11 +105,11 @@ class HandlerTransaction(ABC):
         gates = [gate for gate in self.config.gates if gate.is_active()]
         # If runs must not repeat, the gates are skipped, because a message that is parked or given back might run again.
         may_wait = gates and self.config.policy.may_repeat_runs
-        self._passage = GateCheck(self.config, gates) if may_wait else None
-        if self._passage is None or not any(delivery.is_runnable for delivery in pending):
+        self._gate_check = MessageAdmissionFilter(self.config, gates) if may_wait else None
+        if self._gate_check is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
         head = pending[0]
-        self.config.excuses.restore(head)
+        self.config.uncharged_failures.restore(head)
         try:
             if not (yield ControlCommand.FENCE):
                 raise NotBegun
@@ -120,7 +120,7 @@ class HandlerTransaction(ABC):
             yield from self._judge_suspects_ahead(pending)
             for hook in self.config.hooks:
                 yield from execute_bookkeeping(hook.skip_needless_runs(self.config, pending))
-            part: Sequence[Delivery] = yield from execute_bookkeeping(self._passage.select(pending, first_part))
+            part: Sequence[Delivery] = yield from execute_bookkeeping(self._gate_check.select(pending, first_part))
         except NotBegun:
             if head.is_runnable:
                 raise
@@ -132,7 +132,7 @@ class HandlerTransaction(ABC):
             return ()
         # The message is about to be parked and later read anew. Save its uncharged failures, or their count would start over.
         if head.waiting is not None:
-            self.config.excuses.save(head)
+            self.config.uncharged_failures.save(head)
         return part
 
     def _judge_suspects_ahead(self, pending: Sequence[Delivery]) -> Commands[None]:
@@ -252,8 +252,10 @@ class HandlerTransaction(ABC):
         # deleted before the next wait. Without gates one marker may serve the rest of the batch.
         if any(map(may_call_user_code, part)):
             if suspect is not None:
-                yield from execute_bookkeeping(self.marker.isolate_suspect(part, suspect, is_gated=self._passage is not None))
-            elif self._passage is not None:
+                yield from execute_bookkeeping(
+                    self.marker.isolate_suspect(part, suspect, is_gated=self._gate_check is not None)
+                )
+            elif self._gate_check is not None:
                 yield from execute_bookkeeping(self.marker.write(part))
             else:
                 is_checked = yield from execute_bookkeeping(self.marker.write_ahead(part))
@@ -263,8 +265,8 @@ class HandlerTransaction(ABC):
 
     def _handle_if_confirmed(self, part: Sequence[Delivery], *, is_checked: bool) -> Commands[None]:
         """Executes the transaction with those messages that the gates still let pass, now that the start marker is written."""
-        if self._passage is not None and self.marker.id is not None:
-            part = yield from execute_bookkeeping(self._passage.confirm(part, self.marker.id))
+        if self._gate_check is not None and self.marker.id is not None:
+            part = yield from execute_bookkeeping(self._gate_check.confirm(part, self.marker.id))
         for hook in self.config.hooks:
             if (finish := (yield from execute_bookkeeping(hook.before_runs(self.config, part)))) is not None:
                 self._after_transaction.append(finish)
@@ -281,7 +283,7 @@ class HandlerTransaction(ABC):
         if self._suspect is None and delivery.handler is not None and not delivery.handler.copies_may_overlap:
             marker_id = self.marker.id
             yield from self.marker.wait_for_running_copies(delivery)
-            if self._passage is not None and self.marker.id != marker_id:
+            if self._gate_check is not None and self.marker.id != marker_id:
                 # The gates' permission ended with the old marker, so the message must pass them again.
                 return
             is_checked = False  # another copy may have finished since that check
@@ -294,8 +296,8 @@ class HandlerTransaction(ABC):
         for hook in self.config.hooks:
             if (yield from execute_bookkeeping(hook.skips_effects(self.config, delivery))):
                 return  # the caller's loop runs the substitute handler next
-        if self._passage is not None:
-            self._passage.admit([delivery])
+        if self._gate_check is not None:
+            self._gate_check.admit([delivery])
         entered: list[str | None] = []
 
         def enter(message: Delivery) -> Commands[None]:

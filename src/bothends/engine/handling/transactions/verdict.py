@@ -22,7 +22,7 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import HandlerEndedTransaction, Permanent, RetryAfter, StoreUnavailable, Unavailable
 from bothends.stores.connection import DriverTransactionState, NoAnswer, PipelineGivenUp
 from bothends.stores.faults import (
-    StoreFault,
+    DatabaseErrorKind,
     cannot_work,
     fault_of,
     fault_within,
@@ -39,12 +39,12 @@ TRANSACTION_ENDED = "BE001"
 not the worker's."""
 _SESSION_ENDED = (None, "57P01")
 """SQLSTATEs of a session that was ended from outside. The driver does not always get to read the reason."""
-_SESSION_ENDING_FAULTS = (StoreFault.UNAVAILABLE, StoreFault.TIMED_OUT)
+_SESSION_ENDING_FAULTS = (DatabaseErrorKind.UNAVAILABLE, DatabaseErrorKind.TIMED_OUT)
 _TOO_SLOW = ("25P03", "25P04", "57P05")
 """SQLSTATEs of a session that the server has ended because it was silent, or its transaction ran too long."""
 
 
-class UnresponsiveSide(enum.Enum):
+class UnresponsiveWorkerOrDatabase(enum.Enum):
     """Says which side of the connection, this process or the database, was unresponsive for half a lease or more during a
     transaction."""
 
@@ -96,7 +96,7 @@ def verdict(
     *,
     together: bool,
     pipelined: bool,
-    silence: UnresponsiveSide,
+    silence: UnresponsiveWorkerOrDatabase,
 ) -> BaseException | None:
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
@@ -123,11 +123,11 @@ def verdict(
     error = self_inflicted or _find_hidden_cause(run) or error
     fault = fault_within(error) if error is not None else None
     if not run.usable:
-        if fault is StoreFault.TIMED_OUT:
+        if fault is DatabaseErrorKind.TIMED_OUT:
             return _judge_database_timeout(error, silence, failed)
         return (
             _judge_lost_connection(error, silence, failed)
-            if fault is StoreFault.UNAVAILABLE or error is None
+            if fault is DatabaseErrorKind.UNAVAILABLE or error is None
             else failed(error)
         )
     if run.contended is not None and together:
@@ -138,9 +138,11 @@ def verdict(
         return failed(_build_went_on_after_rollback_error(error))
     if error is not None:
         # Only a conflict on the worker's own connection is repeated for free. One in another database is an ordinary failure.
-        if fault is StoreFault.CONTENTION and (run.contended is not None or run.transaction is DriverTransactionState.FAILED):
+        if fault is DatabaseErrorKind.CONTENTION and (
+            run.contended is not None or run.transaction is DriverTransactionState.FAILED
+        ):
             return Contended(error)
-        if fault is StoreFault.TIMED_OUT and run.transaction is DriverTransactionState.FAILED:
+        if fault is DatabaseErrorKind.TIMED_OUT and run.transaction is DriverTransactionState.FAILED:
             return _judge_database_timeout(error, silence, failed)
         # After a savepoint was rolled back, the transaction is open although the database is full. So check whether the error
         # came from the worker's connection.
@@ -214,25 +216,25 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
             "the handler went on after it had cancelled a statement, which had failed its transaction; let the error out, or "
             "use a savepoint"
         )
-    return raised if is_full(raised) or (has_failed and fault_of(raised) is not StoreFault.OTHER) else None
+    return raised if is_full(raised) or (has_failed and fault_of(raised) is not DatabaseErrorKind.OTHER) else None
 
 
-def verdict_at_end(error: BaseException, silence: UnresponsiveSide) -> BaseException:
+def verdict_at_end(error: BaseException, silence: UnresponsiveWorkerOrDatabase) -> BaseException:
     """Returns the exception that ends the transaction when one of the worker's own statements fails after handlers have run.
     Any of those handlers may have caused the error."""
     fault = fault_of(error)
-    if fault is StoreFault.CONTENTION:
+    if fault is DatabaseErrorKind.CONTENTION:
         return Contended(error)
-    if fault is StoreFault.UNAVAILABLE:
+    if fault is DatabaseErrorKind.UNAVAILABLE:
         return _judge_lost_connection(error, silence, UnattributedFailure)
     if sqlstate_of(error) == TRANSACTION_ENDED:
         return UnattributedFailure(_build_ended_by_handler_error(error))
-    if fault is StoreFault.TIMED_OUT:
+    if fault is DatabaseErrorKind.TIMED_OUT:
         return _judge_database_timeout(error, silence, UnattributedFailure)
     return UnattributedFailure(error)
 
 
-def verdict_after_effects(error: StoreUnavailable, silence: UnresponsiveSide) -> BaseException:
+def verdict_after_effects(error: StoreUnavailable, silence: UnresponsiveWorkerOrDatabase) -> BaseException:
     """Returns the exception to raise when no transaction can be begun after a handler has returned without ``ctx.begin()``. If
     the server ended the session for being idle during the run, it would do so in every run, so that is treated as a timeout
     instead of an outage."""
@@ -244,61 +246,67 @@ def verdict_after_effects(error: StoreUnavailable, silence: UnresponsiveSide) ->
     )
 
 
-def verdict_at_commit(error: BaseException, silence: UnresponsiveSide) -> BaseException:
+def verdict_at_commit(error: BaseException, silence: UnresponsiveWorkerOrDatabase) -> BaseException:
     """Returns the exception that ends the transaction when COMMIT fails. A COMMIT that was given up while the database still
     answered other connections counts as a timeout. Otherwise a deferred trigger that is slow and then fails would be repeated
     forever."""
-    if isinstance(error.__cause__, NoAnswer) and silence is UnresponsiveSide.NONE:
+    if isinstance(error.__cause__, NoAnswer) and silence is UnresponsiveWorkerOrDatabase.NONE:
         return UnattributedFailure(with_cause(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
     return verdict_at_end(error, silence)
 
 
-def is_cut_off(run: HandlerResult, silence: UnresponsiveSide) -> bool:
+def is_cut_off(run: HandlerResult, silence: UnresponsiveWorkerOrDatabase) -> bool:
     """Returns whether the run lost its connection while it was cancelling a statement. An unresponsive database may have caused
     that, even if nobody has noticed it yet."""
     is_lost = not run.usable and isinstance(run.raised, CancelledError)
     return (
-        is_lost and silence is not UnresponsiveSide.PROCESS and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
+        is_lost
+        and silence is not UnresponsiveWorkerOrDatabase.PROCESS
+        and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
     )
 
 
-def may_be_excused(error: BaseException, silence: UnresponsiveSide) -> bool:
+def may_be_excused(error: BaseException, silence: UnresponsiveWorkerOrDatabase) -> bool:
     """Returns whether a timeout may have been caused by the database or the network, and so need not use a retry.
 
     That is so if the database was unresponsive, if one connection got no answer, or if the server's idle timeout struck
     although this process was running, as happens when the server's clock jumps forward. It is also so if the transaction was
     ended while a handler held the GIL. An excused run is repeated at once, so a stuck run is never excused.
     """
-    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is UnresponsiveSide.PROCESS:
+    if (
+        not isinstance(error, HandlerTimeout)
+        or isinstance(error, HandlerStuck)
+        or silence is UnresponsiveWorkerOrDatabase.PROCESS
+    ):
         return False
-    if silence is UnresponsiveSide.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
+    if silence is UnresponsiveWorkerOrDatabase.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
         return True
-    return silence is UnresponsiveSide.DATABASE or any(
+    return silence is UnresponsiveWorkerOrDatabase.DATABASE or any(
         isinstance(cause, NoAnswer) or sqlstate_of(cause) == "25P03" for cause in within(error)
     )
 
 
 def _judge_lost_connection(
-    error: BaseException | None, silence: UnresponsiveSide, blame: Callable[[BaseException], BaseException]
+    error: BaseException | None, silence: UnresponsiveWorkerOrDatabase, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
     """Returns the exception for a lost connection. That is normally an outage. If this process was frozen, other processes have
     ended its session, and it counts as a timeout: a handler that always freezes the process would otherwise be repeated
     forever."""
     was_ended = error is None or all(sqlstate_of(cause) in _SESSION_ENDED for cause in within(error))
-    if silence is UnresponsiveSide.PROCESS and was_ended:
+    if silence is UnresponsiveWorkerOrDatabase.PROCESS and was_ended:
         return blame(with_cause(HandlerTimeout("this process stood still, so its transaction was ended"), error))
-    if silence is UnresponsiveSide.COMPUTING and was_ended:
+    if silence is UnresponsiveWorkerOrDatabase.COMPUTING and was_ended:
         text = "the transaction was ended while a handler of this process held the interpreter's lock"
         return blame(with_cause(HandlerTimeout(text), with_cause(StoreUnavailable(_describe_driver_error(error)), error)))
     return with_cause(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
 
 
 def _judge_database_timeout(
-    error: BaseException | None, silence: UnresponsiveSide, blame: Callable[[BaseException], BaseException]
+    error: BaseException | None, silence: UnresponsiveWorkerOrDatabase, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
     """Returns the exception for a statement or transaction that the server ended for being too slow. It counts as the handler's
     timeout, or as an outage if this process was cut off from the database."""
-    if silence is UnresponsiveSide.DATABASE:
+    if silence is UnresponsiveWorkerOrDatabase.DATABASE:
         return with_cause(
             StoreUnavailable(f"the database did not hear this process in time: {_describe_driver_error(error)}"), error
         )
@@ -356,6 +364,6 @@ def execute_bookkeeping(steps: Commands[Any]) -> Commands[Any]:
     except Released:
         raise
     except Exception as error:
-        if fault_of(error) is StoreFault.CONTENTION:
+        if fault_of(error) is DatabaseErrorKind.CONTENTION:
             raise Contended(error, early=True) from error
         raise StoreUnavailable(f"the inbox cannot be used: {describe_error(error)}") from error

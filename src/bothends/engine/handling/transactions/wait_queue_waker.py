@@ -6,14 +6,14 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
-from bothends.engine.handling.transactions.gates import WaitQueueCapacity
+from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
 from bothends.stores.common.wait_queues import WOKEN_MAX
 from bothends.stores.steps import Steps
 
 WAIT_QUEUES_MAX = 200
 """The number of wait queues that one call examines. The next call continues after them."""
 _AGAIN_S = 0.05
-_WITHOUT_GATE = WaitQueueCapacity(WOKEN_MAX, _AGAIN_S)
+_WITHOUT_GATE = ParkedKeyReleaseQuota(WOKEN_MAX, _AGAIN_S)
 
 
 class WokenKeys(NamedTuple):
@@ -24,7 +24,7 @@ class WokenKeys(NamedTuple):
     """Seconds until more keys may have to be woken. None if no wait queue needs another check."""
 
 
-class WaitQueueWaker:
+class ParkedKeyScheduler:
     """Makes the first keys of a consumer's wait queues due when their gate has capacity. The cost does not grow with the length
     of a queue. Only one thread at a time may use it."""
 
@@ -51,7 +51,7 @@ class WaitQueueWaker:
         inbox = config.store.inbox
         lines = yield from inbox.list_lines(config.number, after=self._after, most=WAIT_QUEUES_MAX)
         self._after = lines[-1] if len(lines) == WAIT_QUEUES_MAX else ""
-        capacities: dict[str, WaitQueueCapacity] = {}
+        capacities: dict[str, ParkedKeyReleaseQuota] = {}
         for gate in config.gates:
             if gate_lines := [line for line in lines if line.startswith(gate.prefix)]:
                 capacities |= yield from gate.find_room(config, gate_lines)

@@ -22,9 +22,9 @@ from bothends.core.sources import (
     SEAM,
     STANDS_BY,
     TAKES_OVER,
-    PollReason,
     RelaySourceDecision,
     WalPrerequisites,
+    WalUnavailableReason,
     over_budget,
     plan,
 )
@@ -34,7 +34,7 @@ from bothends.engine.relay.table_source import OutboxTableSource
 from bothends.engine.relay.wal.reader import WalReader
 from bothends.errors import ConfigError
 from bothends.stores.contract import RelaySteps
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.wal.inserts import LogUnreadable
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
 from bothends.stores.postgresql.wal.relay_log import WalPositionSaveResult
@@ -245,7 +245,7 @@ class WalSource(OutboxTableSource):
         """Stores the position while the log is read. With ``spill``, first moves messages from the log into the table."""
         reader = self._reader
         if self._pipeline.fetcher.lanes != EVERY_LANE:
-            self._fall_back_to_polling(PollReason.MIXED_SOURCES.text, announce=True)
+            self._fall_back_to_polling(WalUnavailableReason.MIXED_SOURCES.text, announce=True)
         elif reader is not None:
             if spill:
                 if self._pipeline.window:
@@ -268,7 +268,7 @@ class WalSource(OutboxTableSource):
         except (ReplicationFailed, LogUnreadable) as error:
             self._handle_log_error(error)
         except Exception as error:
-            if fault_of(error) is not StoreFault.OTHER:
+            if fault_of(error) is not DatabaseErrorKind.OTHER:
                 raise
             self._handle_log_error(error)  # the server refused: a missing privilege, for example, or a slot in use
         return None
@@ -280,7 +280,7 @@ class WalSource(OutboxTableSource):
             try:
                 self._run(self._steps.slots.free(self._slot))
             except Exception as refused:
-                if fault_of(refused) is not StoreFault.OTHER:
+                if fault_of(refused) is not DatabaseErrorKind.OTHER:
                     raise
                 error = ReplicationFailed(f"the slot is in use by a session that this role may not end: {refused}")
             else:
@@ -350,7 +350,9 @@ class WalSource(OutboxTableSource):
             except ReplicationFailed as refused:
                 slot_plan = plan(facts, keeps=self._has_permanent_slot, messages=self._reads_messages)
                 if self._pooled:
-                    slot_plan = RelaySourceDecision("poll", f"{PollReason.POOLED.text}: {' '.join(str(refused).split())}")
+                    slot_plan = RelaySourceDecision(
+                        "poll", f"{WalUnavailableReason.POOLED.text}: {' '.join(str(refused).split())}"
+                    )
                 _log.debug("log_not_read", reason=slot_plan.reason, error=refused)
         if slot_plan.action == "resume" and self._recreate_reason:
             slot_plan = slot_plan._replace(action="recreate", reason=self._recreate_reason)
@@ -427,7 +429,7 @@ class WalSource(OutboxTableSource):
         self._connection = self._replicate()
         self._connection.create(self._slot, keeps=self._has_permanent_slot)
         self.phase = WalSourcePhase.CREATING
-        self.fallback_reason = PollReason.CREATING_SLOT.text
+        self.fallback_reason = WalUnavailableReason.CREATING_SLOT.text
 
     def _poll_slot_creation(self, now: float) -> None:
         assert self._connection is not None
@@ -515,7 +517,9 @@ class WalSource(OutboxTableSource):
         if retained is None or not over_budget(retained, budget_mb):
             return
         if self.is_leader:
-            self._fall_back_to_polling(PollReason.OVER_BUDGET.text.format(budget_mb), pause_s=BUDGET_PAUSE_S, announce=True)
+            self._fall_back_to_polling(
+                WalUnavailableReason.OVER_BUDGET.text.format(budget_mb), pause_s=BUDGET_PAUSE_S, announce=True
+            )
         if not drop_slot_over_budget(self._run, self._steps.slots, slot, retained):
             self._next_budget_check_at = now + BUDGET_PAUSE_S
 
@@ -556,7 +560,7 @@ def drop_slot_over_budget(run: StepFunctionRunner, slots: ReplicationSlotSteps, 
         run(slots.free(slot))
         run(slots.drop(slot))
     except Exception as error:
-        if fault_of(error) is not StoreFault.OTHER:
+        if fault_of(error) is not DatabaseErrorKind.OTHER:
             raise
         _log.error(
             "slot_not_dropped",
@@ -568,7 +572,7 @@ def drop_slot_over_budget(run: StepFunctionRunner, slots: ReplicationSlotSteps, 
     return True
 
 
-class UnusedReplicationSlotWatch:
+class UnusedReplicationSlotDropper:
     """Drops a recorded replication slot that no live relay uses, once it retains too much log. That is safe because its events
     are also in the outbox table. The slot of ``relay_source="message"`` must never be dropped here, because its events exist
     nowhere else."""

@@ -29,7 +29,7 @@ from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgIn
 from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
 from bothends.explorer.databases.saved_states import (
     ROWS_MAX,
-    SavedRunState,
+    CheckerStateSnapshot,
     add_published_events,
     keys_of_once,
     letters,
@@ -253,8 +253,8 @@ class PostgresqlScratchDatabase(BaseScratchDatabase):
 
     def saved_state(
         self, consumers: Sequence[Consumer], broker: FaultInjectingBroker, calls: Iterable[RecordedExternalCall]
-    ) -> SavedRunState:
-        saved_state = SavedRunState()
+    ) -> CheckerStateSnapshot:
+        saved_state = CheckerStateSnapshot()
         self.ask(tables(saved_state, self._ours))
         self.ask(letters(saved_state, self.stores))
         add_published_events(saved_state, broker, list(broker.log.topics()))
@@ -287,7 +287,7 @@ def names_of_tables() -> Steps[set[Name]]:
     return {(row[1], row[2]) for row in result.rows}
 
 
-def tables(saved_state: SavedRunState, ours: Set[Name]) -> Steps[None]:
+def tables(saved_state: CheckerStateSnapshot, ours: Set[Name]) -> Steps[None]:
     """Reads the rows of the user's tables (all that are not in ``ours``) into ``saved_state``. Raises TooManyRows for a table
     of more than ``ROWS_MAX`` rows.
 
@@ -313,7 +313,7 @@ def tables(saved_state: SavedRunState, ours: Set[Name]) -> Steps[None]:
     yield from _referring(saved_state, shown)
 
 
-def _referring(saved_state: SavedRunState, shown: dict[int, tuple[str, dict[int, int]]]) -> Steps[None]:
+def _referring(saved_state: CheckerStateSnapshot, shown: dict[int, tuple[str, dict[int, int]]]) -> Steps[None]:
     """Marks foreign key columns in ``saved_state`` as generated if they refer to numbers from sequences, directly or through
     other tables."""
     result = yield Sql(_REFERENCES)

@@ -24,7 +24,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from bothends.errors import ConfigError
 from bothends.explorer.databases.connections import SETTING_UP, SimulationContext
 from bothends.explorer.databases.postgresql.server_clock import SET, with_simulated_clock
-from bothends.explorer.world.boundaries import BoundaryKind, Crash, Fault
+from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.statements import kind_of, may_write
 from bothends.explorer.world.turns import InFlightSqlStatement
 from bothends.stores.postgresql.round_trips import PipelinedStatementSender
@@ -249,7 +249,7 @@ class PsycopgInterceptor:
             return None
         kind = kind_of(text)
         is_autocommitted = driver.autocommit and driver.pgconn.transaction_status == _IDLE
-        durable = kind is BoundaryKind.COMMIT or (is_autocommitted and may_write(text))
+        durable = kind is FaultPointKind.COMMIT or (is_autocommitted and may_write(text))
         return recording.arrive(kind, text, users=True, durable=durable, connection=id(state) if state.users else 0)
 
     def _through(
@@ -268,7 +268,7 @@ class PsycopgInterceptor:
                 "ctx.connection",
             )
         fault = self._arrive(driver, state, text)
-        is_commit = kind_of(text) is BoundaryKind.COMMIT
+        is_commit = kind_of(text) is FaultPointKind.COMMIT
         if fault is Fault.FAILS:
             if is_commit or fail is None:
                 self.drop([driver])

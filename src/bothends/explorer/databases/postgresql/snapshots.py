@@ -17,7 +17,7 @@ from bothends.base.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
 from bothends.explorer.databases.snapshots import UserDatabaseSnapshot, check_size
-from bothends.stores.faults import StoreFault, fault_of
+from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S
 
 _SHOWN_MAX = 60
@@ -164,7 +164,7 @@ def _define(snapshot: UserDatabaseSnapshot, statements: list[str], connection: p
             try:
                 connection.execute(text.encode())
             except psycopg.Error as error:
-                if fault_of(error) is not StoreFault.OTHER:
+                if fault_of(error) is not DatabaseErrorKind.OTHER:
                     raise
                 failed[text] = error
         if len(failed) == len(statements):

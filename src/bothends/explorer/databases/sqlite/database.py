@@ -14,7 +14,7 @@ from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import SimulationContext
 from bothends.explorer.databases.saved_states import (
     ROWS_MAX,
-    SavedRunState,
+    CheckerStateSnapshot,
     add_published_events,
     keys_of_once,
     letters,
@@ -193,9 +193,9 @@ class SqliteScratchDatabase(BaseScratchDatabase):
 
     def saved_state(
         self, consumers: Sequence[Consumer], broker: FaultInjectingBroker, calls: Iterable[RecordedExternalCall]
-    ) -> SavedRunState:
+    ) -> CheckerStateSnapshot:
         store = self._store
-        saved_state = SavedRunState()
+        saved_state = CheckerStateSnapshot()
         self.ask(tables(saved_state))
         self.ask(letters(saved_state, [store]))
         add_published_events(saved_state, broker, list(broker.log.topics()))
@@ -203,7 +203,7 @@ class SqliteScratchDatabase(BaseScratchDatabase):
         return saved_state
 
 
-def tables(saved_state: SavedRunState) -> Steps[None]:
+def tables(saved_state: CheckerStateSnapshot) -> Steps[None]:
     """Reads the rows of all tables except those of bothends into ``saved_state``. Raises TooManyRows for a table of more than
     ``ROWS_MAX`` rows."""
     result = yield Sql(
@@ -234,7 +234,7 @@ def _are_generated(numbers: Sequence[int], definition: str) -> bool:
     return "autoincrement" in definition.lower() or sorted(numbers) == list(range(1, len(numbers) + 1))
 
 
-def _referring(saved_state: SavedRunState) -> Steps[None]:
+def _referring(saved_state: CheckerStateSnapshot) -> Steps[None]:
     """Marks the foreign key columns in ``saved_state`` that refer to numbers which SQLite generates."""
     counted = dict(saved_state.rowids)
     for name in list(saved_state.rows):

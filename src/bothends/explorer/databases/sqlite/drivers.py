@@ -21,7 +21,7 @@ from bothends.explorer.databases.connections import (
     FaultInjectingConnection,
     SimulationContext,
 )
-from bothends.explorer.world.boundaries import BoundaryKind
+from bothends.explorer.world.boundaries import FaultPointKind
 from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.explorer.world.statements import is_formatting, kind_of, writes
 from bothends.stores import Store
@@ -105,12 +105,12 @@ def _run_user_statement(
     if (is_formatting(text) or SETTING_UP.get()) and not (scene.recording.dead or scene.recording.over):
         return do()
     kind = kind_of(text)
-    durable = kind is BoundaryKind.COMMIT or (
+    durable = kind is FaultPointKind.COMMIT or (
         writes(text) and not driver.in_transaction and (commits or driver.isolation_level is None)
     )
 
     def fail() -> sqlite3.Error:
-        if kind is BoundaryKind.COMMIT:  # after a failed COMMIT no transaction is open
+        if kind is FaultPointKind.COMMIT:  # after a failed COMMIT no transaction is open
             sqlite3.Connection.rollback(driver)
         return broken_sqlite(lost=False)
 
