@@ -97,7 +97,7 @@ async def main() -> None:
         for together in [[number] for number in numbers] if WAY == "bothends" else [numbers]:
             with connection.transaction():
                 service.outbox.add_many(connection, map(Placed, together))
-        while connection.execute("select count(closed) from bothends.features.sagas").fetchall()[0][0] < numbers.stop:
+        while connection.execute("select count(closed) from bothends.sagas").fetchall()[0][0] < numbers.stop:
             time.sleep(_LOOK_S if len(numbers) > 1 else _LOOK_ALONE_S)
 
     with psycopg.connect(URL, autocommit=True) as connection:

@@ -128,7 +128,7 @@ def _play(
         fleet.tend()
         before, progress = (
             progress,
-            (len(ended), orders.execute("select count(closed) from bothends.features.sagas").fetchall()[0][0]),
+            (len(ended), orders.execute("select count(closed) from bothends.sagas").fetchall()[0][0]),
         )
         if progress != before:
             moved_at = time.monotonic()

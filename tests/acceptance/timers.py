@@ -84,7 +84,7 @@ def _race(here: Ground, count: int) -> dict[str, Any]:
         kills += rng.choice(victims).kill(rng) is not None
         here.told(f"{now_left} calls are left, after {kills} kills")
     here.stop(callers)
-    here.until("all timers fire", lambda: not here.ask("select count(*) from bothends.service.timers"))
+    here.until("all timers fire", lambda: not here.ask("select count(*) from bothends.timers"))
     here.until("their events are handled", lambda: _is_drained(here))
     here.stop([*relays, worker])
     found = audit(

@@ -14,6 +14,7 @@ from bothends.admin.retentions import retentions_sharing_tables
 from bothends.brokers import open_broker
 from bothends.engine.worker.registration import register
 from bothends.errors import ConfigError
+from bothends.features import wiring
 from bothends.runtime import purger
 from bothends.service.application import load
 from bothends.stores import open_store, warnings
@@ -70,6 +71,7 @@ def test_a_database_at_a_new_address_is_a_warning(bothends: Cli, shelf: Shelf, p
                 adopt=False,
                 services=None,
                 go_on=lambda: True,
+                features=wiring,
             )
             assert [kind for _, kind in _warned(bothends)] == kinds
 

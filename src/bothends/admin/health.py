@@ -18,7 +18,7 @@ from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.core.display import amount, size
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
 from bothends.errors import hint
-from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
+from bothends.stores.operations.consumer_counts import HourCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 
 WAITING_S = 60.0
@@ -526,7 +526,7 @@ def _alike(first: str, second: str) -> bool:
     return is_typo and not any(map(str.isdigit, first + second))
 
 
-def _duplicates(name: str, hours: Sequence[ConsumerHourlyCounts]) -> list[HealthFinding]:
+def _duplicates(name: str, hours: Sequence[HourCounts]) -> list[HealthFinding]:
     """Finds a high share of duplicates in the last two hours, if it is at least twice as high as before. ``hours`` is sorted
     latest first."""
     results = []
@@ -540,6 +540,6 @@ def _duplicates(name: str, hours: Sequence[ConsumerHourlyCounts]) -> list[Health
     return results
 
 
-def _share(hours: Sequence[ConsumerHourlyCounts], kind: _Duplicate) -> float:
+def _share(hours: Sequence[HourCounts], kind: _Duplicate) -> float:
     received = sum(hour["handled"] + hour["copies"] + hour["redelivered"] for hour in hours)
     return sum(hour[kind] for hour in hours) / max(1, received)

@@ -8,8 +8,8 @@ shows unchanged is declared beside its query, in ``stores/``.
 # Annotations are not postponed here: TypedDict would not see NotRequired in a string.
 from typing import NotRequired, TypedDict, final
 
-from bothends.stores.operations.audit_log import ConsumerPauseRecord
-from bothends.stores.operations.consumer_counts import ConsumerHourlyCounts
+from bothends.stores.operations.audit_log import Pause
+from bothends.stores.operations.consumer_counts import HourCounts
 from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
 from bothends.stores.outages.outage_rows import OutageStatus
 
@@ -163,11 +163,11 @@ class ConsumerNumbers(DeadLetterCounts):
     received_types: list[str]
     ignored_types: list[IgnoredType]
     key_ages_s: dict[str, float]
-    pause: ConsumerPauseRecord | None
+    pause: Pause | None
     processed_per_s: float
     lag: int | None
     drain_s: float | None
-    hours: list[ConsumerHourlyCounts]
+    hours: list[HourCounts]
     topics_lost: list[LostTopic]
     positions_lost: list[str]
     idle_s: float | None

@@ -7,8 +7,13 @@ import uuid
 from functools import partialmethod
 
 from bothends import Limit, Service
-from bothends.base.system import processes
-from bothends.engine.worker import maintenance
+
+try:
+    from bothends.base.system import processes
+    from bothends.engine.worker import maintenance
+except ImportError:  # 0.3.0
+    from bothends.system import processes
+    from bothends.worker import maintenance
 
 
 class SameId:

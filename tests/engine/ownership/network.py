@@ -89,7 +89,9 @@ class Network:
             while data := source.recv(65_536):
                 self.flows.wait()
                 if passes(link, data):
-                    target.sendall(data)
+                    # Go on reading if the client has given up during a stall: the server's reason for ending may follow.
+                    with contextlib.suppress(ConnectionError):
+                        target.sendall(data)
         self.flows.wait()
         if not link.is_swallowed:
             _hang_up(target)

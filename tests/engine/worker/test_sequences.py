@@ -25,6 +25,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.redrive import redrive
 from bothends.engine.worker.registration import register
 from bothends.explorer import explore
+from bothends.features import wiring
 from bothends.message import Record
 from bothends.stores import Store
 from bothends.testing import Harness
@@ -278,7 +279,9 @@ def test_patience_does_not_count_time_in_which_nothing_was_read(desk: Desk, abse
         desk.run(consumers.set_paused(admin, name, False, ANNA))
     else:
         with closing(open_broker(f"memory://{name}")) as broker:
-            register(desk.consumer, desk.store, broker, prefix="", adopt=False, services=None, go_on=lambda: True)
+            register(
+                desk.consumer, desk.store, broker, prefix="", adopt=False, services=None, go_on=lambda: True, features=wiring
+            )
     drain(desk)
     desk.deliver(*records(desk, "a1"))
     assert drain(desk) == ["a1", "a2"]

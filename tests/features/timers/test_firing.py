@@ -132,7 +132,7 @@ def test_a_role_that_cannot_fire_still_publishes(pg, caplog):
         pg.until(lambda: pg.bodies("t") == [b"{}"])
     finally:
         pg.sql("drop function refuse cascade")
-        pg.sql("delete from bothends.service.timers")
+        pg.sql("delete from bothends.timers")
 
 
 def test_a_probe_looks_back_only_to_the_first_timer_that_was_waiting():

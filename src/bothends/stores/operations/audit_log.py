@@ -16,7 +16,7 @@ LOST_S = 7 * 86_400.0
 """Seconds for which a loss is reported."""
 
 
-class ConsumerPauseRecord(TypedDict):
+class Pause(TypedDict):
     by: str
     reason: str
     age_s: float
@@ -52,7 +52,7 @@ def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     return named(result, "at by verb reason")
 
 
-def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[ConsumerPauseRecord | None]:
+def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[Pause | None]:
     """Returns who has last paused the consumer with these names, why, and how long ago."""
     params: dict[str, Any] = {}
     result = yield admin.sql(
@@ -60,7 +60,7 @@ def last_pause(admin: AdminSteps, names: Collection[str]) -> Steps[ConsumerPause
         f"and target in ({listed(params, 'name', sorted(names))}) order by at desc limit 1",
         **params,
     )
-    return next((ConsumerPauseRecord(by=by, reason=reason, age_s=age_s) for by, reason, age_s in result.rows), None)
+    return next((Pause(by=by, reason=reason, age_s=age_s) for by, reason, age_s in result.rows), None)
 
 
 class SlotOrTopicLossAuditRow(NamedTuple):

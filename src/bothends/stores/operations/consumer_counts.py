@@ -55,7 +55,7 @@ class BlockedKeyCount(NamedTuple):
     oldest_age_s: float
 
 
-class ConsumerHourlyCounts(TypedDict):
+class HourCounts(TypedDict):
     """How many messages a consumer has handled, and received as duplicates or redeliveries, in one hour."""
 
     hour: int
@@ -148,7 +148,7 @@ def due(admin: AdminSteps, consumer: int, within_s: float) -> Steps[tuple[int, i
     return keys, messages
 
 
-def hours(texts: SqlBuilder, consumer: int) -> Steps[list[ConsumerHourlyCounts]]:
+def hours(texts: SqlBuilder, consumer: int) -> Steps[list[HourCounts]]:
     """Returns a consumer's message counts for the last 25 hours in which it had messages, the latest first."""
     result = yield texts.sql(
         "select hour, handled, copies, redelivered from {s}.consumer_hours where consumer = :consumer order by hour desc "
