@@ -18,7 +18,7 @@ from bothends.base.codecs.outbox_rows import (
 from bothends.base.events import UNSET, EventId, Unset
 from bothends.errors import AddError, ConfigError, InvalidEvent
 from bothends.stores import open_store
-from bothends.stores.caller_transaction import CallerConnectionKind, Dialect, handle_of, join, join_async, send_on_psycopg
+from bothends.stores.caller_transaction import CallerConnectionInfo, Dialect, handle_of, join, join_async, send_on_psycopg
 from bothends.stores.contract import OutboxSteps
 from bothends.stores.steps import Sql, Steps
 from bothends.telemetry import traces
@@ -410,7 +410,7 @@ class Outbox:
             self._groups[dialect] = store.messages if self._by_message and not self._kept else store.outbox
         return self._groups[dialect]
 
-    def _write(self, tx: Any, handle: CallerConnectionKind, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
+    def _write(self, tx: Any, handle: CallerConnectionInfo, rows: Sequence[OutboxRow], ids: T) -> Coroutine[Any, Any, T]:
         def steps(dialect: Dialect) -> Steps[T]:
             yield from self._group(dialect).add(rows)
             return ids
@@ -418,7 +418,7 @@ class Outbox:
         return join_when_awaited(tx, handle, steps, schema=self.schema, type=rows[0].type, call="outbox.add_async")
 
 
-def watch_session(tx: Any, handle: CallerConnectionKind, schema: str, type: str) -> None:
+def watch_session(tx: Any, handle: CallerConnectionInfo, schema: str, type: str) -> None:
     """Hooks into ``tx`` if it is a synchronous SQLAlchemy session, so that its commit wakes the relays. If the session ends
     without a commit, the event ``type`` is logged."""
     if handle.name in _SESSIONS:
@@ -428,7 +428,7 @@ def watch_session(tx: Any, handle: CallerConnectionKind, schema: str, type: str)
 
 
 def join_when_awaited(
-    tx: Any, handle: CallerConnectionKind, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
+    tx: Any, handle: CallerConnectionInfo, work: Callable[[Dialect], Steps[T]], *, schema: str, type: str, call: str
 ) -> Coroutine[Any, Any, T]:
     """Returns the coroutine that runs the step function ``work`` in the transaction of an asynchronous handle. If the coroutine
     is never awaited, an SQLAlchemy commit fails and names ``type``, and a handler's run fails and names ``call``."""

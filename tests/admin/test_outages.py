@@ -15,14 +15,14 @@ from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.wiring import status_hooks
 from bothends.service.application import of
 from bothends.stores.outages import outage_rows
-from bothends.stores.outages.circuit import CircuitState, HandlerCircuitBreaker
+from bothends.stores.outages.circuit import CircuitBreakerRecord, CircuitState
 from tests.waiting import HANG_S
 
 
 def add_outage(shelf, state, age_s):
     number = shelf.consumer()
     now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
-    circuit = HandlerCircuitBreaker(1, now_s - age_s, now_s + 20, state, system="stripe", keys=("k",))
+    circuit = CircuitBreakerRecord(1, now_s - age_s, now_s + 20, state, system="stripe", keys=("k",))
     shelf.sql("delete from {s}.outages")
     shelf.run(outage_rows.write(shelf.admin, number, "order.placed", circuit, None))
 

@@ -18,7 +18,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException
 
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
 from bothends.brokers.kafka import KafkaBroker
-from bothends.brokers.kafka.positions import GroupOffsetStore
+from bothends.brokers.kafka.positions import KafkaGroupOffsetClient
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.testing.conformance.members import RecordingGroupMember, publish
@@ -101,7 +101,7 @@ def test_a_commit_is_read_back_from_a_new_coordinator(
     """A member makes it when it gives up a partition. If it failed, the next member would get handled records again."""
     monkeypatch.setattr("bothends.brokers.kafka.Consumer", refusing("committed", code, 2))
     with kafka._client_of(topic + "-g") as client:
-        GroupOffsetStore(client, {}, topic + "-g", None).commit({Partition(topic, 0): 7}, wait=True)
+        KafkaGroupOffsetClient(client, {}, topic + "-g", None).commit({Partition(topic, 0): 7}, wait=True)
     assert kafka.lag(topic + "-g", [topic])[0].position == 7
 
 
@@ -162,5 +162,5 @@ def test_a_coordinator_that_never_comes_is_the_brokers_fault(
 def test_a_refusal_that_will_not_pass_is_not_asked_again() -> None:
     client = Mock(**{"committed.side_effect": KafkaException(KafkaError(KafkaError.GROUP_AUTHORIZATION_FAILED))})
     with pytest.raises(KafkaException):
-        GroupOffsetStore(client, {}, "g", None).commit({Partition("t", 0): 7}, wait=True)
+        KafkaGroupOffsetClient(client, {}, "g", None).commit({Partition("t", 0): 7}, wait=True)
     assert client.committed.call_count == 1

@@ -13,7 +13,7 @@ from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.positions import (
     METADATA_BYTES_MAX,
-    GroupOffsetStore,
+    KafkaGroupOffsetClient,
     OffsetCommitMetadata,
     committed,
     decode,
@@ -126,7 +126,9 @@ def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
     with broker._client_of(group) as client, ThreadPoolExecutor() as pool:
         try:
             if by == "member":
-                commit = pool.submit(GroupOffsetStore(client, {}, group, None).commit, {Partition(topic, 0): 1}, wait=True)
+                commit = pool.submit(
+                    KafkaGroupOffsetClient(client, {}, group, None).commit, {Partition(topic, 0): 1}, wait=True
+                )
             else:
                 monkeypatch.setattr(broker, "_alter", hasty_alter)
                 commit = pool.submit(broker.set_position, group, RecordPosition(topic, 0, 1))
@@ -145,7 +147,7 @@ def test_a_refused_commit_fails_although_another_member_has_stored_the_same_offs
     reader = RecordingGroupMember(kafka, group, topic)
     reader.ready(2)
     with kafka._client_of(group) as outsider, pytest.raises(KafkaException):
-        GroupOffsetStore(outsider, kafka.topic_ids([topic]), group, None).commit({Partition(topic, 0): 0}, wait=True)
+        KafkaGroupOffsetClient(outsider, kafka.topic_ids([topic]), group, None).commit({Partition(topic, 0): 0}, wait=True)
     reader.close()
 
 

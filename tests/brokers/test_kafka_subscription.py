@@ -16,7 +16,7 @@ from confluent_kafka.cimpl import NewPartitions
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.client import CONSUMER
-from bothends.brokers.kafka.positions import GroupOffsetStore
+from bothends.brokers.kafka.positions import KafkaGroupOffsetClient
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
 from bothends.telemetry import outages
@@ -350,7 +350,7 @@ def test_starting_positions_are_asked_for_until_they_come(
 ) -> None:
     """A broker that does not answer while partitions are given: nothing is read from a guessed position."""
     publish(kafka, numbered(topic, 0, 20))
-    real, calls = GroupOffsetStore.starting, []
+    real, calls = KafkaGroupOffsetClient.starting, []
 
     def fails(*arguments: Any) -> dict[Partition, int]:
         calls.append(arguments)
@@ -358,7 +358,7 @@ def test_starting_positions_are_asked_for_until_they_come(
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
         return real(*arguments)
 
-    monkeypatch.setattr(GroupOffsetStore, "starting", fails)
+    monkeypatch.setattr(KafkaGroupOffsetClient, "starting", fails)
     reader = RecordingGroupMember(kafka, topic + "-g", topic, start=StartAt("latest"))
     until(lambda: reader.poll() == [] and len(calls) >= 4)
     publish(kafka, numbered(topic, 20, 30))
@@ -372,15 +372,15 @@ def test_at_most_once_hands_out_nothing_that_is_not_stored(
     reader = RecordingGroupMember(kafka, topic + "-g", topic, at_most_once=True)
     reader.ready(2)  # the group's first positions are committed
     publish(kafka, numbered(topic, 0, 20))
-    real, failures = GroupOffsetStore.commit, []
+    real, failures = KafkaGroupOffsetClient.commit, []
 
-    def fails(self: GroupOffsetStore, positions: dict[Partition, int], *, wait: bool) -> None:
+    def fails(self: KafkaGroupOffsetClient, positions: dict[Partition, int], *, wait: bool) -> None:
         if len(failures) < 2:
             failures.append(positions)
             raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
         real(self, positions, wait=wait)
 
-    monkeypatch.setattr(GroupOffsetStore, "commit", fails)
+    monkeypatch.setattr(KafkaGroupOffsetClient, "commit", fails)
     for _ in range(2):
         with pytest.raises(PublishError):
             until(lambda: reader.poll(5) is None)

@@ -21,7 +21,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Records
 from bothends.brokers.rabbitmq.connection import RabbitConnection
-from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
+from bothends.brokers.rabbitmq.reading import RabbitMessageArrivalWaiter, RabbitStreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, refusal_of
 from bothends.brokers.time_limit import poll_limit
 from bothends.demo.proxies import ProxyProcessController, TcpAddress
@@ -365,7 +365,7 @@ def test_a_message_that_is_read_while_it_arrives_breaks_no_connection(amqp_url: 
     """The connection's thread is held at the point where it has handed over the message."""
     was_read = threading.Event()
 
-    class Held(MessageArrivalCounter):
+    class Held(RabbitMessageArrivalWaiter):
         def add(self) -> None:
             super().add()
             was_read.wait(HANG_S)

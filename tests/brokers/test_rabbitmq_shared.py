@@ -21,7 +21,7 @@ from bothends.brokers.log.log import Records, since
 from bothends.brokers.rabbitmq.connection import unavailable
 from bothends.brokers.rabbitmq.messages import message_of, record_of
 from bothends.brokers.rabbitmq.publishing import PublisherConfirmChannel
-from bothends.brokers.rabbitmq.topics import StreamRetentionSettings, refusal_of
+from bothends.brokers.rabbitmq.topics import RabbitStreamRetentionSettings, refusal_of
 from bothends.brokers.rabbitmq.wire import frames_of
 from bothends.core.retention import inbox_keep_s
 from bothends.core.retry import Retry
@@ -164,7 +164,7 @@ def test_no_event_is_lost_to_a_stream_that_is_declared_anew(
     declare_anew(plain, topic)
     assert records.append(numbered(topic, 0, 3), HANG_S) == {}
     channel.queue_delete(f"{topic}-0")
-    channel.queue_declare(f"{topic}-0", durable=True, arguments=StreamRetentionSettings(7 * 86_400, 100).arguments())
+    channel.queue_declare(f"{topic}-0", durable=True, arguments=RabbitStreamRetentionSettings(7 * 86_400, 100).arguments())
     assert [error.reason for error in records.append(numbered(topic, 3, 5), HANG_S).values()] == ["unknown_topic"] * 2
     assert records.create(topic, 1)
     assert records.append(numbered(topic, 3, 5), HANG_S) == {}

@@ -26,7 +26,7 @@ from bothends.brokers.embedded import SqliteLogConnection
 from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka import client as kafka_client
 from bothends.brokers.kafka import positions as kafka_positions
-from bothends.brokers.kafka.positions import GroupOffsetStore, committed
+from bothends.brokers.kafka.positions import KafkaGroupOffsetClient, committed
 from bothends.brokers.log import subscription
 from bothends.brokers.memory import MemoryBroker, MemoryLog
 from bothends.brokers.queue import subscription as queue_subscription
@@ -225,7 +225,7 @@ def test_a_stream_that_sends_slowly_delivers_what_has_arrived(monkeypatch: pytes
     """Closing it would drop these messages, and the next reader would get no further."""
     monkeypatch.setattr(reading, "ANSWER_S", 0.0)
     monkeypatch.setattr(reading, "ends_of", lambda *_: [(0, 100)])
-    reader = reading.RabbitStreamReader(Mock(), Partition("t", 0), 0, "log", reading.MessageArrivalCounter())
+    reader = reading.RabbitStreamReader(Mock(), Partition("t", 0), 0, "log", reading.RabbitMessageArrivalWaiter())
     reader._add(1, record := Record(RecordPosition("t", 0, 0), b"k", b"v", [], 0))
     assert reader.read(50) == [record]
     with pytest.raises(PublishError, match="sent nothing"):
@@ -271,7 +271,9 @@ def test_a_kafka_member_finds_the_first_positions_of_many_topics_in_one_poll(clo
     client: Any = Client()
     given = [Partition(f"t{number}", 7) for number in range(20)]
     with poll_limit(0.1):
-        found = GroupOffsetStore(client, {}, "g", None).starting(given, StartAt("latest"), {one.topic: 8 for one in given})
+        found = KafkaGroupOffsetClient(client, {}, "g", None).starting(
+            given, StartAt("latest"), {one.topic: 8 for one in given}
+        )
     assert list(found) == given
     assert next(requests) < 6 * len(given)
 
@@ -320,7 +322,7 @@ def test_a_kafka_commit_does_not_wait_for_a_broker_that_is_silent(clock: Clock) 
     client: Any = Client()
     began_s = clock.now_s
     with poll_limit(0.1), pytest.raises(KafkaException):
-        GroupOffsetStore(client, {}, "g", None).commit({Partition("t", 0): 1}, wait=True)
+        KafkaGroupOffsetClient(client, {}, "g", None).commit({Partition("t", 0): 1}, wait=True)
     assert clock.now_s - began_s < SILENCE_S
 
 

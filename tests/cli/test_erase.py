@@ -473,7 +473,7 @@ def test_a_task_is_erased_by_its_id(shop, has_run):
     )
     shop.shelf.run(tasks.add(shop.store.admin, call, unique_key=b"u", after_s=0.0, keep_s=60.0))
     if has_run:
-        shop.shelf.run(tasks.end(shop.store.admin, "shop", "t1", tasks.TaskCallProgress("succeeded", value=SECRET)))
+        shop.shelf.run(tasks.end(shop.store.admin, "shop", "t1", tasks.DjangoTaskStatusRecord("succeeded", value=SECRET)))
     assert states(shop.erase("t1", "--unhandled")["given_up"]) == ["awaited"] * (not has_run)
     assert shop.tables_with(SECRET) == set()
     found = shop.shelf.run(tasks.read(shop.store, "shop", "t1"))

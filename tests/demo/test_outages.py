@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from bothends.demo import lockholder
-from bothends.demo.fault_injector import SqliteLockOutage
+from bothends.demo.fault_injector import DemoSqliteLockFault
 from tests.waiting import until
 
 
@@ -50,14 +50,14 @@ def test_one_file_after_another_is_away(files: list[Path], monkeypatch: pytest.M
     monkeypatch.setattr("sys.argv", ["lockholder", "2", *map(str, files)])
     lockholder.main()
     assert seen == [(2, False, True), (2, True, False)]
-    outage = SqliteLockOutage(files, seconds=0.01)
+    outage = DemoSqliteLockFault(files, seconds=0.01)
     until(outage.ended)
     assert outage.happened
     assert all(map(can_write, files))
 
 
 def test_an_outage_that_is_ended_early_does_not_count(files: list[Path]) -> None:
-    outage = SqliteLockOutage(files, seconds=3600)
+    outage = DemoSqliteLockFault(files, seconds=3600)
     until(lambda: not can_write(files[0]))
     assert not outage.ended()
     outage.end()
@@ -67,6 +67,6 @@ def test_an_outage_that_is_ended_early_does_not_count(files: list[Path]) -> None
 
 
 def test_a_lock_that_cannot_be_had_did_not_happen(tmp_path: Path) -> None:
-    outage = SqliteLockOutage([tmp_path / "missing" / "a.db"], seconds=0.01)
+    outage = DemoSqliteLockFault([tmp_path / "missing" / "a.db"], seconds=0.01)
     until(outage.ended)
     assert not outage.happened

@@ -11,7 +11,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Lag
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.events import RUN
-from bothends.demo.forgetful import RelayCrashFault
+from bothends.demo.forgetful import DemoRelayCrashFault
 from bothends.demo.orders import make_orders
 from bothends.demo.producer import place_all
 from bothends.demo.run import DemoBacklogCounts, behind, count_pending
@@ -66,7 +66,7 @@ def test_a_relay_that_dies_with_the_confirmation_publishes_again_under_the_same_
     monkeypatch.setattr("bothends.demo.forgetful.PATIENCE_S", HANG_S)
     (fresh_deployment.folder / "logs").mkdir()
     place_all(iter(ORDERS), lambda: fresh_deployment.connect("orders"))
-    forgetting = RelayCrashFault("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
+    forgetting = DemoRelayCrashFault("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
     until(forgetting.ended)
     forgotten = forgetting.close()
     assert 0 < forgotten <= 40
@@ -81,7 +81,7 @@ def test_a_relay_that_dies_with_the_confirmation_publishes_again_under_the_same_
 def test_nothing_to_publish_is_nothing_forgotten(fresh_deployment: DemoDeployment, monkeypatch: pytest.MonkeyPatch) -> None:
     (fresh_deployment.folder / "logs").mkdir()
     monkeypatch.setattr("bothends.demo.forgetful.PATIENCE_S", 0.0)
-    forgetting = RelayCrashFault("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
+    forgetting = DemoRelayCrashFault("orders", [], fresh_deployment.environ({}), fresh_deployment.folder)
     until(forgetting.ended)
     assert forgetting.close() == 0
 

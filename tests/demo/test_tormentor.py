@@ -12,9 +12,9 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, Partition, StartAt
 from bothends.demo.deployment import DemoDeployment
-from bothends.demo.fault_injector import DemoFaultInjector, PlannedFault, PositionRewindFault
-from bothends.demo.forgetful import RelayCrashFault
-from bothends.demo.lost_acks import LostQueueAckFault
+from bothends.demo.fault_injector import DemoFaultInjector, DemoPlannedFault, DemoPositionRewindFault
+from bothends.demo.forgetful import DemoRelayCrashFault
+from bothends.demo.lost_acks import DemoCrashBeforeAckFault
 from bothends.demo.processes import DemoProcessGroup, children_of
 from bothends.demo.report import DemoProgressDisplay
 from bothends.errors import BothendsError
@@ -43,7 +43,7 @@ def fleet(tmp_path: Path) -> Iterator[DemoProcessGroup]:
 
 @pytest.fixture
 def torment(fresh_deployment: DemoDeployment, fleet: DemoProcessGroup) -> Callable[..., DemoFaultInjector]:
-    def make(*faults: PlannedFault) -> DemoFaultInjector:
+    def make(*faults: DemoPlannedFault) -> DemoFaultInjector:
         report = DemoProgressDisplay(as_json=True)
         return DemoFaultInjector(faults, fresh_deployment, fleet, None, os.environ, report, random.Random(1))
 
@@ -79,7 +79,7 @@ def position(deployment: DemoDeployment) -> int:
 
 
 def test_nothing_is_done_before_its_time(torment: Callable[..., DemoFaultInjector], fleet: DemoProcessGroup) -> None:
-    tormentor = torment(PlannedFault(0.5, "kill", "relay-1"))
+    tormentor = torment(DemoPlannedFault(0.5, "kill", "relay-1"))
     tormentor.tick(0.49)
     assert (tormentor.kills, tormentor.idle) == (0, False)
     tormentor.tick(0.5)
@@ -91,7 +91,7 @@ def test_nothing_is_done_before_its_time(torment: Callable[..., DemoFaultInjecto
 
 def test_several_may_be_due_at_once(torment: Callable[..., DemoFaultInjector]) -> None:
     tormentor = torment(
-        *[PlannedFault(0.1 * n, "kill", name) for n, name in enumerate(("relay-1", "relay-2", "work-payments"))]
+        *[DemoPlannedFault(0.1 * n, "kill", name) for n, name in enumerate(("relay-1", "relay-2", "work-payments"))]
     )
     tormentor.tick(0.9)
     assert tormentor.kills == 3
@@ -100,7 +100,7 @@ def test_several_may_be_due_at_once(torment: Callable[..., DemoFaultInjector]) -
 def test_a_kill_waits_until_there_is_something_to_kill(
     torment: Callable[..., DemoFaultInjector], fleet: DemoProcessGroup
 ) -> None:
-    tormentor = torment(PlannedFault(0.1, "kill", "relay-1"), PlannedFault(0.2, "kill", "relay-1"))
+    tormentor = torment(DemoPlannedFault(0.1, "kill", "relay-1"), DemoPlannedFault(0.2, "kill", "relay-1"))
     tormentor.tick(0.5)
     tormentor.tick(0.6)
     assert (tormentor.kills, tormentor.idle) == (1, False)
@@ -114,7 +114,7 @@ def test_a_position_is_moved_back_while_the_workers_are_down(
 ) -> None:
     handled(fresh_deployment, 40)
     assert position(fresh_deployment) == 40
-    tormentor = torment(PlannedFault(0.3, "rewind", GROUP, 15))
+    tormentor = torment(DemoPlannedFault(0.3, "rewind", GROUP, 15))
     workers = fleet.processes["work-inventory"]
     tormentor.tick(0.3)
     assert not workers.wanted
@@ -131,14 +131,14 @@ def test_a_position_is_moved_back_while_the_workers_are_down(
 
 def test_a_position_is_not_moved_below_the_logs_start(fresh_deployment: DemoDeployment, fleet: DemoProcessGroup) -> None:
     handled(fresh_deployment, 7)
-    rewinding = PositionRewindFault(fresh_deployment, GROUP, 500, fleet.processes["work-inventory"])
+    rewinding = DemoPositionRewindFault(fresh_deployment, GROUP, 500, fleet.processes["work-inventory"])
     until(rewinding.ended)
     assert (rewinding.forgotten, position(fresh_deployment)) == (7, 0)
     assert "7 -> 0" in rewinding.how
 
 
 def test_nothing_handled_is_nothing_lost(torment: Callable[..., DemoFaultInjector]) -> None:
-    tormentor = torment(PlannedFault(0.3, "rewind", GROUP, 15))
+    tormentor = torment(DemoPlannedFault(0.3, "rewind", GROUP, 15))
 
     def over() -> bool:
         tormentor.tick(0.3)
@@ -154,7 +154,9 @@ def test_one_outage_at_a_time_and_kills_meanwhile(
 ) -> None:
     monkeypatch.setattr("bothends.demo.fault_injector.HOLD_S", 0.01)
     tormentor = torment(
-        PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage"), PlannedFault(0.3, "kill", "relay-1")
+        DemoPlannedFault(0.1, "broker outage"),
+        DemoPlannedFault(0.2, "database outage"),
+        DemoPlannedFault(0.3, "kill", "relay-1"),
     )
     tormentor.tick(0.9)
     assert (tormentor.kills, tormentor.outages) == (1, 0)
@@ -170,7 +172,7 @@ def test_one_outage_at_a_time_and_kills_meanwhile(
 def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: DemoProcessGroup, tmp_path: Path) -> None:
     deployment = DemoDeployment("demo-x", tmp_path, "postgresql:///x?host=/run/postgresql", "kafka://a:1,b:2")
     tormentor = DemoFaultInjector(
-        [PlannedFault(0.1, "broker outage"), PlannedFault(0.2, "database outage")],
+        [DemoPlannedFault(0.1, "broker outage"), DemoPlannedFault(0.2, "database outage")],
         deployment,
         fleet,
         None,
@@ -185,7 +187,7 @@ def test_a_server_that_cannot_be_cut_off_is_said_and_not_counted(fleet: DemoProc
 
 def test_closing_ends_what_was_going_on(torment: Callable[..., DemoFaultInjector], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.demo.fault_injector.HOLD_S", 3600)
-    tormentor = torment(PlannedFault(0.1, "database outage"))
+    tormentor = torment(DemoPlannedFault(0.1, "database outage"))
     tormentor.tick(0.5)
     holders = until(
         lambda: [pid for pid in children_of(os.getpid()) if b"lockholder" in Path(f"/proc/{pid}/cmdline").read_bytes()]
@@ -204,9 +206,9 @@ def test_a_process_that_loses_acknowledgements_has_its_time_and_its_share_of_the
         stopping.setattr(f"bothends.demo.{module}.PATIENCE_S", -1.0)
         stopping.setattr(slow, "has_stopped", lambda: False)
         fault = (
-            RelayCrashFault("orders", [slow], environ, fresh_deployment.folder)
+            DemoRelayCrashFault("orders", [slow], environ, fresh_deployment.folder)
             if module == "forgetful"
-            else LostQueueAckFault(fresh_deployment, GROUP, slow, environ)
+            else DemoCrashBeforeAckFault(fresh_deployment, GROUP, slow, environ)
         )
         assert not fault.ended()
     until(slow.has_stopped)
@@ -219,10 +221,10 @@ def test_the_wait_for_an_empty_group_begins_when_its_workers_have_stopped(fresh_
     def refused(self):
         raise BothendsError("the group has a member")
 
-    monkeypatch.setattr(PositionRewindFault, "_rewind", refused)
+    monkeypatch.setattr(DemoPositionRewindFault, "_rewind", refused)
     workers = fleet.processes["work-inventory"]
     with monkeypatch.context() as stopping:
         stopping.setattr("bothends.demo.fault_injector.PATIENCE_S", -1.0)
-        rewinding = PositionRewindFault(fresh_deployment, GROUP, 1, workers)
+        rewinding = DemoPositionRewindFault(fresh_deployment, GROUP, 1, workers)
         until(workers.has_stopped)
     assert not rewinding.ended()

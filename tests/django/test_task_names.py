@@ -58,6 +58,7 @@ def test_each_task_has_its_own_cause_log_lines_and_series_and_is_redriven_by_nam
         assert {one["type"] for one in found} == {"django.task"}
         lines = [json.loads(line) for line in project.log().splitlines() if '"message_dead"' in line]
         assert {(one["task"], one["fingerprint"]) for one in lines} == {(one["name"], one["fingerprint"]) for one in found}
+        assert [one for one in lines if "subtype" in one] == []
 
         def errors():
             numbers = samples(curl(f"http://127.0.0.1:{port}/metrics")[1]).items()

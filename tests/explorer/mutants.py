@@ -25,7 +25,7 @@ from bothends.engine.handling.running import once as effects
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
-from bothends.engine.handling.transactions.blame import FailureAttribution
+from bothends.engine.handling.transactions.blame import HandlerFailureAttributor
 from bothends.engine.handling.transactions.commands import ControlCommand
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
@@ -380,7 +380,7 @@ MUTANTS = [
     Mutant("a failed COMMIT passes", TransactionalWorkItem, "_check_and_commit", _swallowing_commit),
     Mutant("an outage ends a batch as done", FetchedBatchProcessor, "commands", _outage_is_done),
     Mutant("COMMIT rolls back", TransactionalWorkItem, "_check_and_commit", _rolling_back),
-    Mutant("a failed run is not charged", FailureAttribution, "_count_failed_attempt", nothing),
+    Mutant("a failed run is not charged", HandlerFailureAttributor, "_count_failed_attempt", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),
     Mutant("emitted events are committed apart", SqliteOutbox, "add", committed_after),

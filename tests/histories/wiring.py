@@ -7,7 +7,7 @@ import random
 from bothends.base.system.runtime_dir import directory
 from bothends.brokers.log.broker import LogBroker
 from bothends.brokers.queue.broker import QueueBroker
-from bothends.demo.lossy_relay import LossyPublisher
+from bothends.demo.lossy_relay import DemoLossyPublisher
 from bothends.runtime import assembly
 from tests.histories import application, commands
 
@@ -44,7 +44,7 @@ def _watched(publisher, ledger):
     return lambda broker, name: _PromptPublisher(publisher(broker, name), ledger)
 
 
-class _PromptPublisher(LossyPublisher):
+class _PromptPublisher(DemoLossyPublisher):
     """Always waits for the broker's answer. A relay that looked for it a tick later would take the broker for silent."""
 
     def __init__(self, real, ledger):

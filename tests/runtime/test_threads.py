@@ -5,26 +5,26 @@ import threading
 import pytest
 
 from bothends.errors import ConfigError, PositionLost
-from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
+from bothends.runtime.threads import ComponentThreadGroup, RelayOrWorkerRunHandle
 from tests.waiting import HANG_S
 
 
-def works(name: str = "w", *, helps: bool = False) -> BackgroundComponent:
+def works(name: str = "w", *, helps: bool = False) -> RelayOrWorkerRunHandle:
     def run(stop: threading.Event, ready: threading.Event) -> None:
         ready.set()
         stop.wait(HANG_S)
 
-    return BackgroundComponent(name, run, helps=helps)
+    return RelayOrWorkerRunHandle(name, run, helps=helps)
 
 
-def fails(error: BaseException, name: str = "f") -> BackgroundComponent:
+def fails(error: BaseException, name: str = "f") -> RelayOrWorkerRunHandle:
     def run(stop: threading.Event, ready: threading.Event) -> None:
         raise error
 
-    return BackgroundComponent(name, run)
+    return RelayOrWorkerRunHandle(name, run)
 
 
-def started(*components: BackgroundComponent) -> ComponentThreadGroup:
+def started(*components: RelayOrWorkerRunHandle) -> ComponentThreadGroup:
     settled = threading.Event()
 
     def changed() -> None:
@@ -76,7 +76,7 @@ def test_a_helper_is_no_reason_to_go_on() -> None:
 
 
 def test_a_thread_that_ends_unasked_is_a_problem() -> None:
-    component = BackgroundComponent("ends", lambda stop, ready: ready.set())
+    component = RelayOrWorkerRunHandle("ends", lambda stop, ready: ready.set())
     threads = started(component, works())
     assert component.has_ended.wait(HANG_S)
     assert threads.problems() == ["ends has ended"]
@@ -91,7 +91,7 @@ def test_a_stop_has_a_bound() -> None:
         ready.set()
         let_go.wait(HANG_S)
 
-    threads = started(BackgroundComponent("stuck", run))
+    threads = started(RelayOrWorkerRunHandle("stuck", run))
     assert threads.stop(0.05) is False
     let_go.set()
     assert threads.stop(HANG_S)
@@ -104,7 +104,7 @@ def test_a_stop_succeeds_without_a_helper_that_is_past_its_own_timeout() -> None
         ready.set()
         let_go.wait(2 * HANG_S)
 
-    helper = BackgroundComponent("silent broker", run, helps=True, join_timeout_s=lambda: 0.0)
+    helper = RelayOrWorkerRunHandle("silent broker", run, helps=True, join_timeout_s=lambda: 0.0)
     assert started(works(), helper).stop(4 * HANG_S)
     assert not helper.ended
     let_go.set()

@@ -15,7 +15,7 @@ from starlette.routing import compile_path
 from bothends.core.limits import AppliedLimit
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.stores.outages import outage_rows
-from bothends.stores.outages.circuit import CircuitState, HandlerCircuitBreaker, circuit_name
+from bothends.stores.outages.circuit import CircuitBreakerRecord, CircuitState, circuit_name
 from bothends.web.access import SESSION_S
 from bothends.web.routes import ROUTES
 from tests.waiting import HANG_S
@@ -281,7 +281,7 @@ def test_an_outage_is_shown_and_can_be_tried_now(shop):
     shelf = shop.shelf
     number = shelf.consumer()
     now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
-    circuit = HandlerCircuitBreaker(1, now_s - 7_200, now_s + 3_000, CircuitState.OPEN, system=EVIL[:100])
+    circuit = CircuitBreakerRecord(1, now_s - 7_200, now_s + 3_000, CircuitState.OPEN, system=EVIL[:100])
     name = circuit_name("order.created", AppliedLimit.of_value("", "<b>acme</b>", is_secret=False))
     shelf.run(outage_rows.write(shelf.admin, number, name, circuit, None))
     with browsing(shop) as page:

@@ -1,7 +1,7 @@
 """The dashboard says that messages wait for an outage to end."""
 
 from bothends.stores.outages import outage_rows
-from bothends.stores.outages.circuit import CircuitState, HandlerCircuitBreaker
+from bothends.stores.outages.circuit import CircuitBreakerRecord, CircuitState
 from tests.web.conftest import one_store
 from tests.web.shop import STOCK
 
@@ -12,7 +12,7 @@ def test_a_consumer_whose_messages_wait_for_an_outage_does_not_keep_up(shop):
     shelf = shop.shelf
     number = shelf.consumer()
     now_s = shelf.run(outage_rows.read(shelf.admin, number)).now_s
-    circuit = HandlerCircuitBreaker(1, now_s - 60, now_s + 3_000, CircuitState.OPEN, system="mailer")
+    circuit = CircuitBreakerRecord(1, now_s - 60, now_s + 3_000, CircuitState.OPEN, system="mailer")
     shelf.run(outage_rows.write(shelf.admin, number, "order.created", circuit, None))
     for id_ in ("w1", "w2"):
         shelf.parked(id_, b"k1")

@@ -21,6 +21,7 @@ MOVED_MODULES = {
     "bothends.foreign": "bothends.base.codecs.foreign",
     "bothends.jobs": "bothends.service.jobs",
     "bothends.sagas.endings": "bothends.features.sagas.endings",
+    "bothends.testing.dead_letters": "bothends.testing.environment",
     "bothends.timers": "bothends.service.timers",
     "bothends.versions": "bothends.base.versions",
     # The modules that define errors with which a run can fail

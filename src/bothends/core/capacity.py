@@ -9,16 +9,16 @@ _RESUME_BELOW_SHARE = 0.9
 _WAITING_FACTOR = 10
 
 
-class ParkingCapacity(NamedTuple):
+class ParkedMessageLimits(NamedTuple):
     """The most messages and bytes that may be parked for one consumer. The consumer is paused when it reaches either limit."""
 
     messages: int = 100_000
     bytes: int = 1_000 * 1024**2
 
-    def for_waiting(self) -> ParkingCapacity:
+    def for_waiting(self) -> ParkedMessageLimits:
         """Returns the separate, larger capacity for parked messages that wait without using a retry. Those messages do not
         count against the ordinary capacity."""
-        return ParkingCapacity(self.messages * _WAITING_FACTOR, self.bytes * _WAITING_FACTOR)
+        return ParkedMessageLimits(self.messages * _WAITING_FACTOR, self.bytes * _WAITING_FACTOR)
 
     def is_full(self, messages: int, size: int, *, was_full: bool) -> bool:
         """Returns whether the parked messages have reached the limit on count or size. If the capacity ``was_full``, it stays

@@ -29,7 +29,7 @@ class OnDeadReport(TypedDict):
     traceback: NotRequired[str]
 
 
-class StoredSideEffectHistory(NamedTuple):
+class OnDeadHookSafetyFacts(NamedTuple):
     """What the database records about a message's earlier effects. It decides whether ``on_dead`` may be called."""
 
     calls: Mapping[str, str]

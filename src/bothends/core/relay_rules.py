@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from bothends.core.lanes import LANES
-from bothends.core.spans import LateRowRanges
+from bothends.core.spans import LateCommittedOutboxRanges
 
 EVERY_LANE = (1 << LANES) - 1
 
@@ -63,7 +63,7 @@ class LaneGroupCursor(NamedTuple):
     snapshot: str
     target: str | None = None
     after: int = 0
-    spans: LateRowRanges | None = None
+    spans: LateCommittedOutboxRanges | None = None
 
 
 class RelayCheckpoint(NamedTuple):
@@ -86,7 +86,7 @@ class OutboxRowToHold(NamedTuple):
     error: str = ""
 
 
-class HeldEventsSummary(NamedTuple):
+class RelayHeldWorkSummary(NamedTuple):
     """Summarises the events that wait in the tables ``held`` and ``delayed`` for the lanes of one relay."""
 
     blocked_lanes: int
@@ -174,7 +174,7 @@ def newest(segments: Sequence[RelayCheckpoint]) -> list[RelayCheckpoint]:
 
 def merge(streams: Iterable[LaneGroupCursor]) -> list[LaneGroupCursor]:
     """Merges streams that have the same cursor, so that their lanes are read together. Drops streams without lanes."""
-    lanes: dict[tuple[int, str, str | None, int, LateRowRanges | None], int] = {}
+    lanes: dict[tuple[int, str, str | None, int, LateCommittedOutboxRanges | None], int] = {}
     for stream in streams:
         if stream.lanes:
             cursor = (stream.hwm, stream.snapshot, stream.target, stream.after, stream.spans)

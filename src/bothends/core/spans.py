@@ -13,7 +13,7 @@ SPANS_MAX = 100_000
 """Most spans that are looked up at once. The rest is looked up when these are read."""
 
 
-class LateRowRanges:
+class LateCommittedOutboxRanges:
     """The ranges of outbox sequence numbers that contain rows of late-committing transactions. Each range is given as (first,
     last, number of late rows), in ascending order. Immutable."""
 

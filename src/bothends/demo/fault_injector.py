@@ -19,8 +19,8 @@ from typing import Literal, NamedTuple, get_args
 
 from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
-from bothends.demo.forgetful import RelayCrashFault
-from bothends.demo.lost_acks import LostQueueAckFault
+from bothends.demo.forgetful import DemoRelayCrashFault
+from bothends.demo.lost_acks import DemoCrashBeforeAckFault
 from bothends.demo.processes import DemoProcess, DemoProcessGroup
 from bothends.demo.proxies import ProxyProcessController
 from bothends.demo.report import DemoProgressDisplay
@@ -45,7 +45,7 @@ member after 6 s."""
 _AGAIN_S = 0.25
 
 
-class PlannedFault(NamedTuple):
+class DemoPlannedFault(NamedTuple):
     """One planned fault. ``at`` is a progress from 0 to 1, ``target`` a process, consumer or server, and ``size`` the
     number of records by which a position is moved back."""
 
@@ -55,27 +55,29 @@ class PlannedFault(NamedTuple):
     size: int = 0
 
 
-def plan_faults(kind: Kind, seed: int, invoices: int, processes: Sequence[str], consumers: Sequence[str]) -> list[PlannedFault]:
+def plan_faults(
+    kind: Kind, seed: int, invoices: int, processes: Sequence[str], consumers: Sequence[str]
+) -> list[DemoPlannedFault]:
     """Returns the faults of a run, in order of progress. The same seed gives the same plan.
 
     ``processes`` are relays and workers, ``consumers`` are those whose stored positions can be moved.
     """
     rng = random.Random(seed)
-    faults: list[PlannedFault] = []
+    faults: list[DemoPlannedFault] = []
     if kind in ("crash", "all"):
         kills = max(KILLS_MIN, invoices // INVOICES_PER_KILL)
         # Each process in turn, shuffled, so that even a short run kills both relays and workers.
         turns = [rng.sample(list(processes), len(processes)) for _ in range(kills // len(processes) + 1)]
         targets = [name for turn in turns for name in turn][:kills]
-        faults += [PlannedFault(_moment(rng), "kill", name) for name in targets]
+        faults += [DemoPlannedFault(_moment(rng), "kill", name) for name in targets]
     if kind in ("acks", "all"):
-        faults += [PlannedFault(_moment(rng), "rewind", name, rng.randint(1, REWIND_MAX)) for name in consumers]
+        faults += [DemoPlannedFault(_moment(rng), "rewind", name, rng.randint(1, REWIND_MAX)) for name in consumers]
         # Early for orders, since their outbox is only busy while orders are placed; that of payments is busy until the end.
-        faults += [PlannedFault(0.0, "forget", "orders"), PlannedFault(_moment(rng) * 0.7, "forget", "payments")]
+        faults += [DemoPlannedFault(0.0, "forget", "orders"), DemoPlannedFault(_moment(rng) * 0.7, "forget", "payments")]
     if kind in ("outage", "all"):
         faults += [
-            PlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
-            PlannedFault(rng.uniform(0.5, 0.8), "database outage"),
+            DemoPlannedFault(rng.uniform(0.15, 0.45), "broker outage"),
+            DemoPlannedFault(rng.uniform(0.5, 0.8), "database outage"),
         ]
     return sorted(faults, key=lambda fault: fault.at)
 
@@ -99,7 +101,7 @@ class DemoFaultInjector:
 
     def __init__(
         self,
-        faults: Sequence[PlannedFault],
+        faults: Sequence[DemoPlannedFault],
         deployment: DemoDeployment,
         fleet: DemoProcessGroup,
         proxies: ProxyProcessController | None,
@@ -115,9 +117,9 @@ class DemoFaultInjector:
         self._report = report
         self._rng = rng
         self._outage: tuple[str, Outage] | None = None
-        self._forgetting: RelayCrashFault | None = None
-        self._rewinding: PositionRewindFault | None = None
-        self._unsettling: list[LostQueueAckFault] = []
+        self._forgetting: DemoRelayCrashFault | None = None
+        self._rewinding: DemoPositionRewindFault | None = None
+        self._unsettling: list[DemoCrashBeforeAckFault] = []
         self._given_up: list[str] = []
         self.kills = self.acks_lost = self.outages = self.done = 0
 
@@ -151,15 +153,15 @@ class DemoFaultInjector:
                 later.append(fault)
         self._faults = later
 
-    def _is_due(self, fault: PlannedFault, progress: float) -> bool:
+    def _is_due(self, fault: DemoPlannedFault, progress: float) -> bool:
         """Returns whether the run has progressed far enough for ``fault``. A queue has no position to rewind, so its
         acknowledgements are dropped early in the run, while messages are still arriving."""
         return fault.at * (0.3 if self._drops_queue_acks(fault) else 1.0) <= progress
 
-    def _drops_queue_acks(self, fault: PlannedFault) -> bool:
+    def _drops_queue_acks(self, fault: DemoPlannedFault) -> bool:
         return fault.action == "rewind" and not self._deployment.broker.features.positions
 
-    def _apply(self, fault: PlannedFault, progress: float) -> bool:
+    def _apply(self, fault: DemoPlannedFault, progress: float) -> bool:
         """Begins a fault. Returns False if it must be tried again later."""
         if fault.action == "kill":
             return self._kill(fault, progress)
@@ -173,7 +175,7 @@ class DemoFaultInjector:
             return self._begin_forgetting(fault)
         return self._begin_outage(fault, progress)
 
-    def _kill(self, fault: PlannedFault, progress: float) -> bool:
+    def _kill(self, fault: DemoPlannedFault, progress: float) -> bool:
         killed = self._fleet.processes[fault.target].kill(self._rng)
         if killed is None:  # the process is just being restarted
             return False
@@ -181,16 +183,16 @@ class DemoFaultInjector:
         self._report.note(f"{progress:4.0%}  SIGKILL {killed.name} ({killed.what}, pid {killed.pid})")
         return True
 
-    def _begin_rewinding(self, fault: PlannedFault) -> bool:
+    def _begin_rewinding(self, fault: DemoPlannedFault) -> bool:
         """Starts making a consumer lose acknowledgements. Returns False, to be tried again later, if its workers are
         stopped."""
         workers = self._fleet.processes[f"work-{fault.target.partition('.')[0]}"]
         if not workers.wanted:
             return False
         if self._drops_queue_acks(fault):
-            self._unsettling.append(LostQueueAckFault(self._deployment, fault.target, workers, self._environ))
+            self._unsettling.append(DemoCrashBeforeAckFault(self._deployment, fault.target, workers, self._environ))
         else:
-            self._rewinding = PositionRewindFault(self._deployment, fault.target, fault.size, workers)
+            self._rewinding = DemoPositionRewindFault(self._deployment, fault.target, fault.size, workers)
         return True
 
     def _tend_rewinding(self, progress: float) -> None:
@@ -201,17 +203,17 @@ class DemoFaultInjector:
             finished, self._rewinding = self._rewinding, None
             self._count_lost(finished, progress)
 
-    def _count_lost(self, finished: PositionRewindFault | LostQueueAckFault, progress: float) -> None:
+    def _count_lost(self, finished: DemoPositionRewindFault | DemoCrashBeforeAckFault, progress: float) -> None:
         if finished.forgotten:
             self.acks_lost += 1
             self._report.note(f"{progress:4.0%}  {finished.how}")
         else:
             self._give_up(finished.how)
 
-    def _begin_forgetting(self, fault: PlannedFault) -> bool:
+    def _begin_forgetting(self, fault: DemoPlannedFault) -> bool:
         """Stops the relays, and starts one that dies after the broker's confirmation and before it stores its cursor."""
         relays = [process for name, process in self._fleet.processes.items() if name.startswith("relay")]
-        self._forgetting = RelayCrashFault(fault.target, relays, self._environ, self._deployment.folder)
+        self._forgetting = DemoRelayCrashFault(fault.target, relays, self._environ, self._deployment.folder)
         return True
 
     def _tend_forgetting(self, progress: float) -> None:
@@ -224,12 +226,12 @@ class DemoFaultInjector:
         else:
             self._give_up("a relay that dies with a confirmation: there was nothing to publish")
 
-    def _begin_outage(self, fault: PlannedFault, progress: float) -> bool:
+    def _begin_outage(self, fault: DemoPlannedFault, progress: float) -> bool:
         what = fault.action.removesuffix(" outage")
         if files := self._deployment.lock_files(what):
-            self._outage = what, SqliteLockOutage(files)
+            self._outage = what, DemoSqliteLockFault(files)
         elif self._proxies is not None and what in self._proxies.addresses:
-            self._outage = what, SimulatedNetworkOutage(self._proxies, what)
+            self._outage = what, DemoProxyOutageController(self._proxies, what)
         else:
             return self._give_up(f"the outage of the {what}: the URL names no single host and port")
         self._report.note(f"{progress:4.0%}  the {what} is away")
@@ -250,7 +252,7 @@ class DemoFaultInjector:
         return True
 
 
-class SimulatedNetworkOutage:
+class DemoProxyOutageController:
     """A simulated outage of a server, made by cutting its proxy. Once the time is up, a call of ``ended`` lets clients connect
     again."""
 
@@ -275,7 +277,7 @@ class SimulatedNetworkOutage:
         return True
 
 
-class SqliteLockOutage:
+class DemoSqliteLockFault:
     """A simulated outage of SQLite files, made by holding their write locks from another process. ``happened`` is true if each
     lock was held for the full time."""
 
@@ -299,10 +301,10 @@ class SqliteLockOutage:
         return self._process.returncode == 0
 
 
-Outage = SimulatedNetworkOutage | SqliteLockOutage
+Outage = DemoProxyOutageController | DemoSqliteLockFault
 
 
-class PositionRewindFault:
+class DemoPositionRewindFault:
     """A demo fault that makes a consumer lose acknowledgements, by stopping its workers and moving its position back.
 
     Call ``ended()`` until it returns True; each call does the next step. Then ``forgotten`` is the number of lost

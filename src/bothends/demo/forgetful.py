@@ -62,7 +62,7 @@ class CrashOnConfirmBroker:
         return getattr(self._real, name)
 
 
-class RelayCrashFault:
+class DemoRelayCrashFault:
     """A demo fault that replaces a service's relays with one that dies before it records a confirmed batch, so the batch is
     published again. ``close`` restarts the ordinary relays."""
 

@@ -20,7 +20,7 @@ def ledger_of(deployment: DemoDeployment) -> Path:
     return deployment.folder / "dropped.jsonl"
 
 
-class EventLossScenario:
+class DemoEventLossScenario:
     """The demo's ``--faults loss`` scenario: loses events, checks that consumers report exactly those, and resends them.
 
     ``orders`` is the number of orders, and ``lost`` lists the invoices whose events are dropped. ``place(begin, end)`` starts
@@ -49,7 +49,7 @@ class EventLossScenario:
 
     def play(self) -> None:
         """Places the orders, waits until the consumers report the lost events, and repairs the loss. Raises
-        ``OperatorGaveUp``."""
+        ``DemoOperatorGaveUpError``."""
         operator = self._operator
         # Wait for the workers first: events that reach a queue before its consumer has ever run cannot be verified.
         operator.until("the workers have started", lambda: workers_alive(self._deployment))

@@ -53,8 +53,8 @@ class LossyBroker:
         self._invoices = invoices
         self._ledger = ledger
 
-    def publisher(self, name: str) -> LossyPublisher:
-        return LossyPublisher(self._real.publisher(name), self.loses)
+    def publisher(self, name: str) -> DemoLossyPublisher:
+        return DemoLossyPublisher(self._real.publisher(name), self.loses)
 
     def loses(self, record: Outgoing) -> bool:
         if record.topic.endswith(manifests.SUFFIX):
@@ -106,7 +106,7 @@ if __name__ == "__main__":
     main()
 
 
-class LossyPublisher:
+class DemoLossyPublisher:
     """Wraps a publisher: drops the records for which ``loses`` returns True, but reports them as confirmed."""
 
     def __init__(self, real: Publisher, loses: Callable[[Outgoing], bool]) -> None:

@@ -53,9 +53,9 @@ def _without_settlements(broker: Broker, topic: str) -> Any:
     return _AttributeOverrideProxy(broker, queues=_AttributeOverrideProxy(queues, subscribe=subscribe))
 
 
-class LostQueueAckFault:
+class DemoCrashBeforeAckFault:
     """A demo fault for queue brokers: stops a consumer's workers, runs a worker that dies before it acknowledges, and restarts
-    them. It has the same interface as ``PositionRewindFault``."""
+    them. It has the same interface as ``DemoPositionRewindFault``."""
 
     def __init__(self, deployment: DemoDeployment, consumer: str, workers: DemoProcess, environ: Mapping[str, str]) -> None:
         self._folder = deployment.folder

@@ -30,7 +30,7 @@ _LOOK_S, _TELL_S, _COMMAND_S = 0.5, 10.0, 900.0
 _ROWS_MAX = 10_000
 
 
-class OperatorGaveUp(Exception):
+class DemoOperatorGaveUpError(Exception):
     """The demo's simulated operator gave up, because a wait made no progress or a command failed."""
 
 
@@ -72,8 +72,8 @@ class SimulatedDemoOperator:
         return self._states
 
     def until(self, what: str, done: Callable[[], bool]) -> None:
-        """Keeps the demo's processes running and shows progress until ``done()`` is true. Raises ``OperatorGaveUp`` if progress
-        stops."""
+        """Keeps the demo's processes running and shows progress until ``done()`` is true. Raises ``DemoOperatorGaveUpError`` if
+        progress stops."""
         began = moved_at = reported_at = time.monotonic()
         before: object = None
         while not done():
@@ -86,7 +86,7 @@ class SimulatedDemoOperator:
                 before = (effects, missing)
                 moved_at = now
             elif now - moved_at > PATIENCE_S:
-                raise OperatorGaveUp(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
+                raise DemoOperatorGaveUpError(f"nothing has moved for {PATIENCE_S:.0f} s while waiting until {what}")
             if now - reported_at >= _TELL_S:
                 reported_at = now
                 self._report.note(f"{now - began:3.0f} s  {effects:,} of {self._due:,} effects, {missing:,} named as missing")
@@ -105,17 +105,20 @@ class SimulatedDemoOperator:
                 timeout=_COMMAND_S,
             )
         except subprocess.TimeoutExpired as error:
-            raise OperatorGaveUp(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
+            raise DemoOperatorGaveUpError(f"`{command}` has not ended within {_COMMAND_S:.0f} s") from error
 
     def _output_of(self, command: str) -> list[str]:
         self._report.command(command)
         done = self.ask(command)
         if done.returncode:
-            raise OperatorGaveUp(f"`{command}` ended with status {done.returncode}: {(done.stdout + done.stderr)[-2000:]}")
+            raise DemoOperatorGaveUpError(
+                f"`{command}` ended with status {done.returncode}: {(done.stdout + done.stderr)[-2000:]}"
+            )
         return done.stdout.splitlines()
 
     def do(self, command: str) -> list[str]:
-        """Runs a ``bothends`` command with ``--yes``, and returns its output lines. Raises ``OperatorGaveUp`` if it fails."""
+        """Runs a ``bothends`` command with ``--yes``, and returns its output lines. Raises ``DemoOperatorGaveUpError`` if it
+        fails."""
         self.commands.append(command)
         return self._output_of(f"{command} --yes")
 
@@ -127,7 +130,7 @@ class SimulatedDemoOperator:
 
     def repair(self) -> None:
         """Resends each event that consumers report as missing, once, and redrives late events, until everything is handled and
-        verified. Raises ``OperatorGaveUp``."""
+        verified. Raises ``DemoOperatorGaveUpError``."""
         asked: set[tuple[str, object]] = set()
 
         def is_whole() -> bool:

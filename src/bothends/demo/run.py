@@ -27,9 +27,9 @@ from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
 from bothends.demo.fault_injector import DemoFaultInjector, Kind, lost_positions, plan_faults
 from bothends.demo.gateway import read_charges
-from bothends.demo.losses import EventLossScenario, ledger_of
+from bothends.demo.losses import DemoEventLossScenario, ledger_of
 from bothends.demo.names import APP
-from bothends.demo.operator import OperatorGaveUp, SimulatedDemoOperator
+from bothends.demo.operator import DemoOperatorGaveUpError, SimulatedDemoOperator
 from bothends.demo.orders import Order
 from bothends.demo.processes import DemoProcessGroup, terminate_with_parent
 from bothends.demo.producer import DemoOrderShard, DemoOrderSource
@@ -246,7 +246,7 @@ class _DemoRun:
             return True
         operator = self._operator()
         place = partial(self._start_producers, among=1)  # so that events are published in the order of the input
-        losses = EventLossScenario(
+        losses = DemoEventLossScenario(
             self._deployment, operator, self._report, len(self._orders), self._lost, place, self._still_placing
         )
         whole = self._operated(losses.play)
@@ -264,7 +264,7 @@ class _DemoRun:
     def _operated(self, story: Callable[[], None]) -> bool:
         try:
             story()
-        except OperatorGaveUp as error:
+        except DemoOperatorGaveUpError as error:
             self._last = count_pending(self._deployment)
             self._result.problems.append(f"{error}: {self._last}")
             return False

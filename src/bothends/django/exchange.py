@@ -14,7 +14,7 @@ def query_of(request: HttpRequest) -> bytes:
     return query.encode("utf-8" if isinstance(request, ASGIRequest) else "latin-1")
 
 
-class _RedirectResponse(HttpResponse):
+class _DjangoRedirectResponse(HttpResponse):
     @property
     def url(self) -> str:
         """The target of a redirect, where Django's test client and ``assertRedirects`` look for it."""
@@ -22,7 +22,7 @@ class _RedirectResponse(HttpResponse):
 
 
 def response_of(answer: ReplayableResponse) -> HttpResponse:
-    response_class = _RedirectResponse if any(name.lower() == b"location" for name, _ in answer.headers) else HttpResponse
+    response_class = _DjangoRedirectResponse if any(name.lower() == b"location" for name, _ in answer.headers) else HttpResponse
     response = response_class(answer.body, status=answer.status)
     del response["content-type"]
     for name, value in ((name.decode("latin-1"), value.decode("latin-1")) for name, value in answer.headers):

@@ -69,7 +69,7 @@ class _DeadLetteredTask(NamedTuple):
     failure: FailureDecision
 
 
-class _DeadTaskReporter:
+class _DjangoDeadLetterTaskLogger:
     """Logs the errors for dead tasks on a background thread, since a mail server can block its caller for ever. Thread-safe."""
 
     def __init__(self) -> None:
@@ -184,7 +184,7 @@ def _report(death: _DeadLetteredTask) -> None:
     logger.handle(record)
 
 
-_reporter = _DeadTaskReporter()
+_reporter = _DjangoDeadLetterTaskLogger()
 atexit.register(_reporter.finish)
 
 

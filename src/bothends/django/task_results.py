@@ -70,7 +70,7 @@ def joined(task: Task[..., Any], key: bytes, *, in_turn: bool) -> TaskResult[Any
     if is_before_begin():  # without a transaction, nothing could keep that call from starting
         return None
     row = _run(lambda store: tasks.waiting_equal(store, key, after_s=_after_s(task), in_turn=in_turn))
-    return None if row is None else _result(task, row, tasks.TaskCallProgress())
+    return None if row is None else _result(task, row, tasks.DjangoTaskStatusRecord())
 
 
 def store_with_event(
@@ -140,7 +140,7 @@ def cancel(queues: set[str], id: object) -> bool:
         return _run(lambda store: tasks.cancel(store, source, known, at=now_text()))
 
 
-def _result(task: Task[..., Any], row: tasks.TaskCallRow, progress: tasks.TaskCallProgress) -> TaskResult[Any]:
+def _result(task: Task[..., Any], row: tasks.TaskCallRow, progress: tasks.DjangoTaskStatusRecord) -> TaskResult[Any]:
     call = json.loads(row.call)
     failed = list(progress.history)
     # The history keeps only the first failed run and the latest ones, so fill the gap with empty entries.

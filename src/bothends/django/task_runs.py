@@ -147,7 +147,10 @@ class TaskRun:
         delivery = self._delivery
         if self._extras.has_result:
             history = failed_runs(delivery.history)
-            _store(self._scope, tasks.TaskCallProgress("succeeded", delivery.attempts, history, self._run, finished_at, value))
+            _store(
+                self._scope,
+                tasks.DjangoTaskStatusRecord("succeeded", delivery.attempts, history, self._run, finished_at, value),
+            )
         done = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=self._end(finished_at))
         object.__setattr__(done, "_return_value", value)  # as Django's backends do: the class has no other way
         transaction.on_commit(lambda: self._finished(done), using=self._alias)
@@ -161,7 +164,7 @@ class TaskRun:
             signals.task_finished.send_robust(self._sender, task_result=result)
 
 
-def _store(scope: HandlerScope, progress: tasks.TaskCallProgress | None) -> None:
+def _store(scope: HandlerScope, progress: tasks.DjangoTaskStatusRecord | None) -> None:
     """Stores the outcome of a task call in the handler's transaction, so that it commits with the inbox row."""
     if not scope.begun:
         scope.begin()

@@ -18,7 +18,7 @@ from django.http import HttpRequest, HttpResponseBase, RawPostDataException
 from bothends.django.conf import configured, project_service
 from bothends.django.exchange import query_of, response_of
 from bothends.endpoints import http_calls
-from bothends.endpoints.calls import KEY, Caller, IdempotentIncomingRequest, ReplayableResponse, RequestRefused
+from bothends.endpoints.calls import KEY, Caller, IdempotentIncomingRequest, IdempotentRequestRefusedError, ReplayableResponse
 from bothends.errors import ConfigError, HandlerEndedTransaction
 
 __all__ = ["idempotent"]
@@ -76,7 +76,7 @@ def idempotent(
                     keep=keep,
                 )
                 return _run(request, call, partial(view, request, *arguments, **named))
-            except RequestRefused as refused:
+            except IdempotentRequestRefusedError as refused:
                 return response_of(http_calls.problem(refused))
 
         return cast("View", once)
@@ -100,7 +100,7 @@ def _fingerprint(request: HttpRequest, limit: int) -> list[str]:
         body = request.body
         size = len(body)
     except RequestDataTooBig as error:
-        raise RequestRefused(413, "Send a smaller body.") from error
+        raise IdempotentRequestRefusedError(413, "Send a smaller body.") from error
     except RawPostDataException:
         if request.content_type != "multipart/form-data" or not (request.POST or request.FILES):
             raise

@@ -34,7 +34,7 @@ class ReplayableResponse:
     body: bytes
 
 
-class RequestRefused(Exception):
+class IdempotentRequestRefusedError(Exception):
     """An idempotent request is rejected without running. ``status`` is the HTTP status, and the message is meant for the
     client."""
 
@@ -68,7 +68,7 @@ class IdempotentIncomingRequest:
                 f"this {type(caller).__name__} is not. Use a constant only if all clients may read each other's answers"
             )
         if len(keys) != 1 or not _VALID_KEY.fullmatch(keys[0]):
-            raise RequestRefused(
+            raise IdempotentRequestRefusedError(
                 400, "Send one Idempotency-Key of 1 to 255 ASCII characters, and the same one with each retry."
             )
         source = sha256(json.dumps([str(caller), target]).encode()).hexdigest()
@@ -79,7 +79,7 @@ class IdempotentIncomingRequest:
 
     def claim(self, tx: Any) -> ReplayableResponse | None:
         """Inserts the request's inbox row in ``tx``. Returns None if the request is new and must run, or the stored response if
-        it is a retry. Raises ``RequestRefused`` if the key is in use or cannot be replayed."""
+        it is a retry. Raises ``IdempotentRequestRefusedError`` if the key is in use or cannot be replayed."""
         with _refusing():
             if self._inbox.add(tx, **self._row, body=self._request, keep=self._keep, wait=False):
                 return None
@@ -105,15 +105,15 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except InProgress as error:
-        raise RequestRefused(
+        raise IdempotentRequestRefusedError(
             409, "The first request with this Idempotency-Key is still running. Retry with the same key."
         ) from error
     except PayloadConflict as error:
-        raise RequestRefused(
+        raise IdempotentRequestRefusedError(
             422, "This Idempotency-Key was used for another request. Give each request its own key."
         ) from error
     except NoResult as error:
-        raise RequestRefused(
+        raise IdempotentRequestRefusedError(
             500,
             "The first request with this Idempotency-Key took effect, but the application committed before its answer "
             "was stored. Do not repeat it with a new key.",

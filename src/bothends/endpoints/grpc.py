@@ -16,8 +16,8 @@ from bothends.endpoints.calls import (
     KEY,
     REPLAYED,
     IdempotentIncomingRequest,
+    IdempotentRequestRefusedError,
     ReplayableResponse,
-    RequestRefused,
     RollBackRequestTransaction,
     disable_autobegin,
     outcome,
@@ -148,7 +148,7 @@ class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor
                 answer = _answer(handler, handler.unary_unary(request, context), context)
                 call.store(tx, answer)
                 return answer.body
-        except RequestRefused as refused:
+        except IdempotentRequestRefusedError as refused:
             context.abort(_CODES[refused.status], str(refused))
         except RollBackRequestTransaction:
             return b""  # the context has the status
@@ -183,7 +183,7 @@ class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerIn
                     answer = _answer(handler, await _respond(method, handler, request, context), context)
                 await call.store_async(tx, answer)
                 return answer.body
-        except RequestRefused as refused:
+        except IdempotentRequestRefusedError as refused:
             await context.abort(_CODES[refused.status], str(refused))
         except RollBackRequestTransaction:
             return b""  # the context has the status

@@ -26,8 +26,8 @@ from bothends.endpoints.calls import (
     KEY,
     Caller,
     IdempotentIncomingRequest,
+    IdempotentRequestRefusedError,
     ReplayableResponse,
-    RequestRefused,
     RollBackRequestTransaction,
     disable_autobegin,
     outcome,
@@ -183,7 +183,7 @@ class _BufferedRequestBody:
     def is_too_large(self) -> bool:
         return len(self._copy) > self._limit
 
-    def refusal(self) -> RequestRefused:
+    def refusal(self) -> IdempotentRequestRefusedError:
         return http_calls.request_too_large(self._limit)
 
     async def _next(self) -> Message:
@@ -211,7 +211,7 @@ class _HttpRequestTransaction:
 
     async def claim(self) -> tuple[Any, ReplayableResponse | None]:
         """Waits until the idempotency key is claimed. Returns (session or connection, None) for a new request, and (None,
-        stored response) for a retry. Raises ``RequestRefused``."""
+        stored response) for a retry. Raises ``IdempotentRequestRefusedError``."""
         await asyncio.wait([self._claimed, self._task], return_when=asyncio.FIRST_COMPLETED)
         return (None, self._task.result()) if self._task.done() else (self._claimed.result(), None)
 
@@ -316,7 +316,7 @@ class _IdempotentHttpExchange:
                 ),
             )
             tx, stored = await self.transaction.claim()
-        except RequestRefused as refused:
+        except IdempotentRequestRefusedError as refused:
             self.substitute = http_calls.problem(refused)
             return None
         except BaseException:

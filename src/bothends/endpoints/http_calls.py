@@ -10,7 +10,7 @@ from http import HTTPStatus
 from uuid import uuid4
 
 from bothends.core.content_hash import content_hash
-from bothends.endpoints.calls import REPLAYED, IdempotentIncomingRequest, ReplayableResponse, RequestRefused
+from bothends.endpoints.calls import REPLAYED, IdempotentIncomingRequest, IdempotentRequestRefusedError, ReplayableResponse
 from bothends.errors import InvalidEvent
 from bothends.inbox import Inbox
 
@@ -44,7 +44,7 @@ def call(
     keep: timedelta | None,
 ) -> IdempotentIncomingRequest:
     """Builds the ``IdempotentIncomingRequest`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
-    ``RequestRefused`` if the key is invalid, or missing although it is required."""
+    ``IdempotentRequestRefusedError`` if the key is invalid, or missing although it is required."""
     keys = [key.removeprefix('"').removesuffix('"') for key in keys]
     return IdempotentIncomingRequest(
         inbox,
@@ -76,7 +76,7 @@ def replayed(answer: ReplayableResponse) -> ReplayableResponse:
     return ReplayableResponse(answer.status, [*answer.headers, (REPLAYED.encode(), b"true")], answer.body)
 
 
-def problem(refused: RequestRefused) -> ReplayableResponse:
+def problem(refused: IdempotentRequestRefusedError) -> ReplayableResponse:
     body = json.dumps({"title": HTTPStatus(refused.status).phrase, "status": refused.status, "detail": str(refused)}).encode()
     headers = [(b"content-type", b"application/problem+json"), (b"content-length", b"%d" % len(body))]
     if refused.status == 409:
@@ -84,8 +84,8 @@ def problem(refused: RequestRefused) -> ReplayableResponse:
     return ReplayableResponse(refused.status, headers, body)
 
 
-def request_too_large(limit: int) -> RequestRefused:
-    return RequestRefused(413, f"Send a body of at most {limit} bytes.")
+def request_too_large(limit: int) -> IdempotentRequestRefusedError:
+    return IdempotentRequestRefusedError(413, f"Send a body of at most {limit} bytes.")
 
 
 def response_too_large() -> InvalidEvent:

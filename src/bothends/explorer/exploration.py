@@ -19,7 +19,7 @@ from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
-from bothends.explorer.functions.project import CheckedProject
+from bothends.explorer.functions.project import CheckerUserProjectAdapter
 from bothends.explorer.loops.code import StandaloneUserCode
 from bothends.explorer.rehearsal import CheckerSandboxRehearsal, SandboxRehearsalRefused
 from bothends.explorer.search import FaultSearch
@@ -218,7 +218,7 @@ def _of_function(
     """Builds the simulation for a plain function. A trial run, which stops where the function connects, finds the database to
     copy."""
     caller = caller_of(function, calls)
-    project = CheckedProject(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
+    project = CheckerUserProjectAdapter(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
     scout = CheckerSimulation(
         project.services,
         project.prepare,

@@ -15,7 +15,7 @@ from typing import Any, Protocol
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
 from bothends.explorer.databases.redrive import redrive_dead
 from bothends.explorer.databases.saved_states import ERRORS, CheckerStateSnapshot, texts
 from bothends.explorer.loops.code import StandaloneUserCode, TaskDeliverySimulator, UserConsumerCodeRunner
@@ -56,7 +56,7 @@ _RESTART_S = 4.0
 """Seconds until a process without leases is back. A request that is signed with its time must still be valid then."""
 
 
-class SharedRunContext(SimulationContext, Protocol):
+class CheckerRunContextProtocol(CheckerDbContextProtocol, Protocol):
     """The parts of a simulation that all of its runs share: the services, the database, the user's code and its memory."""
 
     services: Sequence[Service]
@@ -77,7 +77,7 @@ class SharedRunContext(SimulationContext, Protocol):
     def cancel_the_other_loop(self) -> None: ...
 
 
-class RunAbandoned(BaseException):
+class CheckerRunAbandonedError(BaseException):
     """Raised to abandon a simulated run without a result, as when two messages cannot run concurrently."""
 
 
@@ -99,7 +99,7 @@ class SimulatedRun:
 
     def __init__(
         self,
-        simulation: SharedRunContext,
+        simulation: CheckerRunContextProtocol,
         recording: FaultInjectingRunRecorder,
         outside: OutsideCallRecorder,
         published: SimulatedRunCheckpoint | None,
@@ -158,7 +158,7 @@ class SimulatedRun:
 
     def play(self, published: Callable[[SimulatedRun], None] | None) -> None:
         """Runs relay and worker until no work is left. Calls ``published`` after the relay's first pass. Raises EndlessRun and
-        RunAbandoned."""
+        CheckerRunAbandonedError."""
         self._settle(published)
         plan = self.recording.plan
         then = self._simulation.then
@@ -210,7 +210,7 @@ class SimulatedRun:
             except BaseException as error:
                 # A dead process may raise other errors than Crash, for example from its closed driver. They count as the crash.
                 if self.recording.is_moot:
-                    raise RunAbandoned from None
+                    raise CheckerRunAbandonedError from None
                 if not (isinstance(error, Crash) or (self.recording.dead and isinstance(error, Exception))):
                     raise
                 died = True

@@ -18,7 +18,7 @@ from bothends.explorer.findings.damage import FailedRunDamage, RunDamageAssessor
 from bothends.explorer.findings.harms import HarmKind, ObservedHarm
 from bothends.explorer.findings.notes import closing_notes, not_tried, notes
 from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge, processed, wrongly_accepted
-from bothends.explorer.findings.refusals import GuardRefusalTracker, LongLivedThreadEnded, RunRefusedByGuard
+from bothends.explorer.findings.refusals import CheckerEndedThreadError, CheckerRefusalTracker, RunRefusedByGuard
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import UNCHECKED, Finding, Report
 from bothends.explorer.findings.stories import describe, story_of
@@ -61,7 +61,7 @@ class FaultSearch:
     undisturbed: SimulatedRunResult = field(init=False)
     references: ReferenceRunComparer = field(init=False)
     trials: DiagnosticRuns = field(init=False)
-    refusals: GuardRefusalTracker = field(init=False)
+    refusals: CheckerRefusalTracker = field(init=False)
     traits: RemedySelectionCriteria = field(init=False)
     assessor: RunDamageAssessor = field(init=False)
     ledger: FindingCollector = field(init=False)
@@ -80,7 +80,7 @@ class FaultSearch:
     def report(self, name: str) -> Report:
         try:
             return self._report(name)
-        except LongLivedThreadEnded:
+        except CheckerEndedThreadError:
             reasons = [
                 finding
                 for finding in refused(self.refusals, self.simulation.own)
@@ -145,7 +145,7 @@ class FaultSearch:
     def _begin(self) -> None:
         """Does the undisturbed run, and repeats it at another simulated time to find the values that vary and must not be
         compared."""
-        self.refusals = GuardRefusalTracker(self.simulation.guard)
+        self.refusals = CheckerRefusalTracker(self.simulation.guard)
         noise_s = ANOTHER_DAY_S
         noise, _ = self._watch({}, noise_s=noise_s)  # the first run also creates objects that exist once per process
         self.undisturbed, _ = self._watch({}, detailed=True)

@@ -20,10 +20,10 @@ from typing import Any
 from bothends.explorer import databases
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot
 from bothends.explorer.files.functions import SimulatedFileSystem
-from bothends.explorer.functions.project import CheckedProject
+from bothends.explorer.functions.project import CheckerUserProjectAdapter
 from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
 from bothends.explorer.loops.sqlite import SqliteConnectionRedirector, files_of
-from bothends.explorer.runs import DAY_S, RunAbandoned, SimulatedRun, SimulatedRunCheckpoint
+from bothends.explorer.runs import DAY_S, CheckerRunAbandonedError, SimulatedRun, SimulatedRunCheckpoint
 from bothends.explorer.world import libraries
 from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
@@ -79,7 +79,7 @@ class CheckerSimulation:
     modules: Sequence[str] = ()
     own: StandaloneUserCode | None = None
     framework: CheckerOrmAdapter | None = None
-    project: CheckedProject | None = None
+    project: CheckerUserProjectAdapter | None = None
     """Set if code is checked without a case. It is the ``framework`` too."""
     then: Callable[[], object] | None = None
     stand_ins: Sequence[object] = ()
@@ -274,7 +274,7 @@ class CheckerSimulation:
             run.play(self._note_published if type(plan) is dict and not plan and not noise else None)
         except EndlessRun as error:
             runaway = str(error)
-        except RunAbandoned:
+        except CheckerRunAbandonedError:
             pass  # the recording knows that these two messages cannot run at the same time
         except Exception as error:
             if not (plan and is_outage(error)):

@@ -68,14 +68,14 @@ def relay_hooks(store: Store, pipeline: PublishPipeline, *, fires_timers: bool =
 def status_hooks() -> StatusHooks:
     """Returns the hooks through which the features add to the status, its findings, gauges and alerts."""
     from bothends.admin.hooks import CompositeStatusHooks
-    from bothends.features.jobs.status_hooks import JobStatusHooks
+    from bothends.features.jobs.status_hooks import PeriodicJobStatusReportHooks
     from bothends.features.limits.status_hooks import LimitStatusHooks
     from bothends.features.lost_events.status_hooks import VerificationStatusHooks
     from bothends.features.outages.status_hooks import OutageStatusHooks
     from bothends.features.sagas.status_hooks import SagaStatusHooks
 
     return CompositeStatusHooks(
-        JobStatusHooks(), OutageStatusHooks(), VerificationStatusHooks(), SagaStatusHooks(), LimitStatusHooks()
+        PeriodicJobStatusReportHooks(), OutageStatusHooks(), VerificationStatusHooks(), SagaStatusHooks(), LimitStatusHooks()
     )
 
 

@@ -22,7 +22,7 @@ from bothends.base.system.runtime_dir import GroupMemberNumberLock, directory
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, queues_for
 from bothends.brokers.database import DatabaseBroker
-from bothends.core.capacity import ParkingCapacity
+from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.thread_context import empty_context
 from bothends.engine.relay import Relay
 from bothends.engine.relay.events import TopicBecameUnavailable
@@ -36,7 +36,7 @@ from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
 from bothends.runtime.purger import RetentionPurger
 from bothends.runtime.replacement import WorkerProcessRecycler
-from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
+from bothends.runtime.threads import ComponentThreadGroup, RelayOrWorkerRunHandle
 from bothends.runtime.topic_maker import StartupTopicCreator
 from bothends.service import Consumer, Service
 from bothends.service.application import LoadedApplication, OutboxWithServices
@@ -98,7 +98,7 @@ class RelayAndWorkerBuilder:
         ``purges``, ``adopt``, ``handover`` and ``stop_timeout_s``. Raises ConfigError for an assignment that can never run, for
         instance without a consumer or a URL.
         """
-        components: list[BackgroundComponent] = []
+        components: list[RelayOrWorkerRunHandle] = []
         describes: dict[str, Any] = {}
         purged: dict[Service, list[Consumer]] = {}
         async with contextlib.AsyncExitStack() as stack:
@@ -120,10 +120,10 @@ class RelayAndWorkerBuilder:
                 for consumer in consumers:
                     components += self._worker(consumer, membership.index, resources.get(consumer.service.name), assignment)
                 components += self._debezium_timers(consumers)
-                components.append(BackgroundComponent("membership", membership.run, helps=True))
+                components.append(RelayOrWorkerRunHandle("membership", membership.run, helps=True))
                 if self._replacement is not None:
                     watch = partial(self._replacement.run, partial(self._hand_over, membership))
-                    components.append(BackgroundComponent("replacement", watch, helps=True))
+                    components.append(RelayOrWorkerRunHandle("replacement", watch, helps=True))
                 if assignment.get("purges", True):
                     for consumer in consumers:
                         purged.setdefault(consumer.service, []).append(consumer)
@@ -131,10 +131,10 @@ class RelayAndWorkerBuilder:
             await asyncio.to_thread(self._check_schemas)  # before a broker is used: an embedded log would upgrade itself
             components += self._purgers(purged, (assignment.get("handover") or {}).get("purge_at", {}))
             if self._counts_s:
-                components.append(BackgroundComponent("counters", self._counters.run, helps=True))
+                components.append(RelayOrWorkerRunHandle("counters", self._counters.run, helps=True))
             stack.callback(self._counters.flush)
             if self._topics is not None:
-                components.append(BackgroundComponent("topics", self._topics.run, helps=True))
+                components.append(RelayOrWorkerRunHandle("topics", self._topics.run, helps=True))
             threads = ComponentThreadGroup(components, self._tell, describes)
             if self._probes is not None:
                 self._probes.event_loop(self._loop)
@@ -165,9 +165,9 @@ class RelayAndWorkerBuilder:
 
     def _component(
         self, name: str, loop: Relay | Worker, assignment: Mapping[str, Any], broker_of: Settings | None
-    ) -> BackgroundComponent:
+    ) -> RelayOrWorkerRunHandle:
         run = loop.run if isinstance(loop, Relay) else loop.consume
-        component = BackgroundComponent(name, partial(run, stop_timeout_s=float(assignment["stop_timeout_s"])))
+        component = RelayOrWorkerRunHandle(name, partial(run, stop_timeout_s=float(assignment["stop_timeout_s"])))
         topics = self._topics if broker_of is not None else None  # jobs need no topic
         if topics is not None:
             component.run = topics.before(component.run)
@@ -218,7 +218,7 @@ class RelayAndWorkerBuilder:
             self._hosts[key] = WorkerHost(self.store(settings, schema))
         return self._hosts[key]
 
-    def _relay(self, outbox: OutboxWithServices, assignment: Mapping[str, Any]) -> BackgroundComponent:
+    def _relay(self, outbox: OutboxWithServices, assignment: Mapping[str, Any]) -> RelayOrWorkerRunHandle:
         publishing = [
             self._app.settings[service.name]
             for service in outbox.services
@@ -226,7 +226,7 @@ class RelayAndWorkerBuilder:
         ]
         if not publishing:
             _log.info("no_broker", outbox=outbox.name, effect="its jobs run; events that are added wait in the outbox")
-            return BackgroundComponent(f"relay {outbox.name}", _idle)
+            return RelayOrWorkerRunHandle(f"relay {outbox.name}", _idle)
         settings = publishing[0]
         urls = set(map(need_broker, publishing))
         if len(urls) > 1:
@@ -286,7 +286,7 @@ class RelayAndWorkerBuilder:
 
     def _worker(
         self, consumer: Consumer, index: int, resources: Any, assignment: Mapping[str, Any]
-    ) -> list[BackgroundComponent]:
+    ) -> list[RelayOrWorkerRunHandle]:
         """Returns the components for one consumer: its worker, and the helper threads that it needs and the process does not
         have yet."""
         from bothends.engine.worker import Worker
@@ -313,7 +313,7 @@ class RelayAndWorkerBuilder:
             retire_process=None if self._replacement is None else self._replacement.retire_for_stuck_thread,
             registry_url=settings.registry_url,
             adopt=bool(assignment.get("adopt")),
-            room=ParkingCapacity(settings.parked_max, settings.parked_max_mb * 1024**2),
+            room=ParkedMessageLimits(settings.parked_max, settings.parked_max_mb * 1024**2),
             transaction_s=wiring.choose_transaction_s(consumer, store, settings.transaction_s),
             connections=settings.connections,
             services=[service.name for service in self._app.services],
@@ -334,22 +334,24 @@ class RelayAndWorkerBuilder:
         open_own = None if self._shared_broker(settings) else partial(open_broker, url)
         threads = self._feature_threads.add(worker, url, open_own, create_queues=settings.create_topics)
         helpers = [
-            BackgroundComponent(name, helper.run, helps=True, join_timeout_s=helper.join_timeout_s)
+            RelayOrWorkerRunHandle(name, helper.run, helps=True, join_timeout_s=helper.join_timeout_s)
             for name, helper in threads.items()
         ]
         return [component, *helpers]
 
-    def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[BackgroundComponent]:
+    def _debezium_timers(self, consumers: Sequence[Consumer]) -> list[RelayOrWorkerRunHandle]:
         """Returns a component that fires timers for each outbox of these consumers that Debezium publishes."""
-        by_host: dict[WorkerHost, BackgroundComponent] = {}
+        by_host: dict[WorkerHost, RelayOrWorkerRunHandle] = {}
         for service in dict.fromkeys(consumer.service for consumer in consumers if consumer.service.debezium):
             settings = self._app.settings[service.name]
             host = self.host(settings, service.schema)
             timers = DebeziumTimerFiringLoop(host.store, host.connect_briefly, settings.lease_s)
-            by_host.setdefault(host, BackgroundComponent(f"timers {service.name}", timers.run, helps=True))
+            by_host.setdefault(host, RelayOrWorkerRunHandle(f"timers {service.name}", timers.run, helps=True))
         return list(by_host.values())
 
-    def _purgers(self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]) -> list[BackgroundComponent]:
+    def _purgers(
+        self, purged: Mapping[Service, Sequence[Consumer]], due_at: Mapping[str, float]
+    ) -> list[RelayOrWorkerRunHandle]:
         components = []
         for service, consumers in purged.items():
             settings = self._app.settings[service.name]
@@ -368,7 +370,7 @@ class RelayAndWorkerBuilder:
             purger.check()
             purger.due_at, self._purging[service.name] = due_at.get(service.name), purger
             if settings.purge_interval_s > 0:
-                components.append(BackgroundComponent(f"purger {service.name}", purger.run, helps=True))
+                components.append(RelayOrWorkerRunHandle(f"purger {service.name}", purger.run, helps=True))
         return components
 
     def _group(self, consumer: Consumer) -> str:

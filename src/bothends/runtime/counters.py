@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 
+from bothends.core.message_names import SUBTYPE_LABEL
 from bothends.engine.relay import events as relayed
 from bothends.engine.worker.events import BatchHandled, MessageFailed
 from bothends.telemetry import logs, sentry
@@ -64,6 +65,7 @@ class MessageCountLogger:
 
     def _failed(self, record: MessageFailed) -> None:
         fields = record._asdict()
+        fields[SUBTYPE_LABEL] = fields.pop("subtype")
         fields["attempt"] = fields.pop("attempts") or None
         if record.outcome == "dead":
             _log.error("message_dead", **fields, do="bothends dead list")

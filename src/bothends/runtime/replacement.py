@@ -23,7 +23,7 @@ from bothends.telemetry import logs
 
 if TYPE_CHECKING:
     from bothends.engine.worker import Worker
-    from bothends.runtime.threads import BackgroundComponent
+    from bothends.runtime.threads import RelayOrWorkerRunHandle
 
 
 Timed = Callable[..., None]
@@ -78,7 +78,7 @@ class SupervisorProtocol(Protocol):
 @dataclass(eq=False, slots=True)
 class _WorkerRetirementState:
     worker: Worker
-    component: BackgroundComponent
+    component: RelayOrWorkerRunHandle
     ready_at: float = math.inf
 
     def has_handed_over(self) -> bool:
@@ -124,7 +124,7 @@ class WorkerProcessRecycler:
 
         return ran
 
-    def add(self, worker: Worker, component: BackgroundComponent) -> None:
+    def add(self, worker: Worker, component: RelayOrWorkerRunHandle) -> None:
         self._members.append(_WorkerRetirementState(worker, component))
 
     def start(self) -> None:

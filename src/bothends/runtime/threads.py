@@ -33,7 +33,7 @@ class _ThreadingEventWithCallback(threading.Event):
 
 
 @dataclass(eq=False)
-class BackgroundComponent:
+class RelayOrWorkerRunHandle:
     """One relay or worker, or a helper of them. ``run(stop, ready)`` sets ``ready`` once it has begun, works until ``stop`` is
     set, finishes its current messages, and returns. If it is a generator, it has no thread while it is suspended."""
 
@@ -61,7 +61,7 @@ class ComponentThreadGroup:
 
     def __init__(
         self,
-        components: Sequence[BackgroundComponent],
+        components: Sequence[RelayOrWorkerRunHandle],
         changed: Callable[[], None] = lambda: None,
         describes: Mapping[str, object] | None = None,
     ) -> None:
@@ -78,14 +78,14 @@ class ComponentThreadGroup:
             component.ready = _ThreadingEventWithCallback(self._changed)
             self._start_thread(component)
 
-    def _start_thread(self, component: BackgroundComponent, steps: Iterator[Suspension] | None = None) -> None:
+    def _start_thread(self, component: RelayOrWorkerRunHandle, steps: Iterator[Suspension] | None = None) -> None:
         name = f"bothends-{component.name}"[:60]
         try:
             threading.Thread(target=self._work, args=(component, steps), name=name, daemon=True, **empty_context()).start()
         except RuntimeError as error:
             self._end(component, error)
 
-    def _work(self, component: BackgroundComponent, steps: Iterator[Suspension] | None) -> None:
+    def _work(self, component: RelayOrWorkerRunHandle, steps: Iterator[Suspension] | None) -> None:
         try:
             steps = steps or component.run(self.stop_event, component.ready)
             if isinstance(steps, Iterator) and (suspend := next(steps, None)) is not None:
@@ -96,7 +96,7 @@ class ComponentThreadGroup:
         else:
             self._end(component, None)
 
-    def _end(self, component: BackgroundComponent, error: BaseException | None) -> None:
+    def _end(self, component: RelayOrWorkerRunHandle, error: BaseException | None) -> None:
         component.error = error
         try:
             if isinstance(error, ConfigError | PositionLost):

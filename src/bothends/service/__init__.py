@@ -33,7 +33,7 @@ from bothends.service.limits import check_limits_agree, check_limits_of_handler
 from bothends.service.on_dead import build_on_dead_decorator
 from bothends.service.requests.caller import DatabaseRequestReplyClient, RequestReplyClient
 from bothends.service.requests.replies import declare_replies
-from bothends.service.requests.request import PendingRequest
+from bothends.service.requests.request import RequestReplyCall
 from bothends.service.rules import (
     check_command,
     check_functions,
@@ -544,7 +544,7 @@ class Service:
         return cast(
             "R",
             self.caller.ask(
-                PendingRequest(
+                RequestReplyCall(
                     self.outbox,
                     self.replies,
                     command,
@@ -573,7 +573,7 @@ class Service:
         return cast(
             "R",
             await self.caller.ask_async(
-                PendingRequest(
+                RequestReplyCall(
                     self.outbox,
                     self.replies,
                     command,

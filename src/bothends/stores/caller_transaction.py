@@ -175,7 +175,7 @@ def like_aiosqlite(call: Callable[..., Any]) -> Callable[..., Any]:
     return contextmanager(call)
 
 
-class CallerConnectionKind(NamedTuple):
+class CallerConnectionInfo(NamedTuple):
     """The kind of session or connection that a caller has passed as its transaction: which library, and whether it is async."""
 
     name: str
@@ -183,23 +183,23 @@ class CallerConnectionKind(NamedTuple):
 
 
 _HANDLES = {
-    "sqlalchemy.orm.session.Session": CallerConnectionKind("session", False),
-    "sqlalchemy.orm.scoping.scoped_session": CallerConnectionKind("registry", False),
-    "sqlalchemy.engine.base.Connection": CallerConnectionKind("sqlalchemy", False),
-    "psycopg.Connection": CallerConnectionKind("psycopg", False),
-    "psycopg2.extensions.connection": CallerConnectionKind("psycopg2", False),
-    "django.db.backends.base.base.BaseDatabaseWrapper": CallerConnectionKind("django", False),
-    "django.utils.connection.ConnectionProxy": CallerConnectionKind("django", False),
-    "sqlite3.Connection": CallerConnectionKind("sqlite3", False),
-    "bothends.base.contexts.Context": CallerConnectionKind("context", False),
-    "sqlalchemy.ext.asyncio.session.AsyncSession": CallerConnectionKind("session", True),
-    "sqlalchemy.ext.asyncio.scoping.async_scoped_session": CallerConnectionKind("registry", True),
-    "sqlalchemy.ext.asyncio.engine.AsyncConnection": CallerConnectionKind("sqlalchemy", True),
-    "psycopg.AsyncConnection": CallerConnectionKind("psycopg", True),
-    "asyncpg.connection.Connection": CallerConnectionKind("asyncpg", True),
-    "asyncpg.pool.PoolConnectionProxy": CallerConnectionKind("asyncpg", True),
-    "aiosqlite.core.Connection": CallerConnectionKind("aiosqlite", True),
-    "bothends.base.contexts.AsyncContext": CallerConnectionKind("context", True),
+    "sqlalchemy.orm.session.Session": CallerConnectionInfo("session", False),
+    "sqlalchemy.orm.scoping.scoped_session": CallerConnectionInfo("registry", False),
+    "sqlalchemy.engine.base.Connection": CallerConnectionInfo("sqlalchemy", False),
+    "psycopg.Connection": CallerConnectionInfo("psycopg", False),
+    "psycopg2.extensions.connection": CallerConnectionInfo("psycopg2", False),
+    "django.db.backends.base.base.BaseDatabaseWrapper": CallerConnectionInfo("django", False),
+    "django.utils.connection.ConnectionProxy": CallerConnectionInfo("django", False),
+    "sqlite3.Connection": CallerConnectionInfo("sqlite3", False),
+    "bothends.base.contexts.Context": CallerConnectionInfo("context", False),
+    "sqlalchemy.ext.asyncio.session.AsyncSession": CallerConnectionInfo("session", True),
+    "sqlalchemy.ext.asyncio.scoping.async_scoped_session": CallerConnectionInfo("registry", True),
+    "sqlalchemy.ext.asyncio.engine.AsyncConnection": CallerConnectionInfo("sqlalchemy", True),
+    "psycopg.AsyncConnection": CallerConnectionInfo("psycopg", True),
+    "asyncpg.connection.Connection": CallerConnectionInfo("asyncpg", True),
+    "asyncpg.pool.PoolConnectionProxy": CallerConnectionInfo("asyncpg", True),
+    "aiosqlite.core.Connection": CallerConnectionInfo("aiosqlite", True),
+    "bothends.base.contexts.AsyncContext": CallerConnectionInfo("context", True),
 }
 _DRIVERS = ("psycopg", "psycopg2", "asyncpg", "pysqlite", "aiosqlite")
 _NO_SUCH_THING = frozenset({"42P01", "42703", "3F000", "42883"})  # SQLSTATEs of an undefined table, column, schema and function
@@ -208,7 +208,7 @@ _IDLE = 0  # libpq's status for "no transaction", in psycopg and psycopg2 alike
 
 
 @lru_cache(maxsize=64)
-def handle_of_class(cls: type[Any]) -> CallerConnectionKind | None:
+def handle_of_class(cls: type[Any]) -> CallerConnectionInfo | None:
     """Returns the kind of session or connection that ``cls`` or one of its bases is, or None if bothends does not know it."""
     for parent in cls.__mro__:
         if handle := _HANDLES.get(f"{parent.__module__}.{parent.__qualname__}"):
@@ -216,7 +216,7 @@ def handle_of_class(cls: type[Any]) -> CallerConnectionKind | None:
     return None
 
 
-def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: str = "add") -> CallerConnectionKind:
+def handle_of(tx: object, *, asynchronous: bool, box: str = "outbox", method: str = "add") -> CallerConnectionInfo:
     """Returns which kind of session or connection ``tx`` is. Raises TypeError if it is unsupported, or is async where a
     synchronous one is needed or the reverse; the message names the object to pass or the method to call instead."""
     cls: Any = type(tx)

@@ -10,7 +10,7 @@ from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Sql, SqlResult
 
 
-class ConnectionLimit(NamedTuple):
+class DatabaseMaxConnectionsRecord(NamedTuple):
     """How many connections the current database role may open under each of three limits. Infinite where there is no limit."""
 
     role: float = math.inf

@@ -44,7 +44,7 @@ from bothends.stores.common.parked_messages import ParkedMessageSteps
 from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.common.sessions import SessionSteps
-from bothends.stores.connection import ConnectionLimit
+from bothends.stores.connection import DatabaseMaxConnectionsRecord
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.groups import GroupRows
@@ -222,10 +222,10 @@ class Store(ABC):
         Pass it to ``connect`` as ``factory``. Raises ConfigError if the store has none."""
         raise ConfigError(f"workers cannot run on {self.dialect.name}: implement guard_class in its Store")
 
-    def connection_limit(self) -> Steps[ConnectionLimit]:
+    def connection_limit(self) -> Steps[DatabaseMaxConnectionsRecord]:
         """Returns how many connections the database role may open. Needs no special privileges. Runs outside a transaction."""
         yield from ()
-        return ConnectionLimit()
+        return DatabaseMaxConnectionsRecord()
 
     def risks(self, connection: Connection) -> list[ConfigurationRisk]:
         """Returns the database settings that can break a delivery guarantee. Only reads, and needs no special privileges."""

@@ -10,7 +10,7 @@ from bothends.base.codecs.requests import EncodedReply
 from bothends.errors import ConfigError
 from bothends.service import Service
 from bothends.service.requests.caller import RequestReplyClient
-from bothends.service.requests.request import PendingRequest
+from bothends.service.requests.request import RequestReplyCall
 from bothends.stores.requests.request_rows import ended_requests
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase
@@ -29,10 +29,10 @@ class RefusingRequestCaller:
     """Makes ``Service.ask`` raise ``ConfigError`` in tests that have no receiver, so it never reaches the service's real
     database."""
 
-    def ask(self, request: PendingRequest) -> NoReturn:
+    def ask(self, request: RequestReplyCall) -> NoReturn:
         raise ConfigError("ask has no receiver in this kind of test; test it in a Harness, or replace the function that asks")
 
-    async def ask_async(self, request: PendingRequest) -> NoReturn:
+    async def ask_async(self, request: RequestReplyCall) -> NoReturn:
         self.ask(request)
 
 
@@ -55,20 +55,20 @@ class HarnessRequestReplyClient:
         self._settle = settle
         self._settle_async = settle_async
 
-    def ask(self, request: PendingRequest) -> Any:
+    def ask(self, request: RequestReplyCall) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:
             self._settle()
         return self._answer(request, stored)
 
-    async def ask_async(self, request: PendingRequest) -> Any:
+    async def ask_async(self, request: RequestReplyCall) -> Any:
         if (stored := self._send(request)) is None and not request.in_handler:
             await self._settle_async()
         return self._answer(request, stored)
 
-    def _send(self, request: PendingRequest) -> EncodedReply | None:
+    def _send(self, request: RequestReplyCall) -> EncodedReply | None:
         self._database.refuse_open_writers()
         return self._database.run(request.send(self._database.store, self._clock.forwarded_s))
 
-    def _answer(self, request: PendingRequest, stored: EncodedReply | None) -> Any:
+    def _answer(self, request: RequestReplyCall, stored: EncodedReply | None) -> Any:
         ended = self._database.run(ended_requests(self._database.store.admin, request.source, [request.id]))
         return request.answer(stored or ended.get(request.id))

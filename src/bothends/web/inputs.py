@@ -46,7 +46,7 @@ class Cause(OneConsumer):
     fingerprint: Name
 
 
-class CausePage(Cause):
+class DashboardCausePageInput(Cause):
     after: Annotated[Name, Meta(description="`next` of the page before.")] | None = None
     limit: Limit = 25
 
@@ -55,12 +55,12 @@ class Selection(Cause):
     ids: Ids = msgspec.field(default_factory=list)
 
 
-class Listing(Input):
+class DashboardListInput(Input):
     consumer: Name | None = None
     limit: Limit = 100
 
 
-class Numbered(Input):
+class DashboardItemIdInput(Input):
     service: Name
     id: Number
 
@@ -69,12 +69,12 @@ class Search(Input):
     q: Annotated[str, Meta(min_length=1, max_length=ATTRIBUTE_MAX, pattern=_NO_NUL, description="An event's id, or a key.")]
 
 
-class OneKey(OneConsumer):
+class DashboardOrderingKeyInput(OneConsumer):
     key: Key
     topic: Name | None = None
 
 
-class AuditPage(Input):
+class AuditLogQueryInput(Input):
     service: Name | None = None
     before: Annotated[Number, Meta(description="`next` of the page before.")] | None = None
     limit: Limit = 200
@@ -122,7 +122,7 @@ class NewJob(Selection, kw_only=True):
     reason: Reason = ""
 
 
-class NumberedAct(Numbered):
+class NumberedAct(DashboardItemIdInput):
     reason: Reason = ""
 
 
@@ -149,7 +149,7 @@ class Discard(Input):
     reason: Reason = ""
 
 
-class KeyAct(OneKey):
+class KeyAct(DashboardOrderingKeyInput):
     version: Version = ""
     reason: Reason = ""
 

@@ -185,7 +185,7 @@ def _select_events(
         if (count := count + more) > SEARCHED_MAX:
             raise ResendTooLarge(f"more than {SEARCHED_MAX:,} kept events would have to be searched", command)
 
-    request = resend_request.ResendRequest(
+    request = resend_request.OperatorResendInput(
         asked.service,
         topic=asked.topic,
         since=at(asked.since),

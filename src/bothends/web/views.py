@@ -40,7 +40,7 @@ _EVENTS_MAX = 100
 
 def status(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     """The numbers of `bothends status`, the findings of `bothends health`, the causes of dead letters, and trends."""
-    return {**visit.status(), **causes(visit, inputs.Listing())}
+    return {**visit.status(), **causes(visit, inputs.DashboardListInput())}
 
 
 def health(visit: DashboardRequestContext, _: inputs.Input) -> answers.Health:
@@ -49,7 +49,7 @@ def health(visit: DashboardRequestContext, _: inputs.Input) -> answers.Health:
     return {"ok": not findings, "findings": findings}
 
 
-def causes(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
+def causes(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
     """Open dead letters by cause, the largest first, and the latest redrive jobs."""
     rows = list[Data]()
     jobs = list[Data]()
@@ -85,7 +85,7 @@ def _cause(visit: DashboardRequestContext, asked: inputs.Cause) -> tuple[AdminDa
     return database, name, next((row for row in rows if row["fingerprint"] == asked.fingerprint), None)
 
 
-def letters(visit: DashboardRequestContext, asked: inputs.CausePage) -> Data:
+def letters(visit: DashboardRequestContext, asked: inputs.DashboardCausePageInput) -> Data:
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
     wanted = DeadLetterFilter(consumer=name, fingerprint=asked.fingerprint)
@@ -103,7 +103,7 @@ def letters(visit: DashboardRequestContext, asked: inputs.CausePage) -> Data:
 
 def export(visit: DashboardRequestContext, asked: inputs.Cause) -> Data:
     """The 10,000 oldest open dead letters of one cause as CSV, without bodies."""
-    return letters(visit, inputs.CausePage(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
+    return letters(visit, inputs.DashboardCausePageInput(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
 
 
 def redrive_plan(visit: DashboardRequestContext, asked: inputs.Selection) -> Data:
@@ -133,7 +133,7 @@ def redrive_plan(visit: DashboardRequestContext, asked: inputs.Selection) -> Dat
     }
 
 
-def job(visit: DashboardRequestContext, asked: inputs.Numbered) -> Data:
+def job(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -> Data:
     """The progress of one redrive job."""
     database = visit.database(asked.service)
     details = database.ask(redrive_jobs.job(database.store.admin, asked.id))
@@ -142,7 +142,7 @@ def job(visit: DashboardRequestContext, asked: inputs.Numbered) -> Data:
     return {"service": asked.service, **details}
 
 
-def letter(visit: DashboardRequestContext, asked: inputs.Numbered) -> Data:
+def letter(visit: DashboardRequestContext, asked: inputs.DashboardItemIdInput) -> Data:
     """Everything about one dead letter: body, headers, failed attempts, outside calls, and the life of its message."""
     database = visit.letters(asked.service, [asked.id])
     redactor = visit.console.app.redactor
@@ -232,14 +232,14 @@ def _stored(visit: DashboardRequestContext, row: Data, event_id: str) -> Data | 
     return database.ask(trace.content(database.store.admin, event_id, row))
 
 
-def running(visit: DashboardRequestContext, asked: inputs.Listing) -> answers.Running:
+def running(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> answers.Running:
     """The handlers, tasks and jobs that run now, the longest running first. `count` is their number without `limit`."""
     places = [visit.consumer(asked.consumer)] if asked.consumer else [(database, None) for database in visit.databases()]
     rows = longest_first([run for database, name in places for run in runs(visit.console, database, name)])
     return {"runs": rows[: asked.limit], "count": len(rows), "away": visit.away()}
 
 
-def keys(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
+def keys(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
     """The keys that wait at consumers, the longest waiting first."""
     rows: list[Data] = []
     waiting = [row["consumer"] for row in visit.status()["consumers"] if row["parked_keys"] or row["waiting"]]
@@ -251,7 +251,7 @@ def keys(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
     }
 
 
-def key(visit: DashboardRequestContext, asked: inputs.OneKey) -> Data:
+def key(visit: DashboardRequestContext, asked: inputs.DashboardOrderingKeyInput) -> Data:
     """One key: the dead letter that holds it, and the first 100 messages that wait."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
@@ -264,7 +264,7 @@ def key(visit: DashboardRequestContext, asked: inputs.OneKey) -> Data:
     return details | {"service": database.name, "version": key_version(details), "held_by": [row.as_json() for row in holding]}
 
 
-def key_body(visit: DashboardRequestContext, asked: inputs.OneKey) -> Data:
+def key_body(visit: DashboardRequestContext, asked: inputs.DashboardOrderingKeyInput) -> Data:
     """One key, with the body of its first message for `POST /api/key/replace`."""
     database, name = visit.consumer(asked.consumer)
     record = database.ask(admin_keys.record_of_head(database.store.admin, name, parse(asked.key), topic=asked.topic))
@@ -316,7 +316,7 @@ def outbox(visit: DashboardRequestContext, _: inputs.Input) -> Data:
     return {"outboxes": visit.status()["outboxes"], "refused": refused}
 
 
-def missing(visit: DashboardRequestContext, asked: inputs.Listing) -> Data:
+def missing(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Data:
     """The events that never reached each consumer, the commands that send them again, and up to when all is verified.
 
     `limit` is for each consumer. `missing` is null if nothing is verified, or a database does not answer. `keeping` names the
@@ -388,7 +388,7 @@ def resend_form(visit: DashboardRequestContext, asked: inputs.ResendForm) -> Dat
         return data | {"plan": None, "problem": hint(str(error))}
 
 
-def audit(visit: DashboardRequestContext, asked: inputs.AuditPage) -> Data:
+def audit(visit: DashboardRequestContext, asked: inputs.AuditLogQueryInput) -> Data:
     """Who has changed what and why, the latest first. `next` has the value of `before` for each service with more."""
     entries = list[Data]()
     more = dict[str, int]()

@@ -15,8 +15,8 @@ from bothends.core.connection_loans import (
     IDLE_S,
     STARVED_S,
     ConnectionAllocator,
-    ConnectionBudget,
     ConnectionLoan,
+    ConnectionLoanLimits,
     ConnectionLoanPurpose,
     ConnectionLoanState,
 )
@@ -33,15 +33,15 @@ class Loans(RuleBasedStateMachine):
     @initialize(
         limits=st.sampled_from(
             [
-                ConnectionBudget(2, math.inf, math.inf),
-                ConnectionBudget(2, 3, 5),
-                ConnectionBudget(1, 1, 1),
-                ConnectionBudget(3, 3, 3),
+                ConnectionLoanLimits(2, math.inf, math.inf),
+                ConnectionLoanLimits(2, 3, 5),
+                ConnectionLoanLimits(1, 1, 1),
+                ConnectionLoanLimits(3, 3, 3),
             ]
         ),
         slots=st.sampled_from([math.inf, math.inf, 2, 1]),
     )
-    def begin(self, limits: ConnectionBudget, slots: float) -> None:
+    def begin(self, limits: ConnectionLoanLimits, slots: float) -> None:
         self.lending: ConnectionAllocator[Any] = ConnectionAllocator(limits)
         self.limits, self.slots, self.now_s = limits, slots, 0.0
         self.numbers = itertools.count()

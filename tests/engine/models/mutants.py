@@ -9,7 +9,7 @@ from msgspec.structs import force_setattr, replace
 
 from bothends.core import connection_loans
 from bothends.engine.relay.lease import LeasedRelayLoop
-from bothends.engine.relay.page_fetcher import BlockedKeyFinder
+from bothends.engine.relay.page_fetcher import RelayBlockedKeyFinder
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.engine.relay.retries import HeldEventPublisher
 from bothends.engine.worker.dispatcher import KeyOrderDispatcher
@@ -89,7 +89,7 @@ def _the_explorers(*names: str) -> list[Mutant]:
 
 OF_HISTORIES = [
     Mutant("lanes are given up with batches in flight", LeasedRelayLoop, "_leaving_batches", _never),
-    Mutant("a key that was free stays free", BlockedKeyFinder, "clear_cache", lambda plain: lambda self: None),
+    Mutant("a key that was free stays free", RelayBlockedKeyFinder, "clear_cache", lambda plain: lambda self: None),
     Mutant(
         "a copy does not name the events in flight",
         ResendHeaderCompleter,

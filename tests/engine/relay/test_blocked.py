@@ -7,7 +7,7 @@ from typing import Any
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import BLOCKED, DELAYED, UNREADABLE
 from bothends.engine.relay import page_fetcher as module
-from bothends.engine.relay.page_fetcher import BlockedKeyFinder
+from bothends.engine.relay.page_fetcher import RelayBlockedKeyFinder
 from bothends.engine.relay.records import FLAG, KEY, Row
 
 EVERY = (1 << 64) - 1
@@ -26,8 +26,8 @@ class Database:
         self.asked.append([key for _, _, key in keys])
         return self.keys & {(topic, key) for _, topic, key in keys}
 
-    def ask(self, lanes: int = EVERY) -> BlockedKeyFinder:
-        blocked = BlockedKeyFinder(self, lambda steps: steps)
+    def ask(self, lanes: int = EVERY) -> RelayBlockedKeyFinder:
+        blocked = RelayBlockedKeyFinder(self, lambda steps: steps)
         blocked.lanes = lanes
         return blocked
 

@@ -413,7 +413,7 @@ def test_a_lock_that_a_reading_takes_stays_with_its_run(process: Process) -> Non
 
 
 def test_an_extra_connection_in_steady_use_starves_no_other_kind() -> None:
-    loans = connection_loans.ConnectionAllocator[str](connection_loans.ConnectionBudget(1, 9, 9))
+    loans = connection_loans.ConnectionAllocator[str](connection_loans.ConnectionLoanLimits(1, 9, 9))
     loans.opened(loans.ask("slow", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, 0.0), "first", 0.0)
     quick = loans.ask("quick", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, 0.0)
     loans.tick(now_s := connection_loans.STARVED_S)

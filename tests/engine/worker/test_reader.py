@@ -13,7 +13,7 @@ from bothends.core import connection_loans
 from bothends.engine.worker import Worker
 from bothends.engine.worker.host import WorkerHost
 from bothends.features import wiring
-from bothends.runtime.threads import BackgroundComponent, ComponentThreadGroup
+from bothends.runtime.threads import ComponentThreadGroup, RelayOrWorkerRunHandle
 from tests.brokers.patience import LONG_S, be_patient
 from tests.engine.worker.conftest import LEASE_S, TOPIC, Desk, prepared
 from tests.engine.worker.looking import assigned, paused, unacknowledged
@@ -39,7 +39,7 @@ class Process:
             for desk in self.desks
         ]
         self.threads = ComponentThreadGroup(
-            [BackgroundComponent("poll", partial(one.consume, stop_timeout_s=HANG_S)) for one in self.workers]
+            [RelayOrWorkerRunHandle("poll", partial(one.consume, stop_timeout_s=HANG_S)) for one in self.workers]
         )
         self.threads.start()
         self.stack.callback(lambda: self.threads.stop(HANG_S) or pytest.fail("a worker does not stop"))

@@ -13,7 +13,7 @@ from bothends import Retry, RetryAfter
 from bothends.admin import health, status
 from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
-from bothends.core.capacity import ParkingCapacity
+from bothends.core.capacity import ParkedMessageLimits
 from bothends.testing.clock import earlier
 from tests.engine.worker.conftest import TOPIC, Desk
 from tests.engine.worker.looking import assigned, paused, unacknowledged
@@ -31,9 +31,11 @@ def broker() -> Iterator[Broker]:
     broker.close()
 
 
-@pytest.mark.parametrize("room", [ParkingCapacity(messages=20), ParkingCapacity(bytes=20 * 100)], ids=["messages", "bytes"])
+@pytest.mark.parametrize(
+    "room", [ParkedMessageLimits(messages=20), ParkedMessageLimits(bytes=20 * 100)], ids=["messages", "bytes"]
+)
 def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
-    desk: Desk, broker: Broker, room: ParkingCapacity, caplog: pytest.LogCaptureFixture
+    desk: Desk, broker: Broker, room: ParkedMessageLimits, caplog: pytest.LogCaptureFixture
 ) -> None:
     broken = [True]
 
@@ -78,7 +80,7 @@ def test_a_consumer_pauses_while_too_much_is_parked_and_goes_on_by_itself(
 
 
 def test_a_tenth_must_be_free_before_a_consumer_goes_on() -> None:
-    room = ParkingCapacity(messages=100, bytes=1_000)
+    room = ParkedMessageLimits(messages=100, bytes=1_000)
     assert not room.is_full(99, 999, was_full=False)
     assert room.is_full(100, 0, was_full=False)
     assert room.is_full(0, 1_000, was_full=False)

@@ -34,5 +34,5 @@ def test_a_run_that_was_undone_is_no_failed_attempt(desk: Desk) -> None:
         f"update {desk.table('parked')} set attempts = 0, history = :history where id = 'undone' returning id", history=history
     )
     call = tasks.TaskCallRow("undone", "orders", desk.consumer.name, TOPIC, "{}")
-    assert desk.run(tasks.progress_of(desk.store.admin, call)) == tasks.TaskCallProgress("waiting", 0, [])
+    assert desk.run(tasks.progress_of(desk.store.admin, call)) == tasks.DjangoTaskStatusRecord("waiting", 0, [])
     assert not desk.run(tasks.is_parked_and_not_begun(desk.store, call))

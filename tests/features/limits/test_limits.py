@@ -13,11 +13,11 @@ from bothends import ConfigError, Limit, Retry, Service, event
 from bothends.admin import status
 from bothends.base.system.processes import this_process
 from bothends.brokers.memory import MemoryBroker
-from bothends.core.capacity import ParkingCapacity
+from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.limits import AppliedLimit, RateAndConcurrencyBounds
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
-from bothends.features.limits.counters import LimitCounters
+from bothends.features.limits.counters import LimitSlotAllocator
 from bothends.features.limits.gate import LimitGate, limit_gates
 from bothends.service import check_receivers
 from bothends.stores.limits.counter_rows import store_override
@@ -119,7 +119,7 @@ def test_running_counts_the_runs_of_live_workers_and_ends_with_the_commit(desk, 
 def test_a_slot_outlasts_its_workers_connections_by_half_a_lease(desk):
     """A restart of the database ends the connections of all workers, and none of their runs."""
     desk.declare(lambda event, ctx: None, limit=(one := limit(running=1)))
-    counters, inbox, now_s = LimitCounters(desk.consumer, may_pause=True), desk.store.inbox, 100.0
+    counters, inbox, now_s = LimitSlotAllocator(desk.consumer, may_pause=True), desk.store.inbox, 100.0
     config = replace(desk.config, lease_s=10.0, batch_sizer=BatchSizer(clock=lambda: now_s))
     line = AppliedLimit(one.name).line
     marker = desk.run(inbox.mark_start(config.number, "on another host", '[["shop","a"]]'))
@@ -228,7 +228,7 @@ def test_a_worker_uses_a_rate_and_does_not_exceed_it(desk, broker, by):
 def test_waiting_messages_have_a_limit_of_their_own(desk, broker):
     desk.declare(lambda event, ctx: desk.note(ctx), limit=limit(rate="1/h", by="amount"))
     publish(broker, desk, [(str(n), f"k{n}") for n in range(21)])
-    with working(desk, broker, room=ParkingCapacity(messages=5)):
+    with working(desk, broker, room=ParkedMessageLimits(messages=5)):
         until(lambda: lag(desk, broker) == 0)
         assert [numbers(desk)[name] for name in ("waiting", "parked", "parked_keys", "parked_full")] == [20, 0, 0, False]
         publish(broker, desk, [(str(n), f"k{n}") for n in range(21, 51)])

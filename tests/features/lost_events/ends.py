@@ -15,7 +15,7 @@ from types import ModuleType
 from bothends import Service, cli, event, running
 from bothends.base.codecs import manifests, resent
 from bothends.brokers import open_broker
-from bothends.demo.lossy_relay import LossyPublisher
+from bothends.demo.lossy_relay import DemoLossyPublisher
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.runtime.assembly import RelayAndWorkerBuilder
 from bothends.stores import open_store, schema
@@ -52,7 +52,9 @@ class Ends:
         for name, value in QUICK.items():
             monkeypatch.setattr(f"bothends.{name}", value)
         plain = PublishPipeline.new_publisher
-        monkeypatch.setattr(PublishPipeline, "new_publisher", lambda one, name: LossyPublisher(plain(one, name), self._loses))
+        monkeypatch.setattr(
+            PublishPipeline, "new_publisher", lambda one, name: DemoLossyPublisher(plain(one, name), self._loses)
+        )
         monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", prefix[-20:])
         monkeypatch.setenv("BOTHENDS_PARTITIONS", "2")
         monkeypatch.setenv("BOTHENDS_APP", "both_ends")

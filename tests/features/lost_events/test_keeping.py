@@ -15,7 +15,7 @@ from bothends.engine.relay.events import PublishingPausedNotice, RelayDatabaseUn
 from bothends.engine.relay.lease import LeasedRelayLoop
 from bothends.engine.relay.records import BODY
 from bothends.errors import StoreUnavailable
-from bothends.features.lost_events.event_archiver import PublishedEventArchiver
+from bothends.features.lost_events.event_archiver import RelayResendArchiveWriter
 from bothends.stores import open_store
 from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import Sql, run
@@ -195,7 +195,7 @@ def test_keeping_ends_when_a_relay_has_itself_seen_no_declaration_for_a_minute(s
         monkeypatch.setattr(kept_events, "now_s", now_s)
         run(keeper.declare({"test": seconds}), sqlite.connection)
 
-    new, old = (PublishedEventArchiver(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
+    new, old = (RelayResendArchiveWriter(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
     declare(new, 3600.0, 0)
     for at_s in looks_s:
         if at_s == declared_s:

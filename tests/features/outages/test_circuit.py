@@ -7,8 +7,8 @@ from bothends.stores.outages.circuit import (
     HOLD_S,
     PACE_MAX,
     TRIP_KEYS,
+    CircuitBreakerRecord,
     CircuitState,
-    HandlerCircuitBreaker,
     OutageFailedRun,
     after_failure,
     after_step,
@@ -35,12 +35,12 @@ def succeed(circuit, now_s=0.0, *, was_answered=False):
 
 
 def tripped(**failed):
-    return fail(HandlerCircuitBreaker.new(0.0), *range(TRIP_KEYS), **failed)
+    return fail(CircuitBreakerRecord.new(0.0), *range(TRIP_KEYS), **failed)
 
 
 def test_it_trips_only_on_several_keys_without_a_success_between():
-    assert fail(HandlerCircuitBreaker.new(0.0), *["a"] * 100).state is CLOSED
-    nearly = fail(HandlerCircuitBreaker.new(0.0), *range(TRIP_KEYS - 1))
+    assert fail(CircuitBreakerRecord.new(0.0), *["a"] * 100).state is CLOSED
+    nearly = fail(CircuitBreakerRecord.new(0.0), *range(TRIP_KEYS - 1))
     assert nearly.state is CLOSED
     assert fail(succeed(nearly), "last").state is CLOSED
     assert fail(nearly, "last").state is OPEN

@@ -8,6 +8,7 @@ from bothends import ConfigError
 from bothends.admin.consumers import detach
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.worker.registration import register
+from bothends.features import wiring
 from bothends.stores import open_store
 from bothends.stores.steps import run
 from tests.features.sagas.trips import Book, Booked, Wanted, declare
@@ -18,7 +19,14 @@ def start_worker(world, replies, prefix=""):
     [consumer] = declare(replies=replies)[0].consumers.values()
     store = open_store(world.url)
     row = register(
-        consumer, store, world.h.broker.grouped(store), prefix=prefix, adopt=False, services=None, go_on=lambda: True
+        consumer,
+        store,
+        world.h.broker.grouped(store),
+        prefix=prefix,
+        adopt=False,
+        services=None,
+        go_on=lambda: True,
+        features=wiring,
     ).row
     with closing(store.connect()) as connection:
         run(store.inbox.saw(row.id, "worker", ["other-host:1"]), connection)

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 import bothends
+import bothends.testing
 from bothends.compat.moved_modules import MOVED_MODULES
 from bothends.core.consuming import class_path, fingerprint
 
@@ -36,6 +37,10 @@ MODULES_IN_0_3 = {
 @pytest.mark.parametrize(("name", "module"), MODULES_IN_0_3.items())
 def test_a_pickled_public_class_is_found_under_its_old_path(name, module):
     assert pickle.loads(f"cbothends.{module}\n{name}\n.".encode()) is getattr(bothends, name)
+
+
+def test_a_pickled_dead_letter_of_the_test_kit_is_found_under_its_old_path():
+    assert pickle.loads(b"cbothends.testing.dead_letters\nDead\n.") is bothends.testing.Dead
 
 
 def test_a_pickled_object_of_a_moved_class_is_read():

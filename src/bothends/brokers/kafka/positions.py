@@ -185,7 +185,7 @@ def committed(client: Consumer, partitions: Sequence[Partition], timeout_s: floa
     return retry_on(NO_COORDINATOR, lambda left_s: client.committed(asked, timeout=left_s), timeout_s)
 
 
-class GroupOffsetStore:
+class KafkaGroupOffsetClient:
     """Reads and commits the positions of one member's group. ``topic_ids`` has the current id of each topic."""
 
     def __init__(self, client: Consumer, topic_ids: Mapping[str, str], group: str, database: DatabaseId | None) -> None:
@@ -287,7 +287,7 @@ class GroupOffsetStore:
         return {partition: (stored | positions).get(partition, 0) for partition in missing}
 
 
-class _CachedLagClient(NamedTuple):
+class _KafkaLagClientCacheEntry(NamedTuple):
     client: Consumer
     partitions: frozenset[Partition]
     """The partitions whose metadata this client is known to have."""
@@ -304,7 +304,7 @@ class ConsumerLagReader:
     def __init__(self, connect: Callable[[str], Consumer]) -> None:
         self._connect, self._lock = connect, threading.Lock()
         self._asked: set[str] = set()
-        self._idle: dict[str, _CachedLagClient] = {}
+        self._idle: dict[str, _KafkaLagClientCacheEntry] = {}
 
     def read(self, group: str, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         """Raises KafkaException if the broker does not answer."""
@@ -317,9 +317,11 @@ class ConsumerLagReader:
                 LOG.debug("kafka_error", group=group, error=error)
         elif cached is not None:
             cached.client.close()
-        return self._ask(group, _CachedLagClient(self._connect(group), frozenset(partitions)), partitions, timeout_s)
+        return self._ask(group, _KafkaLagClientCacheEntry(self._connect(group), frozenset(partitions)), partitions, timeout_s)
 
-    def _ask(self, group: str, cached: _CachedLagClient, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
+    def _ask(
+        self, group: str, cached: _KafkaLagClientCacheEntry, partitions: Sequence[Partition], timeout_s: float
+    ) -> list[Lag]:
         client, keep_open = cached.client, False
         try:
             if cached.used:

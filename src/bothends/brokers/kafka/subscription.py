@@ -31,7 +31,7 @@ from bothends.brokers.kafka.client import (
     refuse_settings,
     retry_on,
 )
-from bothends.brokers.kafka.positions import GroupOffsetStore, TopicRecreationDetector
+from bothends.brokers.kafka.positions import KafkaGroupOffsetClient, TopicRecreationDetector
 from bothends.brokers.kafka.records import records_of
 from bothends.brokers.log.subscription import STORE_EVERY_S, OffsetSubscription
 from bothends.brokers.time_limit import poll_limit
@@ -154,7 +154,7 @@ class KafkaSubscription(OffsetSubscription):
         except KafkaException as error:
             raise refuse_settings(url, error) from error
         self._topics = topics_now
-        self._positions = GroupOffsetStore(self._client, topics_now.known, group, database)
+        self._positions = KafkaGroupOffsetClient(self._client, topics_now.known, group, database)
         self._client.subscribe(list(topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
 
     # Records

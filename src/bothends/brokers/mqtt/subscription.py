@@ -27,7 +27,7 @@ _AGAIN_S = 0.5
 _log = logs.get("brokers")
 
 
-class _TopicPartitionCounts(dict[str, int]):
+class _MqttSessionCountsByTopic(dict[str, int]):
     """The number of sessions for each topic. It implements the part of ``Records`` that a group needs if it stores no
     positions. The poll thread fills it, so a member keeps its partitions while the broker is unreachable."""
 
@@ -44,7 +44,7 @@ class _TopicPartitionCounts(dict[str, int]):
         return [(0, 0)] * self[topic]
 
 
-class _SocketReadableEvent(threading.Event):
+class _MqttSocketReadableEvent(threading.Event):
     """An event whose ``wait`` also returns when an MQTT session's socket is readable. MQTT readers have no threads that could
     set it."""
 
@@ -87,8 +87,8 @@ class MqttSubscription(QueueSubscription):
         **options: Any,
     ) -> None:
         super().__init__(server, group, topics, **options)
-        self._mqtt, self._counts = server, _TopicPartitionCounts()
-        self._woken = self._arrival = _SocketReadableEvent(self._readers)
+        self._mqtt, self._counts = server, _MqttSessionCountsByTopic()
+        self._woken = self._arrival = _MqttSocketReadableEvent(self._readers)
         self._count_at_s: dict[str, float] = {}
         self._member = ConsumerGroupMember(group, f"anonymous-{uuid.uuid4().hex}", self._topics, StartAt())
         self._groups = members.create_membership(at_most_once=False, records=cast(Records, self._counts))

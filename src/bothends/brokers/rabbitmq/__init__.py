@@ -23,7 +23,7 @@ from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector
 from bothends.brokers.rabbitmq.queues import ExternalRabbitQueues
 from bothends.brokers.rabbitmq.records import RabbitRecordLog, has_had
-from bothends.brokers.rabbitmq.topics import StreamRetentionSettings
+from bothends.brokers.rabbitmq.topics import RabbitStreamRetentionSettings
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
@@ -32,14 +32,14 @@ from bothends.message import Record, RecordPosition
 _HEARTBEAT_S = 15
 
 
-def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnector, StreamRetentionSettings]:
+def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnector, RabbitStreamRetentionSettings]:
     """Parses an AMQP URL into a connector for its nodes and the retention of new topics. ``options`` override the URL's
     query."""
     address, _, query = url.partition("?")
     settings = {"heartbeat": _HEARTBEAT_S} | dict(parse_qsl(query)) | options
     keep_s = keep_s_of(settings, url)
     try:
-        retention = StreamRetentionSettings(keep_s, float(settings.pop("segment_mb", 100)))
+        retention = RabbitStreamRetentionSettings(keep_s, float(settings.pop("segment_mb", 100)))
         if not 0 < retention.segment_mb < math.inf:
             raise ValueError("segment_mb is more than 0")
         _, hosts, path, _ = parts_of(address)

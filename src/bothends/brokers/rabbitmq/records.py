@@ -18,11 +18,11 @@ from bothends.brokers.log.log import TopicMetadata, not_sent, refusals, refused_
 from bothends.brokers.notes import identity_in
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.publishing import ExchangeDeletionDetector, PublisherConfirmChannel
-from bothends.brokers.rabbitmq.reading import MessageArrivalCounter, RabbitStreamReader, ends_of
+from bothends.brokers.rabbitmq.reading import RabbitMessageArrivalWaiter, RabbitStreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import (
     RabbitMetadataStore,
+    RabbitStreamRetentionSettings,
     RabbitTopicManager,
-    StreamRetentionSettings,
     decoded,
     refusal_of,
     unless_denied,
@@ -102,9 +102,9 @@ class RabbitRecordLog:
     member, broker) has its own instance and connection: while RabbitMQ is short of memory or disk, it stops reading from
     connections that publish, and consumers must go on."""
 
-    def __init__(self, nodes: RabbitClusterConnector, retention: StreamRetentionSettings) -> None:
+    def __init__(self, nodes: RabbitClusterConnector, retention: RabbitStreamRetentionSettings) -> None:
         self._nodes, self._retention = nodes, retention
-        self._arrivals = MessageArrivalCounter()
+        self._arrivals = RabbitMessageArrivalWaiter()
         self._last: _RabbitConnectionState | None = None
 
     def _session(self) -> _RabbitConnectionState:

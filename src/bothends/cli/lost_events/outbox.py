@@ -62,7 +62,7 @@ def resend_(
     whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id, key or manifest is not
     kept."""
     options = ResendOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
-    request = resend_request.ResendRequest(service, source, topic, since, until, keys or [], ids or [], manifests)
+    request = resend_request.OperatorResendInput(service, source, topic, since, until, keys or [], ids or [], manifests)
     with console(app_) as app_console, ExitStack() as stack:
         with progress("searching the kept events", None) as searched:
             parts = [

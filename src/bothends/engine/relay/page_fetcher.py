@@ -12,7 +12,7 @@ from bothends.stores.contract import RelaySteps
 from bothends.stores.steps import SqlExecutor, StepFunctionRunner, begin, run
 
 FREE_KEYS_MAX = 50_000
-"""The maximum number of unblocked keys that ``BlockedKeyFinder`` caches."""
+"""The maximum number of unblocked keys that ``RelayBlockedKeyFinder`` caches."""
 
 STREAMS_MAX = 4
 """The maximum number of streams (groups of lanes that share a cursor) that one statement reads."""
@@ -82,7 +82,7 @@ class OutboxPageFetcher:
             self._prefetched = list(self.streams), begin(steps, self._executor)
 
 
-class BlockedKeyFinder:
+class RelayBlockedKeyFinder:
     """Finds the keys that are blocked because they have rows in the ``held`` table. Caches the keys that are not blocked.
 
     Only the relay that owns a lane moves its rows to ``held``, so an unblocked key stays so until this relay holds a row.

@@ -18,7 +18,7 @@ from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, OutboxCursor, RelayCheckpoint, newest
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
 from bothends.engine.relay.hooks import RelayHooks
-from bothends.engine.relay.page_fetcher import BlockedKeyFinder, OutboxPageFetcher
+from bothends.engine.relay.page_fetcher import OutboxPageFetcher, RelayBlockedKeyFinder
 from bothends.engine.relay.records import (
     FLAG,
     KEY,
@@ -101,7 +101,7 @@ class PublishPipeline:
         self.window: deque[OutboxRowBatch] = deque()
         self.unavailable_topics: dict[str, BrokerCircuitBreaker] = {}
         """Unavailable topics. Their rows are held without an attempt to publish them."""
-        self.blocked_keys = BlockedKeyFinder(steps, self.run)
+        self.blocked_keys = RelayBlockedKeyFinder(steps, self.run)
         self.has_new_delayed_rows = False
         """Whether rows were moved to the ``delayed`` table since ``HeldEventPublisher`` last read it."""
         self._known_outcomes: dict[int, bool] = {}

@@ -48,7 +48,7 @@ _BATCH_ROWS_MAX = 250
 """Most rows in one batch of held or delayed events. It is small because their sizes are unknown until they are read."""
 
 
-class SingleRecordPublisher:
+class RelaySingleRecordRetrySender:
     """Sends one record at a time through a separate publisher, so that a rejection can only be about that record. The main
     pipeline continues meanwhile. After a failure the publisher is abandoned, as the broker contract requires."""
 
@@ -130,8 +130,8 @@ class HeldEventPublisher:
         self._pipeline = pipeline
         self._observe = observe
         self._unavailable_topics = pipeline.unavailable_topics
-        self._event_probe = SingleRecordPublisher(pipeline, "events")
-        self._topic_probe = SingleRecordPublisher(pipeline, "topics")
+        self._event_probe = RelaySingleRecordRetrySender(pipeline, "events")
+        self._topic_probe = RelaySingleRecordRetrySender(pipeline, "topics")
         pipeline.rows_sent_alone = lambda: self.rows_in_flight
         self._rows_to_send_alone: deque[Row] = deque()
         self._recovered_topics: list[str] = []

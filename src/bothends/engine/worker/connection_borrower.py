@@ -22,7 +22,7 @@ from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot_permit import WorkerHandlerRunPermit
 from bothends.errors import StoreUnavailable
 from bothends.service import Consumer
-from bothends.stores.connection import ConnectionLimit, is_pooled
+from bothends.stores.connection import DatabaseMaxConnectionsRecord, is_pooled
 from bothends.stores.steps import Steps
 
 _FRESH_S = 0.05
@@ -144,7 +144,11 @@ class ConnectionBorrower:
     def opened(self, opened: LendableConnection) -> Steps[None]:
         assert self._loan is not None
         # The clients of a pooler are no connections of the server.
-        limit = ConnectionLimit() if is_pooled(opened.connection) else (yield from self._shared.config.store.connection_limit())
+        limit = (
+            DatabaseMaxConnectionsRecord()
+            if is_pooled(opened.connection)
+            else (yield from self._shared.config.store.connection_limit())
+        )
         self._lender.note_opened(
             self._loan, PooledConnection(opened, self._permit.session, self._permit.server, self._loop), limit.least
         )

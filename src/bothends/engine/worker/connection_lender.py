@@ -15,8 +15,8 @@ from functools import partial
 from bothends.core.connection_loans import (
     WITH_OWN_ORM_CONNECTION,
     ConnectionAllocator,
-    ConnectionBudget,
     ConnectionLoan,
+    ConnectionLoanLimits,
     ConnectionLoanPurpose,
     ConnectionLoanState,
     budget,
@@ -27,7 +27,7 @@ from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
 
-_FIRST_BUDGET = ConnectionBudget(1, 1, 1)
+_FIRST_BUDGET = ConnectionLoanLimits(1, 1, 1)
 """The connection budget until the first connection has read the role's limit. Waiting for a refusal instead would take the
 server's last connection first."""
 _CLOSE_S = 2.0

@@ -31,7 +31,7 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency, KeyOrderDispatcher
 from bothends.engine.worker.fetch_limits import FetchBufferLimiter, QueuePrefetchSizer, size_of
 from bothends.engine.worker.outcome_counts import OutcomeCounts
-from bothends.engine.worker.priority_bands import PriorityDispatcher
+from bothends.engine.worker.priority_bands import TopicPriorityDispatcher
 from bothends.engine.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
@@ -105,7 +105,7 @@ class InFlightTracker:
         self._acknowledged_first = acknowledged_first
         self._positions_in_database = positions_in_database
         self._server: str | None = None
-        self._bands = PriorityDispatcher(bands, threads) if bands else None
+        self._bands = TopicPriorityDispatcher(bands, threads) if bands else None
         self._dispatcher = KeyOrderDispatcher() if self._bands is None else self._bands
         self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
         self.prefetch = None if soon_s is None else QueuePrefetchSizer(soon_s)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Mapping
 from typing import Any, TypeVar
 
-from bothends.core.capacity import ParkingCapacity
+from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
@@ -74,7 +74,7 @@ class ConsumerMaintenance:
     problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
     they say otherwise."""
 
-    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity, planner: ScheduledMessagePlanner | None) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkedMessageLimits, planner: ScheduledMessagePlanner | None) -> None:
         self._planner = planner
         self.shared = shared
         self._config = shared.config

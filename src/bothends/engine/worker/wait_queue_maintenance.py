@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import time
 
-from bothends.core.capacity import ParkingCapacity
+from bothends.core.capacity import ParkedMessageLimits
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.stores.common.wait_queues import band_of_turn
@@ -19,7 +19,7 @@ maximum."""
 _COUNT_S = 0.25
 _PROLONG_S = 60.0
 """Seconds between two searches for keys that would soon be due without being woken."""
-_FASTEST = ParkingCapacity(20_000, 100 * 1024**2)
+_FASTEST = ParkedMessageLimits(20_000, 100 * 1024**2)
 """The assumed maximum that a consumer's workers can park per second. It gives a lower bound for how long the remaining capacity
 lasts."""
 _MEASURE_SHARE = 50
@@ -30,7 +30,7 @@ class ParkedKeyMaintenance:
     """Wakes the keys in a consumer's wait queues, and limits fetching while too many messages wait. Sends no statement while
     the consumer has no wait queue. ``room`` is the limit for waiting messages. Only the maintenance thread may use this."""
 
-    def __init__(self, shared: WorkerSharedState, room: ParkingCapacity) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkedMessageLimits) -> None:
         self._shared = shared
         self._room = room
         self._waker = ParkedKeyScheduler(shared.config)

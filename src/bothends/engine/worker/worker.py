@@ -28,7 +28,7 @@ from bothends.base.versions import chain
 from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTopic, Subscription, queues_for
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.time_limit import stopping_when
-from bothends.core.capacity import ParkingCapacity
+from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.connection_loans import THREADS
 from bothends.core.stop_times import rollback_s
 from bothends.core.thread_context import Suspension
@@ -61,7 +61,7 @@ from bothends.telemetry import logs, outages
 
 T = TypeVar("T")
 
-DEFAULT_PARKING_LIMIT = ParkingCapacity()
+DEFAULT_PARKING_LIMIT = ParkedMessageLimits()
 _PARTITION_AWAY = frozenset({"no_leader", "unknown_partition"})
 """Error reasons that are attributed to a topic, but also occur while one node of the broker restarts."""
 REVOKE_S = 2.0
@@ -128,7 +128,7 @@ class Worker:
         retire_process: Callable[[], bool] | None = None,
         by_message: bool = False,
         adopt: bool = False,
-        room: ParkingCapacity = DEFAULT_PARKING_LIMIT,
+        room: ParkedMessageLimits = DEFAULT_PARKING_LIMIT,
         transaction_s: float = 0.05,
         connections: int | None = None,
         registry_url: str | None = None,

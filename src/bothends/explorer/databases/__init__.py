@@ -9,7 +9,7 @@ from typing import Any, Protocol, TypeVar
 
 from bothends.base.config.resolving import resolve
 from bothends.base.config.urls import normal_database
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot
 from bothends.explorer.world.brokers import FaultInjectingBroker
 from bothends.service import Consumer, Service
@@ -94,7 +94,7 @@ class ScratchDatabase(Protocol):
 
 
 @contextmanager
-def opened(services: Sequence[Service], url: str, scene: SimulationContext, token: str) -> Iterator[ScratchDatabase]:
+def opened(services: Sequence[Service], url: str, scene: CheckerDbContextProtocol, token: str) -> Iterator[ScratchDatabase]:
     """Opens a database for ``url``, with the tables of bothends.
 
     An SQLite database is used itself. On PostgreSQL, another database is created on the same server, with ``token`` in its

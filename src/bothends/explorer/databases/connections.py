@@ -24,7 +24,7 @@ SETTING_UP = ContextVar("setting_up", default=False)
 a lock during the first of them, at which a second call would wait."""
 
 
-class SimulationContext(Protocol):
+class CheckerDbContextProtocol(Protocol):
     """The parts of a simulation that the replaced connections need: the recording and clock of the current run, and the guard
     that refuses other connections."""
 
@@ -39,7 +39,7 @@ class BaseFaultInjectingConnection(ABC):
     """Base class of the synchronous and asynchronous connection wrappers that record each statement and inject planned
     faults."""
 
-    def __init__(self, inner: Any, scene: SimulationContext) -> None:
+    def __init__(self, inner: Any, scene: CheckerDbContextProtocol) -> None:
         self.inner = inner
         self._scene = scene
         self.driver: Any = inner.driver

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from bothends.errors import ConfigError
 from bothends.explorer.findings.baseline_file import REASON_MIN, BaselineFileEntry, is_reason, read_baseline, update_baseline
-from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
+from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm
 from bothends.explorer.findings.reports import Report
 from bothends.explorer.functions.callables import class_of
 from bothends.explorer.functions.expressions import CompiledCliCallArguments
@@ -103,7 +103,7 @@ class AcceptedHarmsBaseline:
         valid if the exploration was complete."""
 
         def is_stale(code: str, harm: str) -> bool:
-            return (code, harm) not in self._met and (depth == 2 or f" by {HarmTrigger.PAIR}" not in harm)
+            return (code, harm) not in self._met and (depth == 2 or f" by {HarmTriggerKind.PAIR}" not in harm)
 
         relevant = [
             entry for entry in self.entries if entry.code in self.codes.values() and entry.found_by in ("", self.found_by)

@@ -18,7 +18,7 @@ from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.candidates import OF_CALLS, FindingCandidate
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause, cause_of
 from bothends.explorer.findings.damage import FailedRunDamage, narrowed
-from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
+from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm
 from bothends.explorer.findings.reports import UNCHECKED, Finding
 from bothends.explorer.findings.standalone_causes import standalone_cause_of
 from bothends.explorer.loops.code import StandaloneUserCode
@@ -159,7 +159,7 @@ class FindingCollector:
     def _counts(self, harm: ObservedHarm) -> bool:
         if harm.by.is_compound:
             return harm.effect not in self._by_simple_faults
-        return not (self.repeat_is_new and harm.by is HarmTrigger.REPEAT) or harm.how in (HarmKind.STUCK, HarmKind.BROKEN)
+        return not (self.repeat_is_new and harm.by is HarmTriggerKind.REPEAT) or harm.how in (HarmKind.STUCK, HarmKind.BROKEN)
 
     def _cause_of(self, evidence: FailedRunEvidence) -> FindingCause:
         user_code = self.own

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot, VaryingColumnMasks
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause
-from bothends.explorer.findings.harms import INVARIANT, WORK, HarmClassifier, HarmKind, HarmTrigger, ObservedHarm
+from bothends.explorer.findings.harms import INVARIANT, WORK, HarmClassifier, HarmKind, HarmTriggerKind, ObservedHarm
 from bothends.explorer.findings.references import ReferenceRunComparer, RunVerdict, judge
 from bothends.explorer.findings.refusals import RunRefusedByGuard
 from bothends.explorer.simulations import SimulatedRunResult
@@ -24,24 +24,24 @@ from bothends.explorer.world.meetings import COPY, MessageRacePlan
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 
 _BY_FAULT = {
-    Fault.CRASH_BEFORE: HarmTrigger.CRASH,
-    Fault.CRASH_AFTER: HarmTrigger.CRASH,
-    Fault.TIMER: HarmTrigger.CRASH,
-    Fault.FAILS: HarmTrigger.ERROR,
-    Fault.HAPPENED: HarmTrigger.ERROR,
-    Fault.TIMES_OUT: HarmTrigger.ERROR,
-    Fault.STATUS_503: HarmTrigger.ERROR,
-    Fault.STATUS_504: HarmTrigger.ERROR,
-    Fault.UNREADABLE: HarmTrigger.ERROR,
-    Fault.LOST_ACK: HarmTrigger.REPEAT,
-    Fault.DUPLICATE: HarmTrigger.REPEAT,
-    Fault.DELAYED_COPY: HarmTrigger.LATE_REPEAT,
-    Fault.MEETS: HarmTrigger.RACE,
-    Fault.CRASH_MEETS: HarmTrigger.CRASH_AND_RACE,
-    Fault.CRASH_FOR_A_DAY: HarmTrigger.OUTAGE,
+    Fault.CRASH_BEFORE: HarmTriggerKind.CRASH,
+    Fault.CRASH_AFTER: HarmTriggerKind.CRASH,
+    Fault.TIMER: HarmTriggerKind.CRASH,
+    Fault.FAILS: HarmTriggerKind.ERROR,
+    Fault.HAPPENED: HarmTriggerKind.ERROR,
+    Fault.TIMES_OUT: HarmTriggerKind.ERROR,
+    Fault.STATUS_503: HarmTriggerKind.ERROR,
+    Fault.STATUS_504: HarmTriggerKind.ERROR,
+    Fault.UNREADABLE: HarmTriggerKind.ERROR,
+    Fault.LOST_ACK: HarmTriggerKind.REPEAT,
+    Fault.DUPLICATE: HarmTriggerKind.REPEAT,
+    Fault.DELAYED_COPY: HarmTriggerKind.LATE_REPEAT,
+    Fault.MEETS: HarmTriggerKind.RACE,
+    Fault.CRASH_MEETS: HarmTriggerKind.CRASH_AND_RACE,
+    Fault.CRASH_FOR_A_DAY: HarmTriggerKind.OUTAGE,
 }
 """The harm trigger of each fault. All other faults delay something."""
-_IN_A_ROW = (HarmTrigger.CRASH, HarmTrigger.ERROR, HarmTrigger.REPEAT)
+_IN_A_ROW = (HarmTriggerKind.CRASH, HarmTriggerKind.ERROR, HarmTriggerKind.REPEAT)
 """The triggers after which the next attempt comes before any other call."""
 _ENDS_AN_ATTEMPT = ("raises", "retries", "outcome", "undone")
 
@@ -93,7 +93,7 @@ class RunDamageAssessor:
         repeats = list(self._repeats_in(ending.recording))
         repeated = _explained_by(repeats, ending)
         effects = self._effects(evidence.verdict, evidence.undisturbed, evidence.masks)
-        if by is HarmTrigger.OUTAGE:  # a day later, values may rightly differ
+        if by is HarmTriggerKind.OUTAGE:  # a day later, values may rightly differ
             effects = {effect for effect in effects if effect.how is not HarmKind.DIFFERENT}
         further = effects - repeated.keys()
         undone = None
@@ -160,7 +160,7 @@ class RunDamageAssessor:
         return RunVerdict(tuple(self.references.masks.differences(self.references.undisturbed.saved_state, ending.saved_state)))
 
     def _undone(
-        self, evidence: FailedRunEvidence, repeat: RepeatedCallRun, further: Set[ObservedHarm], by: HarmTrigger
+        self, evidence: FailedRunEvidence, repeat: RepeatedCallRun, further: Set[ObservedHarm], by: HarmTriggerKind
     ) -> FailedRunDamage:
         """Returns the work that a failing run left undone, compared with a run in which the call was repeated completely. The
         ``further`` harms, which the fault is already blamed for, are left out."""
@@ -206,7 +206,7 @@ class RunDamageAssessor:
             effects |= self._effects_behind(ending)
         elif effects:  # the second call may write a time or a random value where the first does not
             masks = self.masks_for(plan, ending)
-        return RepeatedCallRun(ending, masks, {effect._replace(by=HarmTrigger.REPEAT) for effect in effects})
+        return RepeatedCallRun(ending, masks, {effect._replace(by=HarmTriggerKind.REPEAT) for effect in effects})
 
 
 def narrowed(evidence: FailedRunEvidence, harms: Set[ObservedHarm]) -> FailedRunEvidence:
@@ -236,11 +236,11 @@ def _calls(recording: FaultInjectingRunRecorder) -> Counter[str]:
     return Counter(b.message for b in recording.boundaries if b.kind is FaultPointKind.RECEIVE)
 
 
-def _trigger_of(evidence: FailedRunEvidence) -> HarmTrigger:
-    faults = [_BY_FAULT.get(fault, HarmTrigger.DELAY) for fault in evidence.plan.values()]
+def _trigger_of(evidence: FailedRunEvidence) -> HarmTriggerKind:
+    faults = [_BY_FAULT.get(fault, HarmTriggerKind.DELAY) for fault in evidence.plan.values()]
     if len(faults) > 1 and not isinstance(evidence.plan, MessageRacePlan):
-        return HarmTrigger.PAIR
-    return HarmTrigger.SWALLOWED if faults[-1] is HarmTrigger.ERROR and _is_swallowed(evidence) else faults[-1]
+        return HarmTriggerKind.PAIR
+    return HarmTriggerKind.SWALLOWED if faults[-1] is HarmTriggerKind.ERROR and _is_swallowed(evidence) else faults[-1]
 
 
 def _is_swallowed(evidence: FailedRunEvidence) -> bool:

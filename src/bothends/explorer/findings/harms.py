@@ -49,7 +49,7 @@ class HarmKind(enum.StrEnum):
     BROKEN = "broken"
 
 
-class HarmTrigger(enum.StrEnum):
+class HarmTriggerKind(enum.StrEnum):
     """What triggers a harm: the "a crash" in ``orders.paid lost by a crash``."""
 
     NOTHING = ""
@@ -68,10 +68,10 @@ class HarmTrigger(enum.StrEnum):
     @property
     def is_compound(self) -> bool:
         """Whether this trigger combines a simpler fault with something more. It then harms at least what that fault does."""
-        return self in (HarmTrigger.OUTAGE, HarmTrigger.CRASH_AND_RACE, HarmTrigger.PAIR)
+        return self in (HarmTriggerKind.OUTAGE, HarmTriggerKind.CRASH_AND_RACE, HarmTriggerKind.PAIR)
 
 
-_HARM = re.compile(rf"\S.* ({'|'.join(HarmKind)})( by ({'|'.join(filter(None, HarmTrigger))}))?( in \d+ places)?")
+_HARM = re.compile(rf"\S.* ({'|'.join(HarmKind)})( by ({'|'.join(filter(None, HarmTriggerKind))}))?( in \d+ places)?")
 
 
 def is_harm(text: str) -> bool:
@@ -89,7 +89,7 @@ class ObservedHarm(NamedTuple):
     tables: tuple[str, ...]
     column: str
     how: HarmKind
-    by: HarmTrigger = HarmTrigger.NOTHING
+    by: HarmTriggerKind = HarmTriggerKind.NOTHING
     places: int = 1
 
     def __str__(self) -> str:
@@ -103,7 +103,7 @@ class ObservedHarm(NamedTuple):
     @property
     def effect(self) -> ObservedHarm:
         """This harm without its trigger and its number of places."""
-        return self._replace(by=HarmTrigger.NOTHING, places=1)
+        return self._replace(by=HarmTriggerKind.NOTHING, places=1)
 
     @property
     def subject(self) -> tuple[tuple[str, ...], str]:

@@ -15,12 +15,12 @@ class RunRefusedByGuard(Exception):
     """Raised if the guard refused an action during a run, such as a network call, so that the run cannot be judged."""
 
 
-class LongLivedThreadEnded(Exception):
+class CheckerEndedThreadError(Exception):
     """Raised if the check has ended a long-lived thread that serves many calls. Later runs might wait for it for ever."""
 
 
 @dataclass(slots=True)
-class GuardRefusalTracker:
+class CheckerRefusalTracker:
     """Tracks the actions that the guard refused, and the run in which each first occurred."""
 
     guard: SideEffectGuard
@@ -34,11 +34,11 @@ class GuardRefusalTracker:
         """Calls ``run``, and returns its result and whether the guard refused an action in it.
 
         Background work that such a run leaves behind is not recorded, since the refusal may have kept the code from waiting for
-        it. Raises LongLivedThreadEnded.
+        it. Raises CheckerEndedThreadError.
         """
         guard = self.guard
         if any(attempt.action is SideEffectKind.LASTS and not self._needs_fault(attempt) for attempt in guard.attempts):
-            raise LongLivedThreadEnded
+            raise CheckerEndedThreadError
         known, guard.attempts = guard.attempts, {}
         try:
             ending = run()
@@ -50,5 +50,5 @@ class GuardRefusalTracker:
                 known[attempt] = None
                 self.first_runs[attempt] = ending
         if ending.recording.has_lost_thread:
-            raise LongLivedThreadEnded
+            raise CheckerEndedThreadError
         return ending, bool(refused)

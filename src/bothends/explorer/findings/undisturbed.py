@@ -8,8 +8,8 @@ from dataclasses import replace
 
 from bothends.explorer.findings.calls import same_keys, too_early
 from bothends.explorer.findings.causes import FindingCause
-from bothends.explorer.findings.harms import HarmKind, HarmTrigger, ObservedHarm
-from bothends.explorer.findings.refusals import GuardRefusalTracker
+from bothends.explorer.findings.harms import HarmKind, HarmTriggerKind, ObservedHarm
+from bothends.explorer.findings.refusals import CheckerRefusalTracker
 from bothends.explorer.findings.remedies import remedy_for
 from bothends.explorer.findings.reports import Finding
 from bothends.explorer.findings.standalone_causes import without_faults
@@ -46,7 +46,7 @@ _EARLY = {
 }
 
 
-def refused(refusals: GuardRefusalTracker, own: StandaloneUserCode | None) -> list[Finding]:
+def refused(refusals: CheckerRefusalTracker, own: StandaloneUserCode | None) -> list[Finding]:
     """Returns a finding for each action that the guard refused because it would have left the process, and for work that
     outlived its handler."""
     findings = []
@@ -122,7 +122,7 @@ def wrong_calls(recording: FaultInjectingRunRecorder, cleared: Set[str]) -> Iter
         assert second.call is not None
         summary = f"{second.text} has the key {second.call.key!r}, as {first.text} had"
         finding = _finding_for_call(FindingCause.KEY_REUSED, recording, second, "this key was used before", summary)
-        yield finding, ObservedHarm((f"call {second.call.name}",), "", HarmKind.LOST, HarmTrigger.REUSED_KEY)
+        yield finding, ObservedHarm((f"call {second.call.name}",), "", HarmKind.LOST, HarmTriggerKind.REUSED_KEY)
     for b in too_early(recording):
         if b.call is not None and b.call.role is not None and b.call.name not in cleared:
             finding = _finding_for_call(

@@ -16,7 +16,7 @@ from bothends.base.codecs.json import encode
 from bothends.errors import ConfigError, Permanent
 from bothends.explorer.functions.asgi import AsgiCaller
 from bothends.explorer.functions.callables import body_of, class_of, command_of, functions_in, is_command, is_from, is_task
-from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, sample_of
 from bothends.explorer.functions.web import WsgiCaller, application_of, protocol_of
 
@@ -27,10 +27,10 @@ def is_code(value: object) -> bool:
     return callable(value) or is_from(value, "django.tasks", "django_tasks")
 
 
-def caller_of(code: Any, calls: Sequence[object]) -> FunctionCaller:
-    """Chooses the caller that invokes ``code`` with the sample ``calls`` as its framework would. A ``FunctionCaller`` is
-    returned unchanged. Raises ConfigError if the calls do not fit the code."""
-    if isinstance(code, FunctionCaller):
+def caller_of(code: Any, calls: Sequence[object]) -> CheckerPlainFunctionCaller:
+    """Chooses the caller that invokes ``code`` with the sample ``calls`` as its framework would. A
+    ``CheckerPlainFunctionCaller`` is returned unchanged. Raises ConfigError if the calls do not fit the code."""
+    if isinstance(code, CheckerPlainFunctionCaller):
         return code
     if isinstance(calls, str):
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
@@ -53,12 +53,12 @@ def caller_of(code: Any, calls: Sequence[object]) -> FunctionCaller:
         return DjangoTaskCaller(code, samples)
     if is_command(code):
         command = command_of(code, samples[0].positional if isinstance(samples[0], SampleCallArguments) else ())
-        return FunctionCaller(command, samples, command.__name__)
+        return CheckerPlainFunctionCaller(command, samples, command.__name__)
     if is_task(code):
-        caller = FunctionCaller(body_of(code), samples, _declared_name(code))
+        caller = CheckerPlainFunctionCaller(body_of(code), samples, _declared_name(code))
         caller.notes.append(f"the task's body is checked, without its queue: {_RUN_AGAIN}")
         return caller
-    return FunctionCaller(code, samples)
+    return CheckerPlainFunctionCaller(code, samples)
 
 
 def _declared_name(task: object) -> str:
@@ -67,7 +67,7 @@ def _declared_name(task: object) -> str:
     return next((name for name, value in names.items() if value is task), "")
 
 
-def _web_caller(code: Any, samples: list[object]) -> FunctionCaller:
+def _web_caller(code: Any, samples: list[object]) -> CheckerPlainFunctionCaller:
     if not all(isinstance(sample, SampleHttpRequest) for sample in samples):
         raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
     if protocol_of(code):
@@ -84,7 +84,7 @@ def _web_caller(code: Any, samples: list[object]) -> FunctionCaller:
     return (AsgiCaller if protocol_of(app) == "asgi" else WsgiCaller)(code, samples, app)
 
 
-class CeleryTaskCaller(FunctionCaller):
+class CeleryTaskCaller(CheckerPlainFunctionCaller):
     """Calls a Celery task through Celery's own tracer, so that its retries, signals and failure handlers work."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
@@ -120,7 +120,7 @@ class CeleryTaskCaller(FunctionCaller):
             raise result.result
 
 
-class DjangoTaskCaller(FunctionCaller):
+class DjangoTaskCaller(CheckerPlainFunctionCaller):
     """Calls the function of a task of Django's tasks framework, with a minimal context if it takes one."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
@@ -136,7 +136,7 @@ class DjangoTaskCaller(FunctionCaller):
         return self.function.func(*context, *sample.positional, **sample.named)
 
 
-class FastStreamSubscriberCaller(FunctionCaller):
+class FastStreamSubscriberCaller(CheckerPlainFunctionCaller):
     """Delivers sample messages to a FastStream subscriber, as its broker would.
 
     The subscriber runs with its validation, dependencies and publishers, but no middleware.

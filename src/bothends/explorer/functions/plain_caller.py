@@ -38,7 +38,7 @@ class _ConsumedGeneratorItems(list[object]):
     """The items that were read from a generator which the checked function returned."""
 
 
-class FunctionCaller(StandaloneUserCode):
+class CheckerPlainFunctionCaller(StandaloneUserCode):
     """Calls a plain function with sample arguments, and is the base class of the callers for frameworks.
 
     ``invoke`` is the same for all code: it enters ``within``, builds the arguments, and ends their transactions. Subclasses
@@ -88,7 +88,7 @@ class FunctionCaller(StandaloneUserCode):
         return self.invoke(self.messages[0], lambda: None)
 
     def in_context(self, function: Any) -> Callable[[], object]:
-        other = FunctionCaller(function, [SampleCallArguments()])
+        other = CheckerPlainFunctionCaller(function, [SampleCallArguments()])
         other.within = self.within
         return update_wrapper(lambda: other(), function, updated=())
 

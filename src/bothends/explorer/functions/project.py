@@ -31,12 +31,12 @@ from urllib.parse import urlsplit
 from bothends.base.config.urls import mask
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.databases.connections import SimulationContext
-from bothends.explorer.databases.snapshots import UserDatabaseSnapshot
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
+from bothends.explorer.databases.snapshots import UserDatabaseCloneScript
 from bothends.explorer.databases.sqlite.drivers import recording_sqlite_class
 from bothends.explorer.functions.connection_holders import UserConnectionRedirector
 from bothends.explorer.functions.django_requests import has_django
-from bothends.explorer.functions.plain_caller import FunctionCaller
+from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.functions.servers import FakeHttpServers
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
@@ -61,7 +61,7 @@ _METHODS = {
 """The methods through which each class of connections sends everything."""
 
 
-class CheckedProject:
+class CheckerUserProjectAdapter:
     """The user's project around a checked function: its modules, its database and its stand-ins. Implements
     ``CheckerOrmAdapter``.
 
@@ -69,14 +69,14 @@ class CheckedProject:
     ``scene`` is the current one.
     """
 
-    scene: SimulationContext
+    scene: CheckerDbContextProtocol
 
-    def __init__(self, caller: FunctionCaller, named: Sequence[str]) -> None:
+    def __init__(self, caller: CheckerPlainFunctionCaller, named: Sequence[str]) -> None:
         self._caller = caller
         self._named = named
         self._sources, self.servers = UserDatabaseFinder(), FakeHttpServers()
         self._holders = UserConnectionRedirector(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
-        self._snapshot: UserDatabaseSnapshot | None = None
+        self._snapshot: UserDatabaseCloneScript | None = None
         self.moved = caller.moved = self._holders.moved
         caller.unrecorded = self._unrecorded
         self._sealed = PreexistingConnectionBlocker()
@@ -129,7 +129,7 @@ class CheckedProject:
         """Reads the database to which the code has connected, and returns its URL if that is PostgreSQL."""
         used = self._sources.used
         self._snapshot = (
-            UserDatabaseSnapshot()
+            UserDatabaseCloneScript()
             if used is None
             else self._sources.read(frozenset(service.schema for service in self.services))
         )

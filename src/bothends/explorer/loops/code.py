@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from bothends.base.events import find_event_type
 from bothends.errors import ConfigError, PayloadConflict, Permanent
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot, texts
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.meetings import COPY
@@ -144,7 +144,7 @@ class StandaloneUserCode:
 class UserConsumerCodeRunner(ABC):
     """Base class of the runners that deliver messages to the user's own function or consumer loop during one run."""
 
-    def __init__(self, code: StandaloneUserCode, scene: SimulationContext, changed: Callable[[], Sequence[str]]) -> None:
+    def __init__(self, code: StandaloneUserCode, scene: CheckerDbContextProtocol, changed: Callable[[], Sequence[str]]) -> None:
         self.code = code
         self.scene = scene
         self.recording = scene.recording
@@ -236,7 +236,7 @@ class TaskDeliverySimulator(UserConsumerCodeRunner):
     """Delivers messages to a function as a task queue or a webhook's sender does: again and again, until the function has
     returned."""
 
-    def __init__(self, code: StandaloneUserCode, scene: SimulationContext, changed: Callable[[], Sequence[str]]) -> None:
+    def __init__(self, code: StandaloneUserCode, scene: CheckerDbContextProtocol, changed: Callable[[], Sequence[str]]) -> None:
         super().__init__(code, scene, changed)
         self._waiting = deque(
             _PendingSimulatedDelivery(code.label(number), message) for number, message in enumerate(code.messages, 1)

@@ -10,7 +10,7 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from bothends.base.codecs.json import encode
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
 from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
@@ -23,7 +23,7 @@ EMPTY_S = 60.0
 _CAUGHT_MAX = 3
 
 
-class ConsumerLoopIdle(BaseException):
+class CheckerLoopIdleException(BaseException):
     """Raised from ``poll`` to end a consumer loop that has read all messages."""
 
 
@@ -48,7 +48,7 @@ class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
     def __init__(
         self,
         code: StandaloneUserCode,
-        scene: SimulationContext,
+        scene: CheckerDbContextProtocol,
         changed: Callable[[], Sequence[str]],
         broker: FaultInjectingBroker,
     ) -> None:
@@ -87,7 +87,7 @@ class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
             put(signal, "signal", lambda number, handler: signal.getsignal(number))  # the loop must not take over Ctrl-C
             try:
                 return self.call(self.code.function)
-            except ConsumerLoopIdle:
+            except CheckerLoopIdleException:
                 return None
             finally:
                 if self._caught > _CAUGHT_MAX:
@@ -142,7 +142,7 @@ class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
         """Raises out of the loop's ``poll`` if the process is dead, or if no message will come."""
         if not (self.recording.dead or self._runaway or self._empty >= EMPTY_POLLS):
             return
-        error = Crash() if self.recording.dead else self._runaway or ConsumerLoopIdle()
+        error = Crash() if self.recording.dead else self._runaway or CheckerLoopIdleException()
         self._empty, self._caught = EMPTY_POLLS + 1, self._caught + 1
         if self._caught > _CAUGHT_MAX:
             _raise_past_except(error)

@@ -14,7 +14,7 @@ from typing import Any
 
 from bothends.base.config.resolving import resolve
 from bothends.errors import ConfigError
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
 from bothends.service import Service
 from bothends.stores.sqlite.connection import location
 from bothends.testing.guard import sqlite_file
@@ -27,7 +27,7 @@ class SqliteConnectionRedirector:
     """Redirects connections to the SQLite databases ``names`` to the scratch database ``url``. Raises ConfigError if one of
     those files is already open."""
 
-    def __init__(self, names: Iterable[str], url: str, scene: SimulationContext, open_before: Sequence[str]) -> None:
+    def __init__(self, names: Iterable[str], url: str, scene: CheckerDbContextProtocol, open_before: Sequence[str]) -> None:
         self._files = set(map(_path, names))
         self._url = url
         self._scene = scene

@@ -26,8 +26,8 @@ from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.erasure.calls import TaskCallErasureSearch
 from bothends.features.erasure.survey import (
     ErasableMessageRow,
+    ErasureConsumerAndDatabase,
     ErasureSearchResult,
-    ErasureSurveyConsumer,
     EventDecodedByConsumer,
     KeysToErase,
     State,
@@ -110,7 +110,7 @@ class ErasureKeySearch:
         self._keys_by_id: dict[str, bytes] = {}
         self._names: dict[Name, None] = {}
         self._requests: set[Name] = set()
-        self._readers: list[ErasureSurveyConsumer] = []
+        self._readers: list[ErasureConsumerAndDatabase] = []
         self._own: set[tuple[AdminDatabase, int]] = set()
         self._survey = ErasureSearchResult()
         self._published: list[tuple[str, float, EventDecodedByConsumer]] = []
@@ -127,7 +127,7 @@ class ErasureKeySearch:
                 self._own.add((database, row.id))
             if declared is not None and not declared.built_in:
                 note = database.ask(carried(database.store.admin, row))
-                self._readers.append(ErasureSurveyConsumer(database, row, as_carried(declared, note), note))
+                self._readers.append(ErasureConsumerAndDatabase(database, row, as_carried(declared, note), note))
 
     def survey(self) -> ErasureSearchResult:
         """Searches all tables and topics, and returns what they hold of the keys. Raises OperatorCommandRefused for more than

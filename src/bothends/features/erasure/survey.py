@@ -21,7 +21,7 @@ from bothends.stores.common.sequences import VersionedEntityKey
 from bothends.stores.consumers import StoredConsumer
 from bothends.stores.erasure.key_search import Ref, RowMentioningKey
 from bothends.stores.rows import queue_key
-from bothends.stores.sagas.instance import SagaStepState, message_id
+from bothends.stores.sagas.instance import SagaStepRecord, message_id
 
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -72,7 +72,7 @@ class KeysToErase:
         key = id.encode(errors="replace") if key is None and id else key
         return key if key in self.keys else None
 
-    def keys_of_step(self, instance: str, step: SagaStepState) -> list[bytes]:
+    def keys_of_step(self, instance: str, step: SagaStepRecord) -> list[bytes]:
         """Returns the keys to erase that a saga step's command or undo command has."""
         keys = [
             (
@@ -93,7 +93,7 @@ def name_of(record: Record) -> Name:
 
 
 @dataclass(frozen=True, slots=True, eq=False)
-class ErasureSurveyConsumer:
+class ErasureConsumerAndDatabase:
     """A consumer that the application declares and that has run at least once, with its database and its stored record."""
 
     database: AdminDatabase
@@ -117,7 +117,7 @@ class ErasureSurveyConsumer:
 class EventDecodedByConsumer(NamedTuple):
     """An event as one consumer decodes it, whether or not the consumer has received it yet."""
 
-    reader: ErasureSurveyConsumer
+    reader: ErasureConsumerAndDatabase
     topic: str
     name: Name
     type: str

@@ -14,7 +14,7 @@ from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.features.erasure.calls import TaskCallErasureSearch
 from bothends.features.erasure.survey import (
-    ErasureSurveyConsumer,
+    ErasureConsumerAndDatabase,
     EventDecodedByConsumer,
     KeysToErase,
     TaskCallMentioningKey,
@@ -35,7 +35,7 @@ class ErasureTopicSearch:
     console: AdminSession
     service: Service
     topic: str
-    readers: Sequence[ErasureSurveyConsumer]
+    readers: Sequence[ErasureConsumerAndDatabase]
     is_log: bool = False
     """Whether the topic could be scanned as a log. Queues cannot."""
     is_missing: bool = False
@@ -121,7 +121,9 @@ class ErasureTopicSearch:
         self.has_key |= bool(names)
         return names, key
 
-    def _read_positions(self, readers: Iterable[ErasureSurveyConsumer]) -> dict[tuple[ErasureSurveyConsumer, int], int]:
+    def _read_positions(
+        self, readers: Iterable[ErasureConsumerAndDatabase]
+    ) -> dict[tuple[ErasureConsumerAndDatabase, int], int]:
         """Returns the next offset of each consumer in each partition; -1 if it has stored none."""
         return {
             (reader, lag.partition): lag.position

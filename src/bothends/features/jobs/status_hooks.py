@@ -15,7 +15,7 @@ from bothends.stores.operations import consumer_counts
 from bothends.stores.steps import Steps
 
 
-class JobStatusHooks(StatusHooks):
+class PeriodicJobStatusReportHooks(StatusHooks):
     def declared_fields(self, name: str, database: AdminDatabase, declared: Consumer) -> OptionalFields:
         if declared.schedule is None:
             return {}

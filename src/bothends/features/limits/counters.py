@@ -14,12 +14,12 @@ from bothends.engine.handling.transactions.commands import Commands, ControlComm
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
-from bothends.features.limits.slots import LimitCounterState, LimitSlotRequest, MessageAdmissionDecision, allot
+from bothends.features.limits.slots import LimitAvailabilitySnapshot, LimitSlotAllocationResult, LimitSlotRequest, allot
 from bothends.features.limits.uses import find_applicable_limits
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits, pacing_limits
 from bothends.stores.common.wait_queues import WOKEN_MAX
-from bothends.stores.limits.counter_rows import RateLimitCounters, read_overrides, read_slots
+from bothends.stores.limits.counter_rows import RateLimitCountersSnapshot, read_overrides, read_slots
 from bothends.stores.steps import Steps
 
 POLL_S = 0.05
@@ -38,7 +38,7 @@ class LimitSlotGrant(NamedTuple):
     ``BatchSizer.clock``."""
 
     asking: Sequence[Delivery]
-    allotment: MessageAdmissionDecision
+    allotment: LimitSlotAllocationResult
     offset_s: float
 
     @property
@@ -47,7 +47,7 @@ class LimitSlotGrant(NamedTuple):
         return None if self.allotment.start_s is None else self.allotment.start_s - self.offset_s
 
 
-class LimitCounters:
+class LimitSlotAllocator:
     """Takes slots from the database counters of a consumer's rate and concurrency limits.
 
     Without ``may_pause`` no slot is taken in advance and consumers do not take turns, because the clock may stand still.
@@ -149,7 +149,7 @@ class LimitCounters:
         return capacities
 
     def _note_refused_lines(
-        self, config: ConsumerConfigView, uses: Mapping[str, AppliedLimit], slots: RateLimitCounters
+        self, config: ConsumerConfigView, uses: Mapping[str, AppliedLimit], slots: RateLimitCountersSnapshot
     ) -> Steps[None]:
         """Records that this consumer is waiting for the counters of these wait queues, so that other consumers leave it a slot.
         Skips a queue whose first key is already woken: that key is waiting for a thread, and a slot that was left for it would
@@ -161,7 +161,7 @@ class LimitCounters:
             yield from inbox.replace_turns({name: refusals[name] for name in asleep})
 
     def _encode_refusals(
-        self, config: ConsumerConfigView, counters: Collection[str], slots: RateLimitCounters
+        self, config: ConsumerConfigView, counters: Collection[str], slots: RateLimitCountersSnapshot
     ) -> dict[str, tuple[str, str]]:
         """Returns the stored and the new encoding of the consumers' turns, for each counter at which it must be recorded that
         this consumer was refused."""
@@ -175,10 +175,10 @@ class LimitCounters:
         self,
         config: ConsumerConfigView,
         asking: Sequence[Delivery],
-        counters: Mapping[str, LimitCounterState],
+        counters: Mapping[str, LimitAvailabilitySnapshot],
         now_s: float,
         pace_s: float,
-    ) -> MessageAdmissionDecision:
+    ) -> LimitSlotAllocationResult:
         is_woken = self._may_pause and any(delivery.stored is not None for delivery in asking[:1])
         demands = [LimitSlotRequest(delivery.queue, find_applicable_limits(config.consumer, delivery)) for delivery in asking]
         if any(counter.is_contested for counter in counters.values()):
@@ -186,15 +186,15 @@ class LimitCounters:
         return allot(demands, counters, now_s, pace_s=pace_s, grace_s=_GRACE_S if is_woken else 0.0)
 
     def _read_counters(
-        self, config: ConsumerConfigView, uses: Collection[AppliedLimit], slots: RateLimitCounters
-    ) -> Steps[dict[str, LimitCounterState]]:
+        self, config: ConsumerConfigView, uses: Collection[AppliedLimit], slots: RateLimitCountersSnapshot
+    ) -> Steps[dict[str, LimitAvailabilitySnapshot]]:
         bounds = self._bounds
         has_running = any(bounds[use.limit].running for use in uses)
         running = Tally[str]()
         if has_running:
             running = yield from config.store.inbox.count_running(partial(self._select_ended_markers, config))
         return {
-            use.counter: LimitCounterState(
+            use.counter: LimitAvailabilitySnapshot(
                 self._rates.get(use.limit),
                 (bounds[use.limit].running or math.inf) - running[use.counter],
                 slots.latest[use.counter],

@@ -15,7 +15,7 @@ from bothends.engine.handling.transactions.commands import Commands, ControlComm
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision
 from bothends.engine.handling.transactions.gates import AdmissionGate, ParkedKeyReleaseQuota, cut_before
-from bothends.features.limits.counters import POLL_S, LimitCounters, LimitSlotGrant
+from bothends.features.limits.counters import POLL_S, LimitSlotAllocator, LimitSlotGrant
 from bothends.features.limits.slots import AHEAD_MAX_S, RateSlotLatenessTracker
 from bothends.features.limits.uses import find_applicable_limits, separate_known_outcomes
 from bothends.service import Consumer
@@ -49,7 +49,7 @@ class LimitGate(AdmissionGate):
         self._consumer = consumer
         self._is_stopping = is_stopping
         self._may_pause = is_stopping is not None
-        self._counters = LimitCounters(consumer, may_pause=self._may_pause)
+        self._counters = LimitSlotAllocator(consumer, may_pause=self._may_pause)
         self._lateness = RateSlotLatenessTracker()
         self._occupied_wait_queues: set[str] = set()
         """The wait queues that were not empty when they were last seen."""

@@ -37,7 +37,7 @@ class _RetentionDeclarationAge(NamedTuple):
     seconds: float
 
 
-class PublishedEventArchiver:
+class RelayResendArchiveWriter:
     """Collects the outbox rows that the broker has confirmed to the relay registration ``me``, and stores them in pages for
     resending. ``begin`` starts fenced steps without waiting. It returns a function that waits for them, and raises
     RelayFencedOff if they had no effect."""

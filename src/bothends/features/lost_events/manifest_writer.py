@@ -12,7 +12,7 @@ from hashlib import sha256
 
 from bothends.base.codecs import manifests
 from bothends.engine.relay.pipeline import PublishPipeline
-from bothends.features.lost_events.event_archiver import PublishedEventArchiver
+from bothends.features.lost_events.event_archiver import RelayResendArchiveWriter
 from bothends.features.lost_events.later_events import ResendHeaderCompleter
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
@@ -38,7 +38,7 @@ class EventManifestWriter:
     topic. A *heartbeat* is a manifest without ids."""
 
     def __init__(
-        self, store: Store, pipeline: PublishPipeline, keeper: PublishedEventArchiver, later_events: ResendHeaderCompleter
+        self, store: Store, pipeline: PublishPipeline, keeper: RelayResendArchiveWriter, later_events: ResendHeaderCompleter
     ) -> None:
         self._store = store
         self._admin = store.admin

@@ -24,7 +24,7 @@ from bothends.stores.steps import run
 _NAMED_MAX = 10_000
 
 
-class ResendRequest(NamedTuple):
+class OperatorResendInput(NamedTuple):
     """What an operator wants to resend, as typed."""
 
     service: str | None = None
@@ -46,7 +46,7 @@ def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
 
 
 def find(
-    console: AdminSession, request: ResendRequest, searched: Callable[[int], object] = lambda _: None
+    console: AdminSession, request: OperatorResendInput, searched: Callable[[int], object] = lambda _: None
 ) -> list[tuple[AdminDatabase, SelectedResendEvents]]:
     """Returns each database's selection of the kept events that match a resend request. The caller must close each selection.
     Raises ConfigError for an invalid value, and OperatorTargetNotFound if nothing matches."""
@@ -77,7 +77,7 @@ def find(
     return matching
 
 
-def _parse_criteria(console: AdminSession, request: ResendRequest) -> Iterator[tuple[AdminDatabase, ResendCriteria]]:
+def _parse_criteria(console: AdminSession, request: OperatorResendInput) -> Iterator[tuple[AdminDatabase, ResendCriteria]]:
     services = [service for service in console.app.chosen(request.service) if request.source in (None, service.source)]
     if not services:
         raise ConfigError(

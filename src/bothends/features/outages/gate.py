@@ -28,13 +28,13 @@ from bothends.service import Consumer
 from bothends.stores.outages import circuit as rules
 from bothends.stores.outages import outage_rows
 from bothends.stores.outages.circuit import (
+    CircuitBreakerRecord,
     CircuitState,
-    HandlerCircuitBreaker,
     OutageFailedRun,
     circuit_name,
     split_circuit_name,
 )
-from bothends.stores.outages.outage_rows import StoredCircuitBreakers, digest_of
+from bothends.stores.outages.outage_rows import CircuitBreakersSnapshot, digest_of
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 from bothends.telemetry import logs
@@ -207,7 +207,7 @@ class OutageGate(FailureGate):
         return capacities
 
     def _find_keys_to_wake(
-        self, config: ConsumerConfigView, circuits: StoredCircuitBreakers, name: str, *, from_both_ends: bool
+        self, config: ConsumerConfigView, circuits: CircuitBreakersSnapshot, name: str, *, from_both_ends: bool
     ) -> Steps[ParkedKeyReleaseQuota]:
         """Returns how many keys to wake for a circuit's probe, or for its next step of resuming. Untried keys are taken from
         both ends of their wait queue, so that one tenant's burst cannot hide that the others work. Only the worker that stores
@@ -223,7 +223,7 @@ class OutageGate(FailureGate):
 
     # The table
 
-    def _read(self, config: ConsumerConfigView, names: Collection[str]) -> Steps[StoredCircuitBreakers]:
+    def _read(self, config: ConsumerConfigView, names: Collection[str]) -> Steps[CircuitBreakersSnapshot]:
         circuits = yield from outage_rows.read(config.store.admin, config.number, names)
         self._consumer = config.consumer
         self._has_circuits |= bool(circuits.by_name)
@@ -234,18 +234,18 @@ class OutageGate(FailureGate):
         return circuits
 
     def _change(
-        self, config: ConsumerConfigView, name: str, decide: Callable[[HandlerCircuitBreaker, float], HandlerCircuitBreaker]
+        self, config: ConsumerConfigView, name: str, decide: Callable[[CircuitBreakerRecord, float], CircuitBreakerRecord]
     ) -> Steps[None]:
         """Updates a circuit to ``decide(circuit, now_s)``, and tries again if another worker has changed it in between."""
         for _ in range(_TRIES_MAX):
             circuits = yield from self._read(config, [name])
-            before = circuits.by_name.get(name) or HandlerCircuitBreaker.new(circuits.now_s)
+            before = circuits.by_name.get(name) or CircuitBreakerRecord.new(circuits.now_s)
             after = decide(before, circuits.now_s)
             if after == before or (yield from self._write(config, circuits, name, after)):
                 return
 
     def _write(
-        self, config: ConsumerConfigView, circuits: StoredCircuitBreakers, name: str, circuit: HandlerCircuitBreaker
+        self, config: ConsumerConfigView, circuits: CircuitBreakersSnapshot, name: str, circuit: CircuitBreakerRecord
     ) -> Steps[bool]:
         """Stores a circuit and logs a change of its state. Returns False, without storing it, if it has changed since
         ``circuits`` was read. So only one worker logs each change."""
@@ -275,7 +275,7 @@ def _name_circuits(consumer: Consumer, delivery: Delivery) -> Sequence[str]:
     return delivery.circuit_names
 
 
-def _find_open_circuit(delivery: Delivery) -> tuple[str, HandlerCircuitBreaker | None]:
+def _find_open_circuit(delivery: Delivery) -> tuple[str, CircuitBreakerRecord | None]:
     """Returns the first of the message's circuits that was open before its run."""
     return next(((name, circuit) for name, circuit in (delivery.circuits or {}).items() if circuit.is_open), ("", None))
 
@@ -286,7 +286,7 @@ def _wait_queues_of(name: str) -> tuple[str, str]:
     return untried + name, tried + name
 
 
-def _is_held(name: str, circuits: StoredCircuitBreakers, delivery: Delivery) -> bool:
+def _is_held(name: str, circuits: CircuitBreakersSnapshot, delivery: Delivery) -> bool:
     """Returns whether the message may run only as the probe."""
     circuit = circuits.by_name.get(name)
     if circuit is None or not circuit.is_open:
@@ -294,7 +294,7 @@ def _is_held(name: str, circuits: StoredCircuitBreakers, delivery: Delivery) -> 
     return circuit.holds_untried(name, circuits.now_s) or last_wait(delivery.history) is not None
 
 
-def _may_probe(config: ConsumerConfigView, circuit: HandlerCircuitBreaker, delivery: Delivery, now_s: float) -> Steps[bool]:
+def _may_probe(config: ConsumerConfigView, circuit: CircuitBreakerRecord, delivery: Delivery, now_s: float) -> Steps[bool]:
     """Returns whether this message may run as the probe of an open circuit. Only a parked key can be the probe, because its
     lease shows other workers whether it is still running."""
     if delivery.stored is None:

@@ -25,7 +25,7 @@ from bothends.engine.handling.transactions.consumer_view import ConsumerConfigVi
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, needs_run, skip_run
 from bothends.engine.handling.transactions.hooks import HandlerTransactionHook
 from bothends.service import Handler
-from bothends.service.requests.reply_rows import ReplyRow, is_over, reply_row
+from bothends.service.requests.reply_rows import BufferedReply, is_over, reply_row
 from bothends.stores.requests.request_rows import read_failure, read_state, record_deadline, store_reply
 from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
@@ -53,10 +53,10 @@ class RequestReplyHook(HandlerTransactionHook):
     def filter_emitted(self, config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[Sequence[OutboxRow]]:
         """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
         for row in rows:
-            if isinstance(row, ReplyRow):
+            if isinstance(row, BufferedReply):
                 encoded = msgspec.msgpack.encode(row.as_reply())
                 yield from store_reply(config.store.admin, config.number, (row.source, row.id), encoded, row.key_digest)
-        return [row for row in rows if not isinstance(row, ReplyRow)]
+        return [row for row in rows if not isinstance(row, BufferedReply)]
 
     def after_writes(
         self,
@@ -67,7 +67,7 @@ class RequestReplyHook(HandlerTransactionHook):
     ) -> Steps[None]:
         """Adds a reply to the outbox for each request that this transaction settles."""
         dead = {delivery: dead_letter_failure(stored.reason, stored.error) for delivery, stored in dead_letters.items()}
-        new_replies = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, ReplyRow)}
+        new_replies = {(row.source, row.id): row.as_reply() for row in rows_added if isinstance(row, BufferedReply)}
         rows = []
         for delivery, outcome in outcomes:
             headers = dict(delivery.record.headers)

@@ -17,7 +17,7 @@ from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import record_change
 from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, SagaReplySignal, Signal, advance
 from bothends.stores.sagas import operations
-from bothends.stores.sagas.instance import SagaStepState, message_id
+from bothends.stores.sagas.instance import SagaStepRecord, message_id
 from bothends.stores.sagas.instance_rows import SagaRow, save
 from bothends.stores.steps import Steps
 
@@ -163,13 +163,13 @@ class SagaInstanceAdmin:
         return change.instance.status
 
 
-def _name_awaited(step: SagaStepState) -> str:
+def _name_awaited(step: SagaStepRecord) -> str:
     """Returns the name by which an operator resolves a step. An undo has a name of its own, so that repeating ``resolve`` for
     the step cannot mark its undo as done."""
     return f"undo:{step.name}" if step.status == "undoing" else step.name
 
 
-def _describe_step(row: SagaRow, step: SagaStepState) -> dict[str, Any]:
+def _describe_step(row: SagaRow, step: SagaStepRecord) -> dict[str, Any]:
     return {
         "step": _name_awaited(step),
         "status": step.status,

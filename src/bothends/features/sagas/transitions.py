@@ -20,7 +20,7 @@ from bothends.service.sagas.machine import (
     Signal,
 )
 from bothends.service.sagas.values import pack_value, unpack
-from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepState
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepRecord
 
 _FAILURE = FailureReply("handler_error", "the receiver's dead letter has the error")
 
@@ -133,7 +133,7 @@ class SagaTransitionGenerator:
             yield SagaTransitionTrigger(f"{step.name} is never carried out", SagaReplySignal(step, NOT_CARRIED_OUT))
             yield SagaTransitionTrigger(f"{step.name} is carried out after all", SagaReplySignal(step, CARRIED_OUT))
 
-    def _list_answers(self, step: SagaStepState) -> list[object]:
+    def _list_answers(self, step: SagaStepRecord) -> list[object]:
         if step.command not in self._answers:
             declared = self._saga.step_of(step.command.type)
             command = unpack(step.command, declared.command)

@@ -15,7 +15,7 @@ from bothends.base.config.resolving import need_database, resolve
 from bothends.base.system.wakeup import database_of, notify
 from bothends.core.thread_context import empty_context
 from bothends.errors import ConfigError, PayloadConflict, ReplyTimeout, StoreUnavailable, hint
-from bothends.service.requests.request import PendingRequest
+from bothends.service.requests.request import RequestReplyCall
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of
@@ -41,9 +41,9 @@ _GRACE_S = 0.5
 class RequestReplyClient(Protocol):
     """Sends a request and waits for its reply, for ``Service.ask``. The test kit substitutes its own implementation."""
 
-    def ask(self, request: PendingRequest) -> Any: ...
+    def ask(self, request: RequestReplyCall) -> Any: ...
 
-    async def ask_async(self, request: PendingRequest) -> Any: ...
+    async def ask_async(self, request: RequestReplyCall) -> Any: ...
 
 
 class DatabaseRequestReplyClient:
@@ -57,13 +57,13 @@ class DatabaseRequestReplyClient:
         self._pollers: dict[int, _ReplyPoller] = {}
         """The poller of each process id. A forked child does not have its parent's thread, and must not use its connection."""
 
-    def ask(self, request: PendingRequest) -> Any:
+    def ask(self, request: RequestReplyCall) -> Any:
         poller = self._poller()
         with poller.waiting(request):
             wait([request.ended], request.timeout_s + _GRACE_S)
         return poller.answer(request)
 
-    async def ask_async(self, request: PendingRequest) -> Any:
+    async def ask_async(self, request: RequestReplyCall) -> Any:
         import asyncio
 
         poller = self._poller()
@@ -93,13 +93,13 @@ class _ReplyPoller:
         self._relays = (database, runtime_dir)
         self._lock = threading.Lock()
         self._wake_up = threading.Event()
-        self._requests: dict[PendingRequest, None] = {}
+        self._requests: dict[RequestReplyCall, None] = {}
         self._running = False
         self._database_problem = ""
         """Why the database cannot be used now, as a part of a timeout's message."""
 
     @contextmanager
-    def waiting(self, request: PendingRequest) -> Iterator[None]:
+    def waiting(self, request: RequestReplyCall) -> Iterator[None]:
         with self._lock:
             if len(self._requests) >= IN_FLIGHT_MAX:
                 raise ConfigError(f"{IN_FLIGHT_MAX} requests wait in this process, and this one was not sent; ask less at once")
@@ -113,7 +113,7 @@ class _ReplyPoller:
             with self._lock:
                 del self._requests[request]
 
-    def answer(self, request: PendingRequest) -> Any:
+    def answer(self, request: RequestReplyCall) -> Any:
         if request.ended.done():
             return request.answer(request.ended.result())
         locked = "" if self._store.dialect.many_writers else ": on SQLite, commit your own transaction before you ask"
@@ -123,7 +123,7 @@ class _ReplyPoller:
             request.note_outage(self._store, timeout)
             raise
 
-    def _open(self) -> list[PendingRequest]:
+    def _open(self) -> list[RequestReplyCall]:
         with self._lock:
             return [request for request in self._requests if not request.ended.done()]
 
@@ -148,7 +148,7 @@ class _ReplyPoller:
         """Sends pending requests and polls for their replies, until no caller has waited for ``_IDLE_S``. On a new connection
         each request is written again, since the answer to a COMMIT may have been lost. Its id keeps it from being sent
         twice."""
-        sent = set[PendingRequest]()
+        sent = set[RequestReplyCall]()
         pause_s = _POLL_MIN_S
         while self._open() or self._wake_up.wait(_IDLE_S):
             self._wake_up.clear()
@@ -168,7 +168,7 @@ class _ReplyPoller:
             pause_s = _POLL_MIN_S if new else min(_POLL_MAX_S, pause_s * 1.2)
             self._wake_up.wait(pause_s)
 
-    def _send(self, connection: Connection, request: PendingRequest) -> None:
+    def _send(self, connection: Connection, request: RequestReplyCall) -> None:
         try:
             connection.begin()
             stored = run(request.send(self._store), connection)

@@ -20,6 +20,10 @@ _TYPE = "bothends.reply"
 _log = logs.get("worker")
 _store = cache(open_store)
 
+Reply = EncodedReply
+"""The names in a handler's code are part of the checksum by which workers recognise their application. With another name in
+``store_reply``, ``health`` would report two applications during a rolling upgrade."""
+
 
 @event(_TYPE)
 class _RawReplyBody(bytes):
@@ -46,7 +50,7 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         by_bothends = REQUEST_ID in headers
         id = headers.get(REQUEST_ID if by_bothends else "ce_correlationid", "")
         version = headers.get("ce_dataversion", "")
-        reply = EncodedReply(
+        reply = Reply(
             headers.get("ce_type", "") if by_bothends else "",
             int(version[:9]) if version.isdecimal() else 1,
             bytes(body or b""),

@@ -86,7 +86,7 @@ def reply_row(
     )
 
 
-class ReplyRow(OutboxRow, frozen=True):
+class BufferedReply(OutboxRow, frozen=True):
     """A reply to a request. It is buffered with the emitted events, so that rolling back a savepoint discards it like them.
     ``source`` and ``id`` are those of the request."""
 

@@ -50,7 +50,7 @@ def _without(fields: dict[str, msgspec.Raw], names: list[str]) -> bytes:
     return msgspec.json.encode({name: value for name, value in fields.items() if name not in names})
 
 
-class PendingRequest:
+class RequestReplyCall:
     """One call of ``Service.ask``: a command that waits for its reply. The constructor raises all errors that need no
     database."""
 

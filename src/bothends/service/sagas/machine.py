@@ -17,7 +17,7 @@ from bothends.errors import ConfigError, NotAwaited, Permanent, Undecodable
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
 from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange, SagaStepIndex
 from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
-from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepState
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepRecord
 
 EARLY_MAX = 100
 CARRIED_OUT = FailureReply("no_reply", "it was carried out, and has no answer")
@@ -37,7 +37,7 @@ class SagaEventSignal(NamedTuple):
 class SagaReplySignal(NamedTuple):
     """The reply to a saga step's command, or to its undo. ``value`` may be a ``FailureReply``."""
 
-    step: SagaStepState
+    step: SagaStepRecord
     value: object
     is_of_undo: bool = False
 
@@ -132,7 +132,7 @@ def _take_event(saga: SagaDefinition, change: SagaStateChange, event: object) ->
         _dispatch(saga, change, event)
 
 
-def _take_answer(saga: SagaDefinition, change: SagaStateChange, step: SagaStepState, answer: object) -> None:
+def _take_answer(saga: SagaDefinition, change: SagaStateChange, step: SagaStepRecord, answer: object) -> None:
     # The step was reported as refused, but this reply proves that it was carried out. Mark it so that it is undone.
     if step.status == "refused" and _is_carried_out(saga, step.command.type, answer):
         change.update_step(step, status="done", is_given_up=True)
@@ -156,7 +156,7 @@ def _take_answer(saga: SagaDefinition, change: SagaStateChange, step: SagaStepSt
             _dispatch(saga, change, answer)
 
 
-def _take_answer_to_undo(saga: SagaDefinition, change: SagaStateChange, step: SagaStepState, answer: object) -> None:
+def _take_answer_to_undo(saga: SagaDefinition, change: SagaStateChange, step: SagaStepRecord, answer: object) -> None:
     if step.status == "undone" and step.undo is not None:
         _check_not_refused(saga, f"the undo of {step.name}", step.undo.type, answer)
     if step.status != "undoing":
@@ -205,7 +205,7 @@ def _time_out(saga: SagaDefinition, change: SagaStateChange, name: str) -> None:
             _dispatch(saga, change, TimedOut(saga.event_of(wait.types[0]).cls))
 
 
-def _read_command(saga: SagaDefinition, step: SagaStepState) -> tuple[type[Any], object]:
+def _read_command(saga: SagaDefinition, step: SagaStepRecord) -> tuple[type[Any], object]:
     declared = saga.step_of(step.command.type).command
     command = unpack(step.command, declared)
     return declared.cls, None if command is DROPPED else command

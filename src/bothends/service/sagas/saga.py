@@ -46,6 +46,11 @@ def define(service: str, name: str, state: Any, key: Any, replies: str | None, a
     return SagaDefinition(name, service, declared, key, replies, accepts)
 
 
+Failed = FailureReply
+"""The names in a handler's code are part of the checksum by which workers recognise their application. With another name in
+``Saga._subscribe``, ``health`` would report two applications during a rolling upgrade."""
+
+
 class Saga(Generic[S]):
     """A process of several steps, which are undone if it aborts. Made by ``Service.saga``.
 
@@ -164,7 +169,7 @@ class Saga(Generic[S]):
             if declared.command:  # A command needs its own reply, so it is not handled in a batch.
                 for note in handle(self.definition, [incoming], [ctx.message], ctx._scope):
                     if "replyto" in ctx.message.extensions:  # Without a reply, the ignored command would count as carried out.
-                        ctx.reply(FailureReply("dropped", note))
+                        ctx.reply(Failed("dropped", note))
             else:
                 handle(self.definition, incoming, ctx.messages, ctx._scope)
 

@@ -18,7 +18,7 @@ from bothends.base.events import describe
 from bothends.errors import ConfigError, Permanent
 from bothends.service.sagas.definition import SagaDefinition, StepFailed, TimedOut
 from bothends.service.sagas.values import pack_outgoing
-from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepState, digest_of
+from bothends.stores.sagas.instance import EncodedSagaValue, SagaEventWait, SagaInstanceState, SagaStepRecord, digest_of
 
 S = TypeVar("S", default=Any)
 STEPS_MAX = 1_000
@@ -76,7 +76,7 @@ class SagaStateChange:
     def update(self, **values: Any) -> None:
         self.instance = replace(self.instance, **values)
 
-    def update_step(self, step: SagaStepState, **values: Any) -> None:
+    def update_step(self, step: SagaStepRecord, **values: Any) -> None:
         steps, place = self.instance.steps, self.index.places[step.name]
         changed = replace(steps[place], **values)
         self.index.replace(place, steps[place], changed)
@@ -148,7 +148,7 @@ class SagaContext(Generic[S]):
         if len(steps) >= STEPS_MAX:
             raise ConfigError(f"an instance has at most {STEPS_MAX} steps; end it, and emit an event that starts another")
         name = f"{packed.type}#{1 + change.index.sent[packed.type]}"
-        step = SagaStepState(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
+        step = SagaStepRecord(name, packed, packed_undo, since_s=change.now_s, due_s=self._due_s(within))
         change.index.add(len(steps), step)
         change.update(steps=(*steps, step))
         withdraw_in_s = None if undo is None else (within or _NEVER).total_seconds()
@@ -232,7 +232,7 @@ class SagaStepIndex:
     So handling a message does not have to scan all steps.
     """
 
-    def __init__(self, steps: Sequence[SagaStepState]) -> None:
+    def __init__(self, steps: Sequence[SagaStepRecord]) -> None:
         self.places = dict(zip(map(attrgetter("name"), steps), range(len(steps)), strict=True))
         """The place of each step by its name."""
         self.sent = Counter[str](map(attrgetter("command.type"), steps))
@@ -250,19 +250,19 @@ class SagaStepIndex:
         """The position of each step, by the digest of its name that appears in its message ids."""
         return dict(zip(map(digest_of, self.places), self.places.values(), strict=True))
 
-    def add(self, place: int, step: SagaStepState) -> None:
+    def add(self, place: int, step: SagaStepRecord) -> None:
         self.places[step.name] = self.by_digest[digest_of(step.name)] = place
         self.sent[step.command.type] += 1
         self._enter(place, step)
 
-    def replace(self, place: int, old: SagaStepState, new: SagaStepState) -> None:
+    def replace(self, place: int, old: SagaStepRecord, new: SagaStepRecord) -> None:
         if old.is_awaited:
             self.awaited -= Counter([old.command.type])
         self.owing.discard(place)
         self.undoing.discard(place)
         self._enter(place, new)
 
-    def _enter(self, place: int, step: SagaStepState) -> None:
+    def _enter(self, place: int, step: SagaStepRecord) -> None:
         if step.is_awaited:
             self.awaited[step.command.type] += 1
         elif step.owes_undo:

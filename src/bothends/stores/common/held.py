@@ -7,7 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple
 
-from bothends.core.relay_rules import BLOCKED, BODY_MAX, TOO_LARGE, HeldEventsSummary, Row, mask_of, signed
+from bothends.core.relay_rules import BLOCKED, BODY_MAX, TOO_LARGE, RelayHeldWorkSummary, Row, mask_of, signed
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Sql, Steps
 
@@ -119,7 +119,7 @@ class HeldEventSteps(ABC):
     def _change(self, me: int, text: str, **params: Any) -> Steps[bool]:
         return self.fenced(me, [FenceableStatement(text, params)])
 
-    def work(self, lanes: int) -> Steps[HeldEventsSummary]:
+    def work(self, lanes: int) -> Steps[RelayHeldWorkSummary]:
         """Returns which lanes of the bit mask ``lanes`` have held rows, when their next delayed row is due, and whether an
         operator has made a request. Called up to four times a second, so it must be cheap."""
         # ORDER BY makes PostgreSQL use the small index, whatever its statistics say.
@@ -137,7 +137,7 @@ class HeldEventSteps(ABC):
             lanes=signed(lanes),
             day_s=_DAY_S,
         )
-        return HeldEventsSummary(
+        return RelayHeldWorkSummary(
             mask_of(int(value) for kind, value in result.rows if kind == 0),
             min((value for kind, value in result.rows if kind == 1), default=None),
             any(kind == 2 for kind, _ in result.rows),

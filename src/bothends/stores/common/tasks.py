@@ -60,7 +60,7 @@ class TaskCallRow(NamedTuple):
     outcome: str | None = None
 
 
-class TaskCallProgress(NamedTuple):
+class DjangoTaskStatusRecord(NamedTuple):
     """The status, failures and result of a Django task call. Times are RFC 3339."""
 
     status: Literal["waiting", "succeeded", "failed", "cancelled"] = "waiting"
@@ -76,9 +76,9 @@ class TaskCallProgress(NamedTuple):
         return json.dumps(self._asdict())
 
 
-def _stored(call: TaskCallRow) -> TaskCallProgress:
+def _stored(call: TaskCallRow) -> DjangoTaskStatusRecord:
     fields = json.loads(call.outcome or "{}")
-    return TaskCallProgress(**{name: fields[name] for name in fields.keys() & TaskCallProgress._fields})
+    return DjangoTaskStatusRecord(**{name: fields[name] for name in fields.keys() & DjangoTaskStatusRecord._fields})
 
 
 def add(
@@ -217,7 +217,7 @@ def _was_discarded(state: str, outcome: str | None) -> bool:
     return state == "ended" and json.loads(outcome or "{}").get("status") == "failed"
 
 
-def end(admin: AdminSteps, source: str, id: str, progress: TaskCallProgress | None) -> Steps[None]:
+def end(admin: AdminSteps, source: str, id: str, progress: DjangoTaskStatusRecord | None) -> Steps[None]:
     """Marks a task call as ended, and stores its result. ``progress=None`` keeps the stored outcome of a call that has not run.
     Runs in the transaction that writes the call's inbox row."""
     yield admin.change(
@@ -229,7 +229,9 @@ def end(admin: AdminSteps, source: str, id: str, progress: TaskCallProgress | No
     )
 
 
-def read(store: Store, source: str, id: str) -> Steps[tuple[TaskCallRow, TaskCallProgress, list[HandlerRunInProgress]] | None]:
+def read(
+    store: Store, source: str, id: str
+) -> Steps[tuple[TaskCallRow, DjangoTaskStatusRecord, list[HandlerRunInProgress]] | None]:
     """Returns a task call, its progress, and, if it is unfinished, its start markers, the newest first. Returns None for an
     unknown call. Runs in or outside a transaction."""
     if (call := (yield from row(store.admin, source, id))) is None:
@@ -243,7 +245,7 @@ def read(store: Store, source: str, id: str) -> Steps[tuple[TaskCallRow, TaskCal
     return call, progress, markers if progress.status == "waiting" else []
 
 
-def _effective_progress(call: TaskCallRow, seen: TaskCallProgress | None) -> TaskCallProgress:
+def _effective_progress(call: TaskCallRow, seen: DjangoTaskStatusRecord | None) -> DjangoTaskStatusRecord:
     """Chooses between a task call's stored outcome and the progress ``seen`` in the inbox. A success in the inbox overrides a
     cancellation, because a worker of an earlier release runs cancelled calls."""
     if seen is not None and _was_discarded(call.state, call.outcome) and (seen.status != "failed" or seen.failures):
@@ -259,7 +261,7 @@ def row(admin: AdminSteps, source: str, id: str) -> Steps[TaskCallRow | None]:
     return TaskCallRow(*result.rows[0]) if result.rows else None
 
 
-def _look(store: Store, call: TaskCallRow) -> Steps[tuple[list[HandlerRunInProgress], TaskCallProgress | None]]:
+def _look(store: Store, call: TaskCallRow) -> Steps[tuple[list[HandlerRunInProgress], DjangoTaskStatusRecord | None]]:
     """Returns a task call's start markers, and its progress according to the inbox. A marker is deleted only when the inbox has
     the outcome, so reading in this order misses no run."""
     [(number,)] = (yield store.admin.sql(_NAMED_CONSUMER, name=call.consumer)).rows
@@ -268,7 +270,7 @@ def _look(store: Store, call: TaskCallRow) -> Steps[tuple[list[HandlerRunInProgr
     return markers, (yield from progress_of(store.admin, call))
 
 
-def progress_of(admin: AdminSteps, call: TaskCallRow) -> Steps[TaskCallProgress | None]:
+def progress_of(admin: AdminSteps, call: TaskCallRow) -> Steps[DjangoTaskStatusRecord | None]:
     """Returns a task call's progress according to the inbox, or None if the inbox has no row for it."""
     result = yield admin.sql(
         _PROGRESS, name=call.consumer, id=call.id, source=call.source, topic=call.topic, key=call.id.encode()
@@ -276,14 +278,14 @@ def progress_of(admin: AdminSteps, call: TaskCallRow) -> Steps[TaskCallProgress 
     return _progress(*result.rows[0]) if result.rows else None
 
 
-def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> TaskCallProgress:
+def _progress(state: str, changed_at: str, failures: int, history: str, error: str) -> DjangoTaskStatusRecord:
     runs = failed_runs(history)
     if state == "k":
-        return TaskCallProgress("waiting", failures, runs)
+        return DjangoTaskStatusRecord("waiting", failures, runs)
     if state == "p":
-        return TaskCallProgress("succeeded", failures, runs, finished_at=changed_at)
+        return DjangoTaskStatusRecord("succeeded", failures, runs, finished_at=changed_at)
     runs = runs or [{"at": changed_at, "error": error or "an operator has discarded the call"}]
-    return TaskCallProgress("failed", failures, runs, finished_at=runs[-1].get("at") or changed_at)
+    return DjangoTaskStatusRecord("failed", failures, runs, finished_at=runs[-1].get("at") or changed_at)
 
 
 def check_due(admin: AdminSteps, limit: int, *, lost_s: float) -> Steps[int]:
@@ -321,7 +323,7 @@ def unsettled(admin: AdminSteps) -> Steps[list[tuple[str, str]]]:
     return [(source, id) for source, id in result.rows]
 
 
-def copy_progress(admin: AdminSteps, source: str, id: str, progress: TaskCallProgress, *, may_join: bool) -> Steps[None]:
+def copy_progress(admin: AdminSteps, source: str, id: str, progress: DjangoTaskStatusRecord, *, may_join: bool) -> Steps[None]:
     """Stores the progress of an unfinished task call, as read from another database's inbox. Without ``may_join``, equal calls
     are no longer merged into it."""
     key = "unique_key" if may_join else "null"

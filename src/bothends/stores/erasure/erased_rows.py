@@ -285,7 +285,7 @@ def erase_task(store: Store, source: str, id: str) -> Steps[None]:
         source=source,
         call=json.dumps(json.loads(call.call) | {"args": [], "kwargs": {}, "erased": True}),
         state="cancelled" if progress.status == "waiting" else call.state,
-        outcome=tasks.TaskCallProgress(
+        outcome=tasks.DjangoTaskStatusRecord(
             "failed" if progress.status == "failed" else "cancelled", 1, history, finished_at=at
         ).text(),
     )

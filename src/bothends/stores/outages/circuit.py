@@ -65,7 +65,7 @@ class OutageFailedRun(NamedTuple):
     """Whether the run left an unknown outcome for a person to resolve. Any further call may do the same."""
 
 
-class HandlerCircuitBreaker(NamedTuple):
+class CircuitBreakerRecord(NamedTuple):
     """The state of one handler's circuit breaker. It exists only from a failure until shortly after the last failed message has
     been retried."""
 
@@ -90,7 +90,7 @@ class HandlerCircuitBreaker(NamedTuple):
     """The number of keys in the latest step while resuming."""
 
     @classmethod
-    def new(cls, now_s: float) -> HandlerCircuitBreaker:
+    def new(cls, now_s: float) -> CircuitBreakerRecord:
         return cls(now_s, now_s, now_s)
 
     @property
@@ -111,13 +111,13 @@ class HandlerCircuitBreaker(NamedTuple):
         has_value = split_circuit_name(name)[1] is not None
         return self.is_open and (has_value or self.is_costly or now_s < self.held_since_s + HOLD_S)
 
-    def closed(self, now_s: float) -> HandlerCircuitBreaker:
+    def closed(self, now_s: float) -> CircuitBreakerRecord:
         return self._replace(state=CircuitState.CLOSED, next_s=now_s, probes=0, probe="", pace=0)
 
 
 def after_failure(
-    circuit: HandlerCircuitBreaker, failed: OutageFailedRun, now_s: float, *, delay_s: float, has_untried: bool
-) -> HandlerCircuitBreaker:
+    circuit: CircuitBreakerRecord, failed: OutageFailedRun, now_s: float, *, delay_s: float, has_untried: bool
+) -> CircuitBreakerRecord:
     """Returns the circuit's state after a failed run, whose message is retried in ``delay_s`` seconds. ``has_untried`` says
     whether messages that the circuit held back earlier still wait for their first run."""
     was_probe = circuit.is_open and circuit.probe == failed.key
@@ -144,9 +144,7 @@ def after_failure(
     )
 
 
-def after_success(
-    circuit: HandlerCircuitBreaker, now_s: float, *, began_open: bool, was_answered: bool
-) -> HandlerCircuitBreaker:
+def after_success(circuit: CircuitBreakerRecord, now_s: float, *, began_open: bool, was_answered: bool) -> CircuitBreakerRecord:
     """Returns the circuit's state after a successful run. ``began_open`` says whether the circuit was open when the run began,
     and ``was_answered`` whether one of the run's ``ctx.once`` calls got an answer."""
     if circuit.is_open and not began_open:
@@ -159,13 +157,13 @@ def after_success(
     return circuit._replace(state=CircuitState.RESUMING, next_s=now_s, is_costly=False, keys=(), probes=0, probe="", pace=1)
 
 
-def with_probe(circuit: HandlerCircuitBreaker, key: str, now_s: float) -> HandlerCircuitBreaker:
+def with_probe(circuit: CircuitBreakerRecord, key: str, now_s: float) -> CircuitBreakerRecord:
     """Returns the open circuit with ``key`` as its probe, the only key that may run. If that run ends with an unrelated error,
     the next probe follows soon."""
     return circuit._replace(probe=key, next_s=now_s + _STEP_S)
 
 
-def after_step(circuit: HandlerCircuitBreaker, now_s: float) -> HandlerCircuitBreaker:
+def after_step(circuit: CircuitBreakerRecord, now_s: float) -> CircuitBreakerRecord:
     """Returns a resuming circuit after its next step, which doubles ``pace``, the number of keys that may be woken now. Closes
     the circuit once ``pace`` would exceed ``PACE_MAX``."""
     pace = 2 * max(circuit.pace, 1)

@@ -17,7 +17,7 @@ from bothends.core.display import rounded
 from bothends.stores.common.wait_queues import IN_LINE
 from bothends.stores.dialect import COUNT, SqlBuilder
 from bothends.stores.message_names import name_in, of_task
-from bothends.stores.outages.circuit import IDLE_S, CircuitState, HandlerCircuitBreaker, split_circuit_name
+from bothends.stores.outages.circuit import IDLE_S, CircuitBreakerRecord, CircuitState, split_circuit_name
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
 
@@ -33,7 +33,7 @@ _DUE = (
 )
 """A query for the first due keys. Keys are leased in this order, so the leased ones are among them."""
 _COLUMNS = ("serial", "since", "next_at", "state", "system", "call", "keys", "probes", "probe", "pace")
-"""The columns of ``outages``, in the order of the fields of ``HandlerCircuitBreaker``."""
+"""The columns of ``outages``, in the order of the fields of ``CircuitBreakerRecord``."""
 _AS_READ = "where consumer = :consumer and handler = :handler and version = :version"
 _OPEN = "where consumer = :consumer and state = 'open'"
 _HAS_NO_LINE = " and ".join(
@@ -47,10 +47,10 @@ _STATUS_NAMES = {CircuitState.OPEN: "probing", CircuitState.RESUMING: "resuming"
 _VALUES_MAX = 5
 
 
-class StoredCircuitBreakers(NamedTuple):
+class CircuitBreakersSnapshot(NamedTuple):
     """Some of a consumer's circuit breakers as read from the database, and the versions of their rows, by name."""
 
-    by_name: dict[str, HandlerCircuitBreaker]
+    by_name: dict[str, CircuitBreakerRecord]
     versions: dict[str, int]
     now_s: float
     """The database's clock, in Unix seconds."""
@@ -58,7 +58,7 @@ class StoredCircuitBreakers(NamedTuple):
 
 def read(
     texts: SqlBuilder, consumer: int, names: Collection[str] | None = None, *, most: int = _LISTED_MAX
-) -> Steps[StoredCircuitBreakers]:
+) -> Steps[CircuitBreakersSnapshot]:
     """Reads the consumer's circuit breakers with these names. Without names it returns the ``most`` oldest, the tripped ones
     first."""
     if names is None:
@@ -66,7 +66,7 @@ def read(
     return _select(texts, consumer, "and handler {text:names}", names=texts.values(names))
 
 
-def read_unused(texts: SqlBuilder, consumer: int) -> Steps[StoredCircuitBreakers]:
+def read_unused(texts: SqlBuilder, consumer: int) -> Steps[CircuitBreakersSnapshot]:
     """Returns some circuit breakers that can be deleted: no key waits for them, and they are idle or resuming. An open circuit
     is not returned while retries are overdue, as they are after a time without workers."""
     return _select(
@@ -77,24 +77,24 @@ def read_unused(texts: SqlBuilder, consumer: int) -> Steps[StoredCircuitBreakers
     )
 
 
-def _select(texts: SqlBuilder, consumer: int, ending: str, **params: Any) -> Steps[StoredCircuitBreakers]:
+def _select(texts: SqlBuilder, consumer: int, ending: str, **params: Any) -> Steps[CircuitBreakersSnapshot]:
     result = yield texts.sql(
         f"select {{unix}}, found.* from (select 1 as one) clock left join (select handler, version, {', '.join(_COLUMNS)} "
         f"from {{s}}.outages o where consumer = :consumer {ending}) found on true",
         consumer=consumer,
         **params,
     )
-    circuits = StoredCircuitBreakers({}, {}, float(result.rows[0][0]))
+    circuits = CircuitBreakersSnapshot({}, {}, float(result.rows[0][0]))
     for _, name, version, serial, since_s, next_s, state, system, call, keys, *rest in result.rows:
         if name is not None:
             circuits.versions[name] = version
-            circuits.by_name[name] = HandlerCircuitBreaker(
+            circuits.by_name[name] = CircuitBreakerRecord(
                 serial / 1e6, since_s, next_s, CircuitState(state), system, bool(call), tuple(keys.split()), *rest
             )
     return circuits
 
 
-def write(texts: SqlBuilder, consumer: int, name: str, circuit: HandlerCircuitBreaker, version: int | None) -> Steps[bool]:
+def write(texts: SqlBuilder, consumer: int, name: str, circuit: CircuitBreakerRecord, version: int | None) -> Steps[bool]:
     """Stores a circuit breaker if its row still has this ``version``, or with None if it has no row. Returns whether it did.
     Runs outside a transaction."""
     values = dict(zip(_COLUMNS, circuit, strict=True)) | {

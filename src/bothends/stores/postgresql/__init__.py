@@ -11,7 +11,7 @@ from bothends.base.config import passwords
 from bothends.base.config.urls import mask, parts_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
-from bothends.stores.connection import AsyncConnection, Connection, ConnectionLimit, is_pooled
+from bothends.stores.connection import AsyncConnection, Connection, DatabaseMaxConnectionsRecord, is_pooled
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.erasure import PostgresqlErasure
@@ -89,7 +89,7 @@ class PostgresqlStore(Store):
 
         return GuardedAsyncPsycopgConnection if is_async else GuardedPsycopgConnection
 
-    def connection_limit(self) -> Steps[ConnectionLimit]:
+    def connection_limit(self) -> Steps[DatabaseMaxConnectionsRecord]:
         return connection_limit()
 
     def risks(self, connection: Connection) -> list[ConfigurationRisk]:

@@ -29,7 +29,7 @@ from bothends.stores.postgresql.pooler import (
     KEPT_FOR_CLIENTS,
     RESET_ALL,
     BoundSqlStatement,
-    PooledSessionState,
+    PgBouncerSessionStateManager,
     has_fake_backend_pid,
 )
 from bothends.stores.steps import Calls, Sql, SqlResult, Steps, drive, drive_async, numbered
@@ -168,7 +168,7 @@ class _PostgresqlConnectionBase:
     asking the server, and decides which statements are sent together."""
 
     driver: Any
-    pooler: PooledSessionState | None = None
+    pooler: PgBouncerSessionStateManager | None = None
     """Set if a pooler stands between this connection and the server."""
     # Each of these returns a coroutine on an asynchronous connection.
     _at_once: Callable[..., Any]
@@ -205,7 +205,7 @@ class _PostgresqlConnectionBase:
         # Behind a pooler, a SET would stay with one server process and reach its next client. So the settings are kept here,
         # and repeated in each transaction.
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
-        self.pooler = PooledSessionState(driver, corrections, kept)
+        self.pooler = PgBouncerSessionStateManager(driver, corrections, kept)
         # Try the corrections once, so that a role that may not make them fails at login instead of in every transaction.
         if corrections:
             yield Sql(f"do $$ begin {''.join(f'set local {correction}; ' for correction in corrections)}end $$")
@@ -251,7 +251,7 @@ class _PostgresqlConnectionBase:
         if self.pooler is not None and self._has_session_state():
             self.driver.left_session_state = False
 
-    def _with_state(self, pooler: PooledSessionState, statement: Sql) -> Calls[SqlResult] | None:
+    def _with_state(self, pooler: PgBouncerSessionStateManager, statement: Sql) -> Calls[SqlResult] | None:
         """Returns the calls that run a statement behind a pooler together with the settings that it needs, or None if it needs
         none."""
         if statement in POSTGRESQL.begin_reading:

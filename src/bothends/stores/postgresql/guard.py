@@ -28,7 +28,7 @@ from bothends.stores.connection import DriverTransactionState, NoAnswer, Pipelin
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
 from bothends.stores.postgresql.connection import BEGIN, COMMIT, limited
-from bothends.stores.postgresql.pooler import BoundSqlStatement, PooledSessionState, pooler_of
+from bothends.stores.postgresql.pooler import BoundSqlStatement, PgBouncerSessionStateManager, pooler_of
 from bothends.stores.postgresql.round_trips import PipelinedStatementSender
 from bothends.stores.steps import Sql
 
@@ -281,7 +281,7 @@ class _PsycopgConnectionGuard(Guard):
         self._record_error(error := psycopg.OperationalError(*silence.args))
         return error
 
-    def _record_behind_pooler(self, pooler: PooledSessionState, sending: Any) -> Any:
+    def _record_behind_pooler(self, pooler: PgBouncerSessionStateManager, sending: Any) -> Any:
         """Behind a pooler, wraps the psycopg generator ``sending`` to record the settings that an ORM makes while it sets the
         connection up. Returns the generator to wait for."""
         if (
@@ -440,7 +440,7 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
             await super().__aexit__(*reason)
 
 
-def recording(driver: Any, pooler: PooledSessionState, sending: Any, *, alters: bool) -> Any:
+def recording(driver: Any, pooler: PgBouncerSessionStateManager, sending: Any, *, alters: bool) -> Any:
     """Wraps ``sending``, a psycopg generator that is about to run an ORM's statement outside a transaction and behind a pooler,
     so that any setting that it makes is recorded and then undone. ``alters`` says whether the statement may change a setting.
     Returns ``sending`` itself if no wrapping is needed."""
@@ -469,7 +469,9 @@ def _foreign_cursor(sending: Any) -> Any:
     return None if isinstance(cursor, _OURS) else cursor
 
 
-def _in_a_transaction(driver: Any, pooler: PooledSessionState, sending: Any, altering: Any) -> Generator[Any, Any, None]:
+def _in_a_transaction(
+    driver: Any, pooler: PgBouncerSessionStateManager, sending: Any, altering: Any
+) -> Generator[Any, Any, None]:
     """Runs the statement of ``sending`` in a transaction with the settings recorded so far, and then resets the session.
     Records the statement as a new setting if ``altering``, its cursor, is given."""
     try:

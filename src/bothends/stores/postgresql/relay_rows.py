@@ -23,7 +23,7 @@ from bothends.core.relay_rules import (
     signed,
 )
 from bothends.core.snapshots import PostgresqlSnapshot
-from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateRowRanges
+from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateCommittedOutboxRanges
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
 from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
@@ -123,12 +123,12 @@ class PostgresqlOutboxReader:
             full = full or late_full or new_full or stream.target is not None
         return FetchedOutboxPage(kept, moved, full)
 
-    def _spans(self, stream: LaneGroupCursor, target: str) -> Steps[LateRowRanges]:
+    def _spans(self, stream: LaneGroupCursor, target: str) -> Steps[LateCommittedOutboxRanges]:
         """Looks up the ranges of row numbers that contain the stream's remaining late rows. The index on xid cannot return them
         in order, so each page that used it would read all of them."""
         ended = PostgresqlSnapshot.parse(target).ended_since(PostgresqlSnapshot.parse(stream.snapshot))
         params = {"lanes": signed(stream.lanes), "hwm": stream.hwm, "after": stream.after, "most": SPANS_MAX} | _bounds(ended)
-        return LateRowRanges((yield Sql(_spans_text(self._texts), params)).rows)
+        return LateCommittedOutboxRanges((yield Sql(_spans_text(self._texts), params)).rows)
 
     def settle(
         self, me: int, segments: Sequence[RelayCheckpoint], holds: Sequence[OutboxRowToHold], delays: Sequence[int]

@@ -6,7 +6,7 @@ from __future__ import annotations
 import math
 
 from bothends.core.risks import ConfigurationRisk
-from bothends.stores.connection import ConnectionLimit
+from bothends.stores.connection import DatabaseMaxConnectionsRecord
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
@@ -58,9 +58,9 @@ _POOLER = ConfigurationRisk(
 )
 
 
-def connection_limit() -> Steps[ConnectionLimit]:
+def connection_limit() -> Steps[DatabaseMaxConnectionsRecord]:
     result = yield _LIMITS
-    return ConnectionLimit(*(math.inf if most < 0 else most for row in result.rows for most in row))
+    return DatabaseMaxConnectionsRecord(*(math.inf if most < 0 else most for row in result.rows for most in row))
 
 
 def objects(schema: str) -> Sql:

@@ -38,7 +38,7 @@ class EncodedSagaValue(Struct, frozen=True, omit_defaults=True, cache_hash=True,
     strict: bool = False
 
 
-class SagaStepState(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
+class SagaStepRecord(Struct, frozen=True, omit_defaults=True, cache_hash=True, gc=False):
     """One command that a saga instance has sent, with its undo command and its status."""
 
     name: str
@@ -87,7 +87,7 @@ class SagaInstanceState(Struct, frozen=True, omit_defaults=True):
 
     stage: Literal["unstarted", "running", "finished", "aborted"] = "unstarted"
     state: EncodedSagaValue | None = None
-    steps: tuple[SagaStepState, ...] = ()
+    steps: tuple[SagaStepRecord, ...] = ()
     waits: tuple[SagaEventWait, ...] = ()
     waits_made: int = 0
     early: tuple[EncodedSagaValue, ...] = ()
@@ -98,7 +98,7 @@ class SagaInstanceState(Struct, frozen=True, omit_defaults=True):
         return "undoing" if self.stage == "aborted" and any(step.status == "undoing" for step in self.steps) else self.stage
 
     @property
-    def _awaited_steps(self) -> list[SagaStepState]:
+    def _awaited_steps(self) -> list[SagaStepRecord]:
         return [step for step in self.steps if step.status == "open" and not step.is_given_up]
 
     @property
@@ -119,7 +119,7 @@ class SagaInstanceState(Struct, frozen=True, omit_defaults=True):
 
     def deadlines(self) -> list[tuple[float, str]]:
         """Returns the time and the name of each deadline, the earliest first."""
-        timed: list[SagaStepState | SagaEventWait] = [*self._awaited_steps, *self.waits]
+        timed: list[SagaStepRecord | SagaEventWait] = [*self._awaited_steps, *self.waits]
         return sorted((pending.due_s, pending.name) for pending in timed if pending.due_s is not None)
 
     def alarm(self) -> StuckSagaAlarmTime | None:

@@ -10,7 +10,7 @@ import pytest
 
 from bothends.admin import outbox
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import BLOCKED, EVERY_LANE, HeldEventsSummary, OutboxRowToHold
+from bothends.core.relay_rules import BLOCKED, EVERY_LANE, OutboxRowToHold, RelayHeldWorkSummary
 from bothends.engine.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
 from bothends.engine.repairs.audit import AuditActor
 from bothends.stores.common.held import FenceableStatement
@@ -56,10 +56,10 @@ class HeldEventConformance(StoreConformanceBase):
         number = lane(b"17")
         assert (row[SEQ], bytes(row[3]), row[7], row[8]) == (seq, b"a", b"17", b"x")
         assert (row[ATTEMPTS], row[STATE], row[LANE]) == (0, "retrying", number)
-        assert relay.do(relay.steps.held.work(EVERY_LANE)) == HeldEventsSummary(1 << number, None, False)
+        assert relay.do(relay.steps.held.work(EVERY_LANE)) == RelayHeldWorkSummary(1 << number, None, False)
         assert relay.do(relay.steps.held.due(EVERY_LANE & ~(1 << number), (), 100)) == [], "another relay's lanes"
         assert relay.do(relay.steps.held.release(relay.me, [seq]))
-        assert relay.do(relay.steps.held.work(EVERY_LANE)) == HeldEventsSummary(0, None, False)
+        assert relay.do(relay.steps.held.work(EVERY_LANE)) == RelayHeldWorkSummary(0, None, False)
 
     def test_later_events_of_a_held_key_are_recognised(self, work: StoreTestConnection, relays: Relays) -> None:
         """Fails: a later event overtakes one that the broker has refused. The relay asks for the keys of each page."""
@@ -225,7 +225,7 @@ class HeldEventConformance(StoreConformanceBase):
         assert [(bytes(row[3]), row[FLAG]) for row in rows] == [(b"a", 0), (b"b", 0)]
         assert relay.do(steps.delayed_done(relay.me, seqs, []))
         assert relay.do(steps.delayed_due(relay.lanes, 10)) == []
-        assert relay.do(steps.work(relay.lanes)) == HeldEventsSummary(0, None, False)
+        assert relay.do(steps.work(relay.lanes)) == RelayHeldWorkSummary(0, None, False)
 
     def test_a_delayed_event_of_a_held_key_gets_behind_it(self, work: StoreTestConnection, relays: Relays) -> None:
         """Fails: a delayed event overtakes a refused event of the same key, or is lost when it is queued behind that event."""

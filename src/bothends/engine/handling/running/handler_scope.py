@@ -26,7 +26,7 @@ from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import EffectNotAllowed, StoreUnavailable
-from bothends.service.requests.reply_rows import ReplyRow, waiting_commands
+from bothends.service.requests.reply_rows import BufferedReply, waiting_commands
 from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerSentRequestTracker
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
@@ -184,7 +184,9 @@ class HandlerScope:
             raise second_reply()
         row = reply_row(answer)
         self.runner.config.consumer.service.outbox.check_reply(row)
-        self._buffer_outbox_row(ReplyRow(**asdict(row) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery)))
+        self._buffer_outbox_row(
+            BufferedReply(**asdict(row) | {"source": source, "id": id}, key_digest=digest_keys(self._delivery))
+        )
         self._replied = True
 
     def _buffer_outbox_row(self, row: OutboxRow) -> None:

@@ -30,7 +30,7 @@ _NOT_REPEATED = "with at_most_once nothing is run twice"
 _log = logs.get("worker")
 
 
-class FailureAttribution:
+class HandlerFailureAttributor:
     """Attributes the failures of one work item's transactions to messages, after the rollback. A failed attempt is noted in the
     ``Delivery``, and the message's next transaction stores it."""
 

@@ -27,7 +27,7 @@ from bothends.errors import Undecodable
 from bothends.message import Message, Record
 from bothends.service import Handler
 from bothends.stores.common.sequences import VersionedEntityKey
-from bothends.stores.outages.circuit import HandlerCircuitBreaker
+from bothends.stores.outages.circuit import CircuitBreakerRecord
 from bothends.stores.rows import OrderingKey, ParkedOrDeadMessage, pack_headers, queue_key
 from bothends.stores.steps import Steps
 from bothends.telemetry import traces
@@ -121,7 +121,7 @@ class Delivery(msgspec.Struct, eq=False):
     """The names of the ``ctx.once`` calls in the message's latest run that got an answer."""
     circuit_names: Sequence[str] = ()
     """The names of the circuits that apply to the message. Computed when first needed."""
-    circuits: dict[str, HandlerCircuitBreaker] | None = None
+    circuits: dict[str, CircuitBreakerRecord] | None = None
     """The message's circuits that existed before its latest run, by name."""
     sequence: tuple[VersionedEntityKey, int] | None = None
     """The entity and its version, if the event declares ``sequence=``."""

@@ -102,7 +102,7 @@ class RolledBackCallCollector:
 
 class HandlerCaller:
     """Calls the handlers of one work item, and tracks what has happened in its current transaction. It does not count failed
-    attempts; ``FailureAttribution`` does."""
+    attempts; ``HandlerFailureAttributor`` does."""
 
     def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: RolledBackCallCollector) -> None:
         self._config = config

@@ -1,7 +1,7 @@
 """Takes the messages of a new batch, or of a retried key, through one transaction after another.
 
 select, gates ─▶ start marker ─▶ BEGIN ─▶ handlers ─▶ commit check ─▶ COMMIT
-                 (StartMarker)         (HandlerCaller)    └─▶ ROLLBACK ─▶ (FailureAttribution)
+                 (StartMarker)         (HandlerCaller)    └─▶ ROLLBACK ─▶ (HandlerFailureAttributor)
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, ClassVar
 
 from bothends.core.consuming import SwallowedError
 from bothends.core.states import DeliveryOutcome
-from bothends.engine.handling.transactions.blame import FailureAttribution
+from bothends.engine.handling.transactions.blame import HandlerFailureAttributor
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
@@ -63,7 +63,7 @@ class TransactionalWorkItem(ABC):
         self.marker = marker
         self.discarded_runs = RolledBackCallCollector()
         self.calls = HandlerCaller(config, marker, self.discarded_runs)
-        self.blame = FailureAttribution(config, self.calls)
+        self.blame = HandlerFailureAttributor(config, self.calls)
         self._suspect: CrashSuspect | None = None
         """Set while the current transaction runs a crash suspect."""
         self._gate_check: MessageAdmissionFilter | None = None

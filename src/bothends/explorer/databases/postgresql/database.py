@@ -21,8 +21,8 @@ from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import (
     AsyncFaultInjectingConnection,
     BaseFaultInjectingConnection,
+    CheckerDbContextProtocol,
     FaultInjectingConnection,
-    SimulationContext,
 )
 from bothends.explorer.databases.postgresql import kept, server_clock
 from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor, connection_state_of, lost
@@ -80,7 +80,7 @@ class PostgresqlScratchDatabase(BaseScratchDatabase):
 
     lease_s = LEASE_S
 
-    def __init__(self, services: Sequence[Service], url: str, scene: SimulationContext, token: str) -> None:
+    def __init__(self, services: Sequence[Service], url: str, scene: CheckerDbContextProtocol, token: str) -> None:
         self._services = services
         self._with_sessions = any(service.session_factory is not None for service in services)
         self._scratch = ScratchDatabaseManager(url, token)
@@ -331,7 +331,7 @@ def _referring(saved_state: CheckerStateSnapshot, shown: dict[int, tuple[str, di
 
 
 class _PsycopgFaultInjectionMixin(BaseFaultInjectingConnection):
-    def __init__(self, inner: Any, scene: SimulationContext, seam: PsycopgInterceptor) -> None:
+    def __init__(self, inner: Any, scene: CheckerDbContextProtocol, seam: PsycopgInterceptor) -> None:
         super().__init__(inner, scene)
         self.seam = seam
         seam.adopt(self.driver)
@@ -362,7 +362,7 @@ class _AsyncFaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, AsyncFa
         self.end()
 
 
-class _UnpipelinedRelayExecutor:
+class _CheckerRelaySqlExecutor:
     """The relay's statement executor during a check. A statement that the relay sends ahead runs at once, and its result or
     error is kept until the relay reads it."""
 
@@ -390,7 +390,7 @@ def _raising(error: Exception) -> Callable[[], SqlResult]:
 class _RelayQueriesProxy:
     """Proxies the store's relay steps, and replaces their executor, which would bypass the recorded connections."""
 
-    executor = _UnpipelinedRelayExecutor
+    executor = _CheckerRelaySqlExecutor
 
     def __init__(self, inner: Any) -> None:
         self._inner = inner
@@ -402,7 +402,7 @@ class _RelayQueriesProxy:
 class FaultInjectingPostgresqlStore:
     """Wraps the PostgreSQL store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
-    def __init__(self, inner: Store, scene: SimulationContext, seam: PsycopgInterceptor) -> None:
+    def __init__(self, inner: Store, scene: CheckerDbContextProtocol, seam: PsycopgInterceptor) -> None:
         self._inner = inner
         self._scene = scene
         self._seam = seam

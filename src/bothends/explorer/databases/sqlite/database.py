@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from typing import Any, TypeVar, cast
 
 from bothends.explorer.databases.base import BaseScratchDatabase
-from bothends.explorer.databases.connections import SimulationContext
+from bothends.explorer.databases.connections import CheckerDbContextProtocol
 from bothends.explorer.databases.saved_states import (
     ROWS_MAX,
     CheckerStateSnapshot,
@@ -49,7 +49,7 @@ class SqliteScratchDatabase(BaseScratchDatabase):
 
     lease_s = LEASE_S
 
-    def __init__(self, services: Sequence[Service], url: str, scene: SimulationContext) -> None:
+    def __init__(self, services: Sequence[Service], url: str, scene: CheckerDbContextProtocol) -> None:
         self._store: Store = open_store(url)
         self._explored = FaultInjectingSqliteStore(self._store, scene)
         self.stores: Sequence[Store] = [cast(Store, self._explored)]

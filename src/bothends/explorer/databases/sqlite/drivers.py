@@ -18,8 +18,8 @@ from bothends.explorer.databases.connections import (
     SETTING_UP,
     AsyncFaultInjectingConnection,
     BaseFaultInjectingConnection,
+    CheckerDbContextProtocol,
     FaultInjectingConnection,
-    SimulationContext,
 )
 from bothends.explorer.world.boundaries import FaultPointKind
 from bothends.explorer.world.clock import install_sqlite_clock
@@ -54,7 +54,7 @@ def broken_sqlite(*, lost: bool) -> sqlite3.Error:
 class _SqliteRecordingState:
     """The attributes that the checker adds to each recorded ``sqlite3`` connection."""
 
-    scene: SimulationContext | None = None
+    scene: CheckerDbContextProtocol | None = None
     ours = False
     """Whether bothends is executing a statement, which has already passed the recording."""
 
@@ -65,7 +65,7 @@ def without_waiting(driver: sqlite3.Connection) -> None:
     sqlite3.Connection.execute(driver, "pragma busy_timeout = 0").fetchall()
 
 
-def without_attaching(driver: sqlite3.Connection, scene: SimulationContext) -> None:
+def without_attaching(driver: sqlite3.Connection, scene: CheckerDbContextProtocol) -> None:
     """Makes the guard check ATTACH and VACUUM INTO on this connection, since they open a file without Python's knowledge."""
 
     def authorize(action: int, name: str | None, *_: Any) -> int:
@@ -83,7 +83,7 @@ def _locked(error: sqlite3.Error) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 
 
-def _wait_for_lock(scene: SimulationContext, do: Callable[[], Any]) -> Any:
+def _wait_for_lock(scene: CheckerDbContextProtocol, do: Callable[[], Any]) -> Any:
     """Calls ``do`` again while its statement fails on a locked database, with simulated sleeps in which another thread of the
     handler can commit."""
     for _ in range(_TRIES - 1):
@@ -99,7 +99,7 @@ def _wait_for_lock(scene: SimulationContext, do: Callable[[], Any]) -> Any:
 def _run_user_statement(
     driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False, is_single: bool = False
 ) -> Any:
-    scene: SimulationContext | None = driver.scene
+    scene: CheckerDbContextProtocol | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
         return do()
     if (is_formatting(text) or SETTING_UP.get()) and not (scene.recording.dead or scene.recording.over):
@@ -255,7 +255,7 @@ class FaultInjectingAiosqliteConnection(_SqliteFaultInjectionMixin, AsyncFaultIn
     ended = False
     """Whether the driver's connection is closed and its thread has ended."""
 
-    def __init__(self, inner: Any, scene: SimulationContext) -> None:
+    def __init__(self, inner: Any, scene: CheckerDbContextProtocol) -> None:
         super().__init__(inner, scene)
         self.underneath = inner.driver._conn
         """The connection below aiosqlite. aiosqlite drops its reference when it is told to close, even if closing fails."""
@@ -279,7 +279,7 @@ class FaultInjectingAiosqliteConnection(_SqliteFaultInjectionMixin, AsyncFaultIn
 class FaultInjectingSqliteStore:
     """Wraps the SQLite store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
-    def __init__(self, inner: Store, scene: SimulationContext) -> None:
+    def __init__(self, inner: Store, scene: CheckerDbContextProtocol) -> None:
         self._inner = inner
         self._scene = scene
         self.url = inner.url

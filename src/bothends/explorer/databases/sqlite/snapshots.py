@@ -8,10 +8,10 @@ from typing import Any
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases.saved_states import ROWS_MAX, quoted
-from bothends.explorer.databases.snapshots import UserDatabaseSnapshot, check_size
+from bothends.explorer.databases.snapshots import UserDatabaseCloneScript, check_size
 
 
-def read(connection: sqlite3.Connection) -> UserDatabaseSnapshot:
+def read(connection: sqlite3.Connection) -> UserDatabaseCloneScript:
     """Copies the definitions and rows of an SQLite database, except for the tables of bothends. Raises ConfigError."""
     cursor = sqlite3.Cursor(connection)
     cursor.row_factory = None
@@ -23,7 +23,7 @@ def read(connection: sqlite3.Connection) -> UserDatabaseSnapshot:
         ) from error
 
 
-def _read(cursor: sqlite3.Cursor) -> UserDatabaseSnapshot:
+def _read(cursor: sqlite3.Cursor) -> UserDatabaseCloneScript:
     objects = cursor.execute(
         "select type, name, sql from sqlite_master where sql is not null and tbl_name not like 'bothends\\_%' escape '\\' "
         "and (name not like 'sqlite\\_%' escape '\\' or name = 'sqlite_sequence') order by name = 'sqlite_sequence', rowid"
@@ -39,7 +39,7 @@ def _read(cursor: sqlite3.Cursor) -> UserDatabaseSnapshot:
             rows = cursor.execute(f"select +{', +'.join(names)} from {quoted(name)} limit {ROWS_MAX + 1}").fetchall()
             check_size(name, rows)
         steps.append(partial(_table, name, sql, names, rows))
-    return UserDatabaseSnapshot(steps + [partial(_execute, sql) for kind, _, sql in objects if kind != "table"])
+    return UserDatabaseCloneScript(steps + [partial(_execute, sql) for kind, _, sql in objects if kind != "table"])
 
 
 def _execute(sql: str, connection: sqlite3.Connection) -> None:

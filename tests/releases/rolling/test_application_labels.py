@@ -1,0 +1,35 @@
+"""Workers of two releases must give an application the same label, or ``health`` takes them for two applications.
+
+The label has a checksum of the names in each handler's code, and bothends writes some handlers itself.
+"""
+
+from dataclasses import dataclass
+
+from bothends import Service, event
+from bothends.engine.worker.application_identity import application_of
+
+
+@event("e", topic="t", key="id")
+@dataclass
+class Started:
+    id: str
+
+
+@dataclass
+class St:
+    n: int = 0
+
+
+def begin(event, ctx):
+    ctx.finish()
+
+
+def test_the_consumer_of_replies_keeps_its_label():
+    [replies] = Service("shop", replies="shop.replies").consumers.values()
+    assert application_of(replies) == "replies.py:declare_replies.<locals>.store_reply #1bf91cb0"
+
+
+def test_a_saga_keeps_its_label():
+    shop = Service("shop")
+    shop.saga("g", state=St, key="id").starts(Started)(begin)
+    assert application_of(shop.consumers["g"]) == "saga.py:St saga.py:St saga.py:begin #d0a83764"
