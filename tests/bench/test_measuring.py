@@ -11,7 +11,7 @@ import psycopg
 import pytest
 
 from bench import __main__ as command
-from bench import brokers, children, consumers, enqueue, growth, page, places
+from bench import brokers, children, consumers, enqueue, files, growth, page, places
 from bench.__main__ import NAMES
 from bench.backlog import growth as memory_growth
 from bench.backlog import rates
@@ -21,6 +21,8 @@ from bench.peers.rounds import Sizes
 from bench.replicas.wire import wire
 from bench.sections import SECTIONS
 from bench.shop import BODY, backlog, publish, records, sales
+from bothends.stores import open_store
+from bothends.stores.schema import apply
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.durable
@@ -410,3 +412,13 @@ def test_a_child_runs_the_code_that_it_is_given(tmp_path: Path, capfd: pytest.Ca
     with child("tables", code=tmp_path / "src") as started, pytest.raises(SystemExit, match="broke"):
         started.stop()
     assert "the older code" in capfd.readouterr().err
+
+
+@pytest.mark.needs("postgresql")
+def test_the_files_of_an_event_are_those_from_its_add_to_its_commit(pg_database: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(files, "WARM_UP", 2)
+    monkeypatch.setattr(files, "EVENTS", 3)
+    apply(open_store(pg_database))
+    names = files.files_of_one_event(pg_database)
+    assert {"outbox.py", "engine/relay/pipeline.py", "engine/worker/slot.py", "stores/postgresql/inbox.py"} <= set(names)
+    assert "engine/worker/registration.py" not in names, "it runs only at the start"
