@@ -274,5 +274,5 @@ def test_a_task_of_django_has_its_own_name_and_user(tmp_path):
 
 
 def test_a_worker_does_not_import_it():
-    code = "import sys, bothends.runtime.child, bothends.worker; assert 'sentry_sdk' not in sys.modules"
+    code = "import sys, bothends.runtime.child, bothends.engine.worker; assert 'sentry_sdk' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True, timeout=HANG_S)

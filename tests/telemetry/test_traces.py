@@ -272,7 +272,7 @@ def test_opentelemetry_is_not_imported_and_a_late_provider_is_noticed() -> None:
             sys.executable,
             "-c",
             """if True:
-        import sys, bothends.relay, bothends.worker, bothends.runtime.assembly
+        import sys, bothends.engine.relay, bothends.engine.worker, bothends.runtime.assembly
         from bothends.telemetry import traces
         assert traces.active() is None and "opentelemetry" not in sys.modules
         from opentelemetry import trace
