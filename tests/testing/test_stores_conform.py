@@ -12,7 +12,7 @@ from bothends.stores.postgresql.dialect import POSTGRESQL
 from bothends.stores.postgresql.rotation import CHILD_ROWS
 from bothends.stores.schema import apply
 from bothends.stores.sqlite.dialect import SQLITE
-from bothends.testing.conformance.bench import StoreTestConnection
+from bothends.testing.conformance.bench import Work
 from bothends.testing.conformance.brokers import BrokerConformance
 from bothends.testing.conformance.stores import StoreConformance
 from bothends.testing.databases import memory_url
@@ -74,7 +74,7 @@ class TestSqlite(OnSqlite):
 class OnPostgresql(StoreConformance):
     dialect = POSTGRESQL
 
-    def turn_storage(self, work: StoreTestConnection) -> None:
+    def turn_storage(self, work: Work) -> None:
         """The sequence goes on to the table after the next: the one that it leaves may be emptied."""
         sequence = work.store.admin.table("outbox_seq")
         work.rows(f"select setval('{sequence}', (last_value / :rows + 2) * :rows) from {sequence}", rows=CHILD_ROWS)

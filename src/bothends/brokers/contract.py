@@ -6,13 +6,14 @@ One thread at a time calls the methods of an object. Every wait has a limit. An 
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 from bothends.base.events import queue_of
-from bothends.compat import warn_at_reading
+from bothends.compat import moved, warn_at_reading
 from bothends.core.retention import TopicRetentionWindow
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
@@ -455,3 +456,7 @@ def queues_for(broker: Broker, topic: str) -> Queues | None:
         return None
     queues: Queues | None = getattr(broker, "queues", None)
     return queues
+
+
+if not TYPE_CHECKING:
+    __getattr__ = functools.partial(moved, __name__)

@@ -14,7 +14,43 @@ from importlib import import_module
 from types import FrameType
 from typing import Any
 
+_RENAMED_FOR_ADAPTERS = {
+    "bothends.brokers.contract": {
+        "Expires": "ExpiresRecordsOnRequest",
+        "KeepsUnread": "KeepsUnreadRecords",
+    },
+    "bothends.brokers.log.log": {
+        "Assignment": "PartitionAssignment",
+        "Claim": "PartitionClaim",
+        "Groups": "ConsumerGroupStore",
+        "Member": "ConsumerGroupMember",
+        "Membership": "GroupCoordinator",
+        "Topic": "TopicMetadata",
+    },
+    "bothends.brokers.queue.contract": {
+        "Encoded": "EncodedMessage",
+        "Place": "ConsumerQueueId",
+        "Releasing": "SupportsMessageRelease",
+        "Sending": "SendBatchSettings",
+        "Stoppable": "StoppableQueueReader",
+        "Taken": "QueueDelivery",
+        "Taking": "QueueReceiveSettings",
+    },
+    "bothends.stores.contract": {
+        "EffectSteps": "ExternalCallSteps",
+        "HeldSteps": "HeldEventSteps",
+        "MarkerSteps": "StandaloneInboxSteps",
+        "ParkingSteps": "ParkedMessageSteps",
+        "RowSteps": "OutboxReaderSteps",
+    },
+    "bothends.testing.conformance.bench": {
+        "Bench": "StoreConformanceBase",
+    },
+}
+"""By module, the classes that the authors of stores and brokers implement or return, with their present names."""
+
 MOVED = {
+    **{f"{module}.{old}": f"{module}.{new}" for module, names in _RENAMED_FOR_ADAPTERS.items() for old, new in names.items()},
     **{
         f"bothends.testing.{name}": f"bothends.explorer.{name}"
         for name in ("Finding", "Report", "answering", "case", "explore", "recorded")

@@ -21,7 +21,7 @@ from bothends.errors import Blame
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.testing import Harness
-from bothends.testing.conformance.bench import StoreTestConnection, message
+from bothends.testing.conformance.bench import Work, message
 from bothends.testing.conformance.stores import StoreConformance
 from tests.waiting import HANG_S
 
@@ -117,7 +117,7 @@ async def test_a_service_runs_itself(tmp_path):
 def test_a_conformance_test_leases_for_a_drainer(tmp_path):
     store = open_store(f"sqlite:///{tmp_path}/store.db")
     apply(store)
-    suite, work = StoreConformance(), StoreTestConnection(store)
+    suite, work = StoreConformance(), Work(store)
     try:
         consumer = suite.register(work).id
         suite.park(work, consumer, message("1"))

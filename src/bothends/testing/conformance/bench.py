@@ -91,7 +91,7 @@ def added(derived_id: str | None = None, key: str | None = "17", body: object = 
 
 
 @contextmanager
-def waiting(work: StoreTestConnection, action: Callable[[], T]) -> Iterator[Future[T]]:
+def waiting(work: Work, action: Callable[[], T]) -> Iterator[Future[T]]:
     """Runs ``action`` in a thread, and asserts that it is blocked in the database when the block starts. Yields a future that
     has the result after the block. On an error, the statement running on ``work`` is cancelled."""
     with ThreadPoolExecutor(1) as pool:
@@ -129,7 +129,7 @@ def message(id: str, *, queue: OrderingKey = KEY, body: bytes | None = b"{}", **
     return ParkedOrDeadMessage(**(values | more))
 
 
-class StoreTestConnection:
+class Work:
     """A store connection for conformance tests, with methods that run step functions and SQL on it."""
 
     def __init__(self, store: Store, factory: type[Any] | None = None) -> None:
@@ -164,7 +164,7 @@ class StoreTestConnection:
         return int(self.rows(f"select count(*) from {table(self.store, name)}")[0][0])
 
 
-class ManualRelay(StoreTestConnection):
+class ManualRelay(Work):
     """A registered relay that fetches a page of outbox rows, or records it as published, only when the test tells it to."""
 
     def __init__(self, store: Store, *, lanes: int = LANES, former: int | None = None) -> None:
@@ -279,7 +279,7 @@ class StoreConformanceBase:
     @pytest.fixture(autouse=True)
     def emptied(self, store: Store) -> None:
         """Deletes the rows left by the previous test."""
-        work = StoreTestConnection(store)
+        work = Work(store)
         with work.transaction():
             for name in _EMPTIED:
                 work.do(_execute(f"delete from {table(store, name)}"))
@@ -302,12 +302,12 @@ class StoreConformanceBase:
             relay.connection.close()
 
     @pytest.fixture
-    def workers(self, store: Store) -> Iterator[Callable[[], StoreTestConnection]]:
+    def workers(self, store: Store) -> Iterator[Callable[[], Work]]:
         """Returns a factory of store connections, which are closed after the test."""
-        made: list[StoreTestConnection] = []
+        made: list[Work] = []
 
-        def make() -> StoreTestConnection:
-            made.append(StoreTestConnection(store))
+        def make() -> Work:
+            made.append(Work(store))
             return made[-1]
 
         yield make
@@ -315,27 +315,27 @@ class StoreConformanceBase:
             work.connection.close()
 
     @pytest.fixture
-    def work(self, workers: Callable[[], StoreTestConnection]) -> StoreTestConnection:
+    def work(self, workers: Callable[[], Work]) -> Work:
         return workers()
 
     @pytest.fixture
-    def consumer(self, work: StoreTestConnection) -> int:
+    def consumer(self, work: Work) -> int:
         return int(self.register(work).id)
 
-    def registering(self, work: StoreTestConnection) -> Steps[RegisteredConsumerRow]:
+    def registering(self, work: Work) -> Steps[RegisteredConsumerRow]:
         """Returns the steps that register the test consumer, as a worker does at each start."""
         return work.store.inbox.register(
             name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
         )
 
-    def register(self, work: StoreTestConnection) -> RegisteredConsumerRow:
+    def register(self, work: Work) -> RegisteredConsumerRow:
         return work.transact(self.registering(work))
 
-    def add(self, work: StoreTestConnection, *rows: OutboxRow) -> None:
+    def add(self, work: Work, *rows: OutboxRow) -> None:
         """Adds events and commits."""
         work.transact(work.store.outbox.add(rows))
 
-    def patiently(self, work: StoreTestConnection, *rows: OutboxRow) -> None:
+    def patiently(self, work: Work, *rows: OutboxRow) -> None:
         """Adds events and commits, retrying while another transaction blocks the write."""
 
         def tried() -> bool:
@@ -351,7 +351,7 @@ class StoreConformanceBase:
 
     @contextmanager
     def admitting(
-        self, work: StoreTestConnection, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000
+        self, work: Work, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000
     ) -> Iterator[set[tuple[str, str]]]:
         """Opens a handler transaction: admits messages first and runs the commit check last. Yields the new messages."""
         entries = [NewInboxEntry("shop", name, hash_of(b"{}")) for name in names]
@@ -360,16 +360,14 @@ class StoreConformanceBase:
             yield set(admitted.fresh)
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 
-    def process(
-        self, work: StoreTestConnection, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000
-    ) -> set[tuple[str, str]]:
+    def process(self, work: Work, consumer: int, *names: str, lock_timeout_ms: int | None = 1_000) -> set[tuple[str, str]]:
         """Admits the named messages and commits, as a worker would with an empty handler. Returns the ids that were new."""
         with self.admitting(work, consumer, *names, lock_timeout_ms=lock_timeout_ms) as fresh:
             return fresh
 
     def park(
         self,
-        work: StoreTestConnection,
+        work: Work,
         consumer: int,
         *messages: ParkedOrDeadMessage,
         delay_s: float = 0.0,
@@ -380,24 +378,22 @@ class StoreConformanceBase:
         with self.admitting(work, consumer, *(message.id for message in messages)):
             work.do(work.store.inbox.park(consumer, messages, [BlockedKey(queue, state, delay_s) for queue in queues]))
 
-    def state(self, work: StoreTestConnection, consumer: int, id: str) -> str | None:
+    def state(self, work: Work, consumer: int, id: str) -> str | None:
         known = work.do(work.store.inbox.known(consumer, [("shop", id)]))
         return known[("shop", id)].state if known else None
 
-    def lease(
-        self, work: StoreTestConnection, consumer: int, worker: str = "d1", most: int = 10, *, drainer: str | None = None
-    ) -> list[Any]:
+    def lease(self, work: Work, consumer: int, worker: str = "d1", most: int = 10, *, drainer: str | None = None) -> list[Any]:
         if drainer is not None:
             warn("StoreConformance.lease(drainer=)")
             worker = drainer
         with work.transaction():
             return list(work.do(work.store.inbox.lease_due(consumer, worker, lease_s=LEASE_S, most=most)))
 
-    def relay_leases_pass(self, work: StoreTestConnection, seconds: float) -> None:
+    def relay_leases_pass(self, work: Work, seconds: float) -> None:
         """Makes the leases of relays end ``seconds`` earlier."""
         work.transact(earlier(work.store, "relays", [self.relay_lease], seconds))
 
-    def forward(self, work: StoreTestConnection, seconds: float) -> None:
+    def forward(self, work: Work, seconds: float) -> None:
         work.transact(clock_forward(work.store, seconds))
 
     @staticmethod

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from bothends.stores.rows import ExternalCallKey, ExternalCallRow
-from bothends.testing.conformance.bench import LEASE_S, StoreConformanceBase, StoreTestConnection
+from bothends.testing.conformance.bench import LEASE_S, StoreConformanceBase, Work
 from bothends.testing.conformance.members import until
 
 CHARGE = ExternalCallKey(1, "shop", "m1", "charge")
@@ -16,15 +16,13 @@ CHARGE = ExternalCallKey(1, "shop", "m1", "charge")
 class ExternalEffectConformance(StoreConformanceBase):
     """Tests the table in which ``ctx.once`` records calls to external systems, which no rollback can undo."""
 
-    def start(
-        self, work: StoreTestConnection, effect: ExternalCallKey = CHARGE, worker: str = "w1", lease_s: float = LEASE_S
-    ) -> int | None:
+    def start(self, work: Work, effect: ExternalCallKey = CHARGE, worker: str = "w1", lease_s: float = LEASE_S) -> int | None:
         return work.do(work.store.effects.start(effect, key="k1", worker=worker, lease_s=lease_s))
 
-    def read(self, work: StoreTestConnection, worker: str = "w2", effect: ExternalCallKey = CHARGE) -> ExternalCallRow | None:
+    def read(self, work: Work, worker: str = "w2", effect: ExternalCallKey = CHARGE) -> ExternalCallRow | None:
         return work.do(work.store.effects.read(effect, worker=worker, lease_s=LEASE_S))
 
-    def test_an_effect_begins_once(self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]) -> None:
+    def test_an_effect_begins_once(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a card is charged twice. Other workers must see the record that is written before the call."""
         other = workers()
         assert self.read(other) is None
@@ -42,7 +40,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         ):
             assert self.start(other, others) == 1
 
-    def test_the_first_result_stays(self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]) -> None:
+    def test_the_first_result_stays(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a repeated message gets another answer than the first run had, or calls again."""
         other = workers()
         self.start(work)
@@ -53,9 +51,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert (row.state, bytes(row.result or b""), row.leased) == ("completed", b'{"id":"\\u0000r1"}', False)
         assert other.do(other.store.effects.claim(CHARGE, worker="w2", lease_s=LEASE_S, runs=1)) is None
 
-    def test_one_worker_takes_an_open_effect_over(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_one_worker_takes_an_open_effect_over(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: two workers that find the same unfinished call both repeat it."""
         other = workers()
         self.start(work, worker="dead")
@@ -68,9 +64,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert row is not None
         assert (row.runs, row.key, row.leased) == (2, "k1", True)
 
-    def test_a_call_is_believed_for_as_long_as_its_lease(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_a_call_is_believed_for_as_long_as_its_lease(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a call that another worker is still making is repeated, or the call of a dead worker is waited for without
         end."""
         other = workers()
@@ -84,9 +78,7 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert seen_by_owner is not None
         assert not seen_by_owner.leased, "a worker does not wait for itself"
 
-    def test_a_lease_that_ends_later_than_it_could_is_over(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_a_lease_that_ends_later_than_it_could_is_over(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: after a clock was set back, a call waits for hours."""
         self.start(work, lease_s=100 * LEASE_S)
         row = self.read(workers())
@@ -94,15 +86,13 @@ class ExternalEffectConformance(StoreConformanceBase):
         assert not row.leased
 
     @pytest.mark.parametrize("state", ["refused", "not_sent", "unknown"])
-    def test_how_a_call_failed_is_kept(self, work: StoreTestConnection, state: str) -> None:
+    def test_how_a_call_failed_is_kept(self, work: Work, state: str) -> None:
         """Fails: after a timeout the handler does not know that the call may have happened."""
         self.start(work)
         work.do(work.store.effects.fail(CHARGE, worker="w1", runs=1, state=state, error="no answer"))
         assert self.read(work) == ExternalCallRow(state, "k1", None, "no answer", 1, False)
 
-    def test_a_late_failure_does_not_touch_a_later_run(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_a_late_failure_does_not_touch_a_later_run(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a worker that was presumed dead wakes up, and its timeout marks a call as unknown although the call has since
         succeeded."""
         successor = workers()

@@ -14,7 +14,7 @@ from bothends.core.relay_rules import BLOCKED, EVERY_LANE, OutboxRowToHold, Rela
 from bothends.engine.relay.records import ATTEMPTS, FLAG, LANE, SEQ, STATE
 from bothends.engine.repairs.audit import AuditActor
 from bothends.stores.common.held import FenceableStatement
-from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added
+from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, Work, added
 
 Relays = Callable[..., ManualRelay]
 ACTOR = AuditActor("operator")
@@ -23,7 +23,7 @@ ACTOR = AuditActor("operator")
 class HeldEventConformance(StoreConformanceBase):
     """Tests of events that the broker refused, events behind them, events of unavailable topics, and delayed events."""
 
-    def held(self, work: StoreTestConnection, relay: ManualRelay, *events: tuple[str, str | None, str]) -> dict[str, int]:
+    def held(self, work: Work, relay: ManualRelay, *events: tuple[str, str | None, str]) -> dict[str, int]:
         """Adds events, given as (id, key, state), and has the relay hold each in its state. Returns their sequence numbers by
         id."""
         self.add(work, *(added(id, key) for id, key, _ in events))
@@ -36,7 +36,7 @@ class HeldEventConformance(StoreConformanceBase):
         """Returns the ids of the held events that the relay may try to publish now, leaving out the topics in ``away``."""
         return sorted(bytes(row[3]).decode() for row in relay.do(relay.steps.held.due(relay.lanes, away, 100)))
 
-    def test_changes_to_other_tables_are_fenced_too(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_changes_to_other_tables_are_fenced_too(self, work: Work, relays: Relays) -> None:
         """Fails: a relay that was frozen keeps events out of order, or numbers a manifest twice."""
         relay = relays()
         change = "insert into {s}.meta (name, value) select cast(:name as text), 'set' where true"
@@ -45,7 +45,7 @@ class HeldEventConformance(StoreConformanceBase):
         assert not relay.do(relay.steps.held.fenced(relay.me, [FenceableStatement(change, {"name": "after"})]))
         assert [relay.do(relay.steps.leases.recorded(name)) for name in ("before", "after")] == ["set", None]
 
-    def test_a_held_event_is_kept_and_not_handed_out_again(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_held_event_is_kept_and_not_handed_out_again(self, work: Work, relays: Relays) -> None:
         """Fails: an event that the broker has refused once is lost, or blocks the outbox."""
         relay = relays()
         (seq,) = self.held(work, relay, ("a", "17", "retrying")).values()
@@ -61,7 +61,7 @@ class HeldEventConformance(StoreConformanceBase):
         assert relay.do(relay.steps.held.release(relay.me, [seq]))
         assert relay.do(relay.steps.held.work(EVERY_LANE)) == RelayHeldWorkSummary(0, None, False)
 
-    def test_later_events_of_a_held_key_are_recognised(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_later_events_of_a_held_key_are_recognised(self, work: Work, relays: Relays) -> None:
         """Fails: a later event overtakes one that the broker has refused. The relay asks for the keys of each page."""
         relay = relays()
         self.held(work, relay, ("a", "17", "retrying"), ("b", "18", "passed"), ("c", "19", "dead"), ("d", "20", "unavailable"))
@@ -69,7 +69,7 @@ class HeldEventConformance(StoreConformanceBase):
         blocked = relay.do(relay.steps.held.blocked([*keys, (lane(b"17"), "other", b"17")]))
         assert {(topic, bytes(key)) for topic, key in blocked} == {("orders", b"17"), ("orders", b"19"), ("orders", b"20")}
 
-    def test_a_key_goes_on_in_order(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_key_goes_on_in_order(self, work: Work, relays: Relays) -> None:
         """Fails: held events of a key are published out of order, or never. Only the first event of a key may be due."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"), ("c", "17", "behind"))
@@ -81,13 +81,13 @@ class HeldEventConformance(StoreConformanceBase):
             assert relay.do(steps.release(relay.me, [seqs[id]]))
         assert self.due(relay) == []
 
-    def test_events_without_a_key_wait_for_no_other(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_events_without_a_key_wait_for_no_other(self, work: Work, relays: Relays) -> None:
         """Fails: one refused event without a key blocks all other events without a key."""
         relay = relays()
         self.held(work, relay, ("a", None, "retrying"), ("b", None, "retrying"))
         assert self.due(relay) == ["a", "b"]
 
-    def test_a_refused_event_is_due_after_its_delay(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_refused_event_is_due_after_its_delay(self, work: Work, relays: Relays) -> None:
         """Fails: the relay tries a refused event without a pause, or never again."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "retrying"), ("b", "17", "behind"))
@@ -101,7 +101,7 @@ class HeldEventConformance(StoreConformanceBase):
         assert (row[SEQ], row[ATTEMPTS], row[STATE]) == (seqs["a"], 3, "retrying")
 
     @pytest.mark.parametrize("passed", [False, True])
-    def test_a_dead_event_holds_its_key_or_not(self, work: StoreTestConnection, relays: Relays, passed: bool) -> None:
+    def test_a_dead_event_holds_its_key_or_not(self, work: Work, relays: Relays, passed: bool) -> None:
         """Fails: with ``then="hold"``, later events of a key overtake a dead event that an operator has to look at, or with
         ``then="pass"`` they are blocked by it."""
         relay = relays()
@@ -114,7 +114,7 @@ class HeldEventConformance(StoreConformanceBase):
         (dead,) = work.do(outbox.dead(work.store.admin))
         assert (dead["id"], dead["attempts"], dead["reason"]) == ("a", 9, "too_large")
 
-    def test_events_refused_together_are_tried_one_by_one(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_events_refused_together_are_tried_one_by_one(self, work: Work, relays: Relays) -> None:
         """Fails: a batch with one bad event is refused again and again."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "behind"), ("b", "18", "behind"))
@@ -122,7 +122,7 @@ class HeldEventConformance(StoreConformanceBase):
         rows = relay.do(relay.steps.held.due(relay.lanes, (), 100))
         assert {row[SEQ]: row[STATE] for row in rows} == {seqs["a"]: "retrying", seqs["b"]: "behind"}
 
-    def test_a_topic_that_is_away_holds_its_own_events(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_topic_that_is_away_holds_its_own_events(self, work: Work, relays: Relays) -> None:
         """Fails: a missing topic stops others, or its events are not published in order when it is back."""
         relay = relays()
         seqs = self.held(
@@ -150,9 +150,7 @@ class HeldEventConformance(StoreConformanceBase):
         assert self.due(relay) == ["b"]
 
     @pytest.mark.parametrize("seed", range(3))
-    def test_whatever_happens_the_first_of_each_key_has_its_turn(
-        self, work: StoreTestConnection, relays: Relays, seed: int
-    ) -> None:
+    def test_whatever_happens_the_first_of_each_key_has_its_turn(self, work: Work, relays: Relays, seed: int) -> None:
         """Fails: after some sequence of refusals and releases, a key waits for ever, or two of its events are tried at once.
         After every change, the store itself must track which event of each key is next."""
         chance = random.Random(seed)
@@ -187,9 +185,7 @@ class HeldEventConformance(StoreConformanceBase):
             assert self.due(relay) == sorted(expected)
 
     @pytest.mark.parametrize(("request_", "left"), [("retry", ["a"]), ("skip", ["b"]), ("discard", ["b"])])
-    def test_the_relay_carries_out_what_operators_ask(
-        self, work: StoreTestConnection, relays: Relays, request_: str, left: list[str]
-    ) -> None:
+    def test_the_relay_carries_out_what_operators_ask(self, work: Work, relays: Relays, request_: str, left: list[str]) -> None:
         """Fails: ``bothends dead`` and ``bothends keys`` with ``--outbox`` do nothing, or do it twice."""
         relay = relays()
         seqs = self.held(work, relay, ("a", "17", "dead"), ("b", "17", "behind"))
@@ -205,7 +201,7 @@ class HeldEventConformance(StoreConformanceBase):
 
     # Due later
 
-    def test_a_delayed_event_is_published_when_it_is_due(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_delayed_event_is_published_when_it_is_due(self, work: Work, relays: Relays) -> None:
         """Fails: an event with ``delay=`` is lost, or published at the wrong time."""
         relay = relays()
         self.add(work, added("b", delay=timedelta(hours=2)), added("a", delay=timedelta(hours=1)))
@@ -227,7 +223,7 @@ class HeldEventConformance(StoreConformanceBase):
         assert relay.do(steps.delayed_due(relay.lanes, 10)) == []
         assert relay.do(steps.work(relay.lanes)) == RelayHeldWorkSummary(0, None, False)
 
-    def test_a_delayed_event_of_a_held_key_gets_behind_it(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_delayed_event_of_a_held_key_gets_behind_it(self, work: Work, relays: Relays) -> None:
         """Fails: a delayed event overtakes a refused event of the same key, or is lost when it is queued behind that event."""
         relay = relays()
         self.add(work, added("later", delay=timedelta(hours=1)))

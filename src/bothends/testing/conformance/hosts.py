@@ -9,11 +9,11 @@ from bothends.stores.common.hosts import PendingHourlyCounts, PolledConsumerStat
 from bothends.stores.common.running import RunningCallNote
 from bothends.stores.consumers import seen
 from bothends.stores.rows import ExternalCallKey
-from bothends.testing.conformance.bench import LEASE_S, OTHER, StoreConformanceBase, StoreTestConnection, message
+from bothends.testing.conformance.bench import LEASE_S, OTHER, StoreConformanceBase, Work, message
 from bothends.testing.conformance.members import until
 
 
-def _news(work: StoreTestConnection, consumer: int) -> PolledConsumerState:
+def _news(work: Work, consumer: int) -> PolledConsumerState:
     news = work.do(work.store.hosts.look([consumer, -1])).news
     assert news.keys() == {consumer}
     return news[consumer]
@@ -22,7 +22,7 @@ def _news(work: StoreTestConnection, consumer: int) -> PolledConsumerState:
 class WorkerQueriesConformance(StoreConformanceBase):
     """Tests of ``Store.hosts``, ``Store.running`` and ``Store.connection_limit``, whose defaults fit most databases."""
 
-    def test_a_look_tells_of_the_next_retry_that_is_not_held(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_look_tells_of_the_next_retry_that_is_not_held(self, work: Work, consumer: int) -> None:
         """Fails: an idle worker sleeps through a retry, or polls without a pause while a key is held."""
         idle = _news(work, consumer)
         assert (idle.paused, idle.has_parked, idle.due_s) == (False, False, None)
@@ -32,7 +32,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         self.park(work, consumer, message("m2", queue=OTHER), delay_s=2 * LEASE_S)
         assert LEASE_S < (_news(work, consumer).due_s or 0.0) < 3 * LEASE_S
 
-    def test_counts_are_added_in_full_or_left_to_the_caller(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_counts_are_added_in_full_or_left_to_the_caller(self, work: Work, consumer: int) -> None:
         """Fails: rates are wrong, or the arrival of a new event type is not recorded."""
         store, numbers = work.store, {"handled": 5, "copies": 1, "redelivered": 2}
         work.do(store.inbox.saw(consumer, "received", ["paid"]))
@@ -47,7 +47,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         rows = work.rows(f"select hour, handled, copies, redelivered from {store.admin.table('consumer_hours')} order by hour")
         assert rows == [(hour, 5 * times, times, 2 * times) for hour, times in added.items() if times]
 
-    def test_a_start_marker_tells_of_its_call_while_it_is_open(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_start_marker_tells_of_its_call_while_it_is_open(self, work: Work, consumer: int) -> None:
         """Fails: ``bothends running`` lacks message names and keys, or shows runs that have ended."""
         call = StartMarkerCallInfo("orders", "m1", "order.placed", b"\x00\xff", 2)
         marker = work.do(work.store.inbox.mark_start(consumer, "w1", '[["orders", "m1"]]', call=call.encoded()))
@@ -56,7 +56,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         assert work.do(work.store.running.begun([consumer])) == []
 
     def test_a_noted_call_is_shown_as_it_was_noted_or_not_at_all(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
+        self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: ``bothends running`` names the wrong message of a batch, or one whose call has ended."""
         running = work.store.running
@@ -71,7 +71,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         work.do(sessions.expire([heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]))
 
     def test_only_leases_that_are_still_the_same_are_renewed(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
+        self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: a slow retry runs in two workers at once, or a worker keeps a key that it has lost."""
         self.park(work, consumer, message("m1"), message("m2", queue=OTHER))
@@ -82,7 +82,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         assert [lease.key for lease in self.lease(workers(), consumer, "d2")] == [lost.key]
 
     def test_a_withheld_key_is_not_leased_until_its_lease_runs_out(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
+        self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: a retry runs beside the stuck thread of its last attempt, or never runs after that process has ended."""
         self.park(work, consumer, first := message("m1"), message("m2", queue=OTHER))
@@ -95,7 +95,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         self.forward(work, LEASE_S * 1.2)
         assert {lease.key for lease in self.lease(other, consumer, "d2")} == {first.queue, OTHER}
 
-    def test_only_the_named_calls_of_the_worker_are_renewed(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_only_the_named_calls_of_the_worker_are_renewed(self, work: Work, consumer: int) -> None:
         """Fails: a slow call is repeated while it runs, or the call of a dead worker is waited for without end."""
         effects = work.store.effects
         calls = named, unnamed, foreign = [ExternalCallKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)]
@@ -109,8 +109,6 @@ class WorkerQueriesConformance(StoreConformanceBase):
         work.do(work.store.hosts.renew_calls([named, foreign], worker="w1", lease_s=LEASE_S))
         assert leased() == [named]
 
-    def test_the_limit_allows_the_connections_that_are_open(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_the_limit_allows_the_connections_that_are_open(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: a worker runs one handler at a time, since it believes that the database allows no more connections."""
         assert workers().do(work.store.connection_limit()).least >= 2

@@ -28,7 +28,7 @@ from bothends.testing.conformance.bench import (
     KEY,
     LEASE_S,
     StoreConformanceBase,
-    StoreTestConnection,
+    Work,
     concerns,
     hash_of,
     message,
@@ -36,14 +36,14 @@ from bothends.testing.conformance.bench import (
 )
 from bothends.testing.conformance.members import until
 
-Workers = Callable[[], StoreTestConnection]
+Workers = Callable[[], Work]
 _INBOX_KEY = StandaloneInboxKey("shop.stock", "shop", "m1")
 
 
 class InboxConformance(StoreConformanceBase):
     """Tests of consumers, admission, start markers and the check before COMMIT."""
 
-    def test_a_consumer_keeps_its_number_and_its_first_start(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_consumer_keeps_its_number_and_its_first_start(self, work: Work, consumer: int) -> None:
         """Fails: after a restart, a consumer forgets which messages it has handled, or starts from a different position."""
         with work.transaction():
             again = work.do(
@@ -57,7 +57,7 @@ class InboxConformance(StoreConformanceBase):
             )
         assert (again.id, again.start_at, again.first) == (consumer, "earliest", False)
 
-    def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_renamed_consumer_keeps_its_row_and_its_group(self, work: Work, consumer: int) -> None:
         """Fails: events are handled twice after a consumer was renamed, or while the old and new releases run side by side.
         Both names must resolve to the same consumer row."""
         for name in ("shop.shelf", "shop.stock", "shop.shelf"):
@@ -75,7 +75,7 @@ class InboxConformance(StoreConformanceBase):
             assert (again.id, again.start_at, again.first, again.group) == (consumer, "earliest", False, "shop.stock")
         assert [row.name for row in work.do(recorded(work.store.admin.table))] == ["shop.shelf"]
 
-    def test_a_message_is_fresh_once(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_message_is_fresh_once(self, work: Work, consumer: int) -> None:
         """Fails: a message that the broker delivers again has its effect twice."""
         assert self.process(work, consumer, "m2", "m1") == {("shop", "m1"), ("shop", "m2")}
         assert self.process(work, consumer, "m1", "m3") == {("shop", "m3")}
@@ -84,7 +84,7 @@ class InboxConformance(StoreConformanceBase):
         assert known[("shop", "m1")].state == "p"
         assert known[("shop", "m1")].hash == hash_of(b"{}")
 
-    def test_two_consumers_and_two_sources_do_not_meet(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_two_consumers_and_two_sources_do_not_meet(self, work: Work, consumer: int) -> None:
         """Fails: a message is skipped because another consumer, or another service's message of the same id, was handled."""
         with work.transaction():
             other = work.do(
@@ -104,7 +104,7 @@ class InboxConformance(StoreConformanceBase):
             assert admitted.fresh == {("elsewhere", "m1")}
             work.do(work.store.inbox.check_commit(None, admitted.transaction, last=True))
 
-    def test_a_rolled_back_message_is_fresh_again(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_rolled_back_message_is_fresh_again(self, work: Work, consumer: int) -> None:
         """Fails: a message whose handler failed is never tried again."""
         work.connection.begin()
         entries = [NewInboxEntry("shop", "m1", hash_of(b"{}"))]
@@ -112,7 +112,7 @@ class InboxConformance(StoreConformanceBase):
         work.connection.rollback()
         assert self.process(work, consumer, "m1") == {("shop", "m1")}
 
-    def test_the_check_knows_the_transaction_and_the_marker(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_the_check_knows_the_transaction_and_the_marker(self, work: Work, consumer: int) -> None:
         """Fails: start markers stay after their messages are done, or a worker commits without one."""
         inbox = work.store.inbox
         marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]'))
@@ -126,7 +126,7 @@ class InboxConformance(StoreConformanceBase):
             work.do(inbox.check_commit(marker, admitted.transaction, last=True))
         work.connection.rollback()
 
-    def test_markers_of_others_are_found_open_until_they_are_closed(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_markers_of_others_are_found_open_until_they_are_closed(self, work: Work, consumer: int) -> None:
         """Fails: a message that crashes its process is not identified, and crashes one worker after another."""
         inbox = work.store.inbox
         marker = work.do(inbox.mark_start(consumer, "w1", '[["shop","m1"]]', alone=True, crashes=1))
@@ -140,7 +140,7 @@ class InboxConformance(StoreConformanceBase):
         work.do(inbox.unmark_start([marker]))
         assert work.count("runs") == 0
 
-    def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_marker_counts_the_crashes_that_were_charged_to_nobody(self, work: Work, consumer: int) -> None:
         """Fails: a slow message that crashes its process is never identified, or is blamed for a crash that another message
         caused."""
         inbox = work.store.inbox
@@ -160,7 +160,7 @@ class InboxConformance(StoreConformanceBase):
     @concerns(many_writers=True)
     @pytest.mark.parametrize("committed", [True, False])
     def test_a_message_that_another_worker_runs_is_waited_for(
-        self, work: StoreTestConnection, workers: Workers, consumer: int, committed: bool
+        self, work: Work, workers: Workers, consumer: int, committed: bool
     ) -> None:
         """Fails: after a rebalance, two workers handle the same message and both take effect; or neither does, if the first
         rolls back."""
@@ -178,9 +178,7 @@ class InboxConformance(StoreConformanceBase):
         assert fresh.result() == (set() if committed else {("shop", "m1")})
 
     @concerns(many_writers=True)
-    def test_whoever_waited_sees_what_was_parked_meanwhile(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
-    ) -> None:
+    def test_whoever_waited_sees_what_was_parked_meanwhile(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a later message of a key is handled although an earlier one was parked a moment ago."""
         other = workers()
         work.connection.begin()
@@ -200,7 +198,7 @@ class InboxConformance(StoreConformanceBase):
         assert waits.result() == {KEY}
 
     @concerns(many_writers=True)
-    def test_a_wait_for_another_worker_ends_in_time(self, work: StoreTestConnection, workers: Workers, consumer: int) -> None:
+    def test_a_wait_for_another_worker_ends_in_time(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a slow handler in another worker blocks this whole worker. The lock timeout must be classified as
         retryable."""
         other = workers()
@@ -209,9 +207,7 @@ class InboxConformance(StoreConformanceBase):
         assert fault_of(refusal.value) is DatabaseErrorKind.CONTENTION
 
     @concerns(many_writers=True)
-    def test_a_worker_that_freezes_in_its_transaction_is_overtaken(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
-    ) -> None:
+    def test_a_worker_that_freezes_in_its_transaction_is_overtaken(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was frozen (a paused container, a lost network) holds its messages for ever, or wakes up and
         commits what another worker has done meanwhile."""
         work.connection.begin()
@@ -224,9 +220,7 @@ class InboxConformance(StoreConformanceBase):
         assert fault_of(refusal.value) in (DatabaseErrorKind.TIMED_OUT, DatabaseErrorKind.UNAVAILABLE)
 
     @concerns(has_server=True)
-    def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
-    ) -> None:
+    def test_a_frozen_worker_is_ended_by_those_who_wait_for_it(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was frozen stops all others for as long as the server allows silent transactions."""
         sessions = work.store.sessions
         frozen = workers()
@@ -253,7 +247,7 @@ class InboxConformance(StoreConformanceBase):
 
     @concerns(has_server=True)
     def test_a_worker_with_a_heartbeat_lives_without_its_markers_connection(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
+        self, work: Work, workers: Workers, consumer: int
     ) -> None:
         """Fails: a running message is taken for a crash suspect once the connection that marked it is closed."""
         sessions = work.store.sessions.of("w1")
@@ -268,14 +262,12 @@ class InboxConformance(StoreConformanceBase):
         assert [run.alive for run in work.do(work.store.inbox.open_runs(consumer, "w2"))] == [False]
 
     @concerns(has_server=True)
-    def test_all_connections_name_the_same_server(self, work: StoreTestConnection, workers: Workers) -> None:
+    def test_all_connections_name_the_same_server(self, work: Work, workers: Workers) -> None:
         """Fails: workers take each new connection for a failover, and read their messages again."""
         assert work.do(work.store.sessions.server()) == workers().do(work.store.sessions.server())
 
     @concerns(has_server=True)
-    def test_a_session_is_ended_from_another_connection(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
-    ) -> None:
+    def test_a_session_is_ended_from_another_connection(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a handler that has run out of time keeps its locks, and its message cannot be tried again."""
         sessions = work.store.sessions
         stuck = workers()
@@ -290,13 +282,13 @@ class InboxConformance(StoreConformanceBase):
         assert session not in [heartbeat.session for heartbeat in work.do(sessions.heartbeats())]
         assert self.process(work, consumer, "m1", lock_timeout_ms=None) == {("shop", "m1")}
 
-    def session_number(self, work: StoreTestConnection) -> int:
+    def session_number(self, work: Work) -> int:
         """Raises ``TypeError``. A subclass could return the server's id for a connection here, but the suite no longer needs it
         because sessions are identified by name."""
         raise TypeError(f"{type(self).__name__} does not say by which number the server knows a connection")
 
     @concerns(many_writers=True)
-    def test_two_workers_that_start_a_consumer_get_one_row(self, work: StoreTestConnection, workers: Workers) -> None:
+    def test_two_workers_that_start_a_consumer_get_one_row(self, work: Work, workers: Workers) -> None:
         """Fails: two workers of one consumer have an inbox each, and each message has its effect twice."""
         other = workers()
         work.connection.begin()
@@ -307,13 +299,13 @@ class InboxConformance(StoreConformanceBase):
 
     # One handler transaction
 
-    def test_a_message_that_did_not_run_is_taken_out(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_message_that_did_not_run_is_taken_out(self, work: Work, consumer: int) -> None:
         """Fails: a message that was postponed out of a batch counts as handled."""
         with self.admitting(work, consumer, "m1", "m2"):
             work.do(work.store.inbox.take_out(consumer, [("shop", "m2")]))
         assert (self.state(work, consumer, "m1"), self.state(work, consumer, "m2")) == ("p", None)
 
-    def test_a_parked_message_that_did_not_run_is_put_back(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_parked_message_that_did_not_run_is_put_back(self, work: Work, consumer: int) -> None:
         """Fails: a parked message counts as handled although its handler did not run."""
         self.park(work, consumer, message("m1"))
         with self.admitting(work, consumer):
@@ -321,7 +313,7 @@ class InboxConformance(StoreConformanceBase):
             work.do(work.store.inbox.put_back(consumer, [("shop", "m1")]))
         assert self.state(work, consumer, "m1") == "k"
 
-    def test_more_keys_wait_than_are_told_at_once(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_more_keys_wait_than_are_told_at_once(self, work: Work, consumer: int) -> None:
         """Fails: when many keys are blocked, later messages of some keys overtake earlier ones."""
         parked = [message(f"m{n}", queue=OrderingKey("orders", True, b"%d" % n)) for n in range(WAITING_MAX + 1)]
         self.park(work, consumer, *parked[1:], delay_s=60)
@@ -333,7 +325,7 @@ class InboxConformance(StoreConformanceBase):
             self.park(work, consumer, parked[0], delay_s=60)
 
     @concerns(check_with_commit=True)
-    def test_a_commit_without_the_check_is_refused(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_commit_without_the_check_is_refused(self, work: Work, consumer: int) -> None:
         """Fails: a handler that commits by itself records messages as handled whose effects come later, or never."""
         work.connection.begin()
         work.do(work.store.inbox.admit(consumer, [NewInboxEntry("shop", "m1", b"h")], lock_timeout_ms=50, lease_s=LEASE_S))
@@ -345,9 +337,7 @@ class InboxConformance(StoreConformanceBase):
 
     # Start markers
 
-    def test_a_worker_whose_marker_is_gone_commits_nothing(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
-    ) -> None:
+    def test_a_worker_whose_marker_is_gone_commits_nothing(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: a worker that was presumed dead wakes up and commits messages that another worker is running."""
         inbox = work.store.inbox
         other = workers()
@@ -363,9 +353,7 @@ class InboxConformance(StoreConformanceBase):
                     work.do(inbox.check_commit(marker, admitted.transaction, last=last))
                 work.connection.rollback()
 
-    def test_a_marker_whose_messages_are_done_suspects_none(
-        self, work: StoreTestConnection, workers: Workers, consumer: int
-    ) -> None:
+    def test_a_marker_whose_messages_are_done_suspects_none(self, work: Work, workers: Workers, consumer: int) -> None:
         """Fails: after a crash, messages that had been handled before run one by one, each in a process of its own."""
         inbox = work.store.inbox
         other = workers()
@@ -377,7 +365,7 @@ class InboxConformance(StoreConformanceBase):
 
     # The consumer's row
 
-    def test_coroutines_work_with_the_same_steps(self, store: Store, work: StoreTestConnection, consumer: int) -> None:
+    def test_coroutines_work_with_the_same_steps(self, store: Store, work: Work, consumer: int) -> None:
         """Fails: consumers whose handlers are coroutines cannot work on this database."""
 
         async def process() -> set[tuple[str, str]]:
@@ -398,7 +386,7 @@ class InboxConformance(StoreConformanceBase):
 
         assert [asyncio.run(process()) for _ in range(2)] == [{("shop", "m1")}, set()]
 
-    def test_counts_of_a_consumer_add_up(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_counts_of_a_consumer_add_up(self, work: Work, consumer: int) -> None:
         """Fails: rates, and the alarm for a rising share of duplicates, are wrong."""
         inbox = work.store.inbox
         now = work.do(inbox.consumed(consumer, 3)).now_s
@@ -410,7 +398,7 @@ class InboxConformance(StoreConformanceBase):
         rows = work.rows(f"select hour, handled, copies, redelivered from {table(work.store, 'consumer_hours')}")
         assert rows == [(hour, 10, 2, 4)]
 
-    def test_applications_that_share_a_consumer_see_each_other(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_applications_that_share_a_consumer_see_each_other(self, work: Work, consumer: int) -> None:
         """Fails: a copy of a service takes events away from the original, and nothing warns the operator."""
         inbox = work.store.inbox
         assert [work.do(inbox.works_for(consumer, "shop")) for _ in range(2)] == [["shop"], ["shop"]]
@@ -419,7 +407,7 @@ class InboxConformance(StoreConformanceBase):
         work.do(inbox.leaves(consumer, "copy"))
         assert work.do(inbox.works_for(consumer, "shop")) == ["shop"]
 
-    def test_types_that_have_come_are_kept_up_to_a_limit(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_types_that_have_come_are_kept_up_to_a_limit(self, work: Work, consumer: int) -> None:
         """Fails: a misspelt type is not noticed, or a producer that invents types fills the database."""
         for _ in range(2):
             work.do(work.store.inbox.saw(consumer, "received", ["paid"]))
@@ -428,7 +416,7 @@ class InboxConformance(StoreConformanceBase):
         names = [name for [name] in work.rows(f"select name from {table(work.store, 'meta')}")]
         assert sum(name.startswith(f"ignored:{consumer}:") for name in names) == SEEN_MAX
 
-    def test_a_topic_that_was_made_anew_is_noticed(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_topic_that_was_made_anew_is_noticed(self, work: Work, consumer: int) -> None:
         """Fails: events are lost with a deleted topic, and nothing warns the operator."""
         inbox = work.store.inbox
         assert work.transact(inbox.reads(consumer, "kafka:1", {"a": "1", "b": "2"})) == []
@@ -437,7 +425,7 @@ class InboxConformance(StoreConformanceBase):
         assert work.transact(inbox.reads(consumer, "kafka:2", {"a": "9"})) == [], "another broker"
         assert work.count("audit") == 1
 
-    def test_a_database_knows_itself(self, work: StoreTestConnection, workers: Workers) -> None:
+    def test_a_database_knows_itself(self, work: Work, workers: Workers) -> None:
         """Fails: workers of one service mistake each other for workers of a copied database, and refuse to start."""
         identity = work.do(work.store.inbox.database())
         assert identity
@@ -446,14 +434,14 @@ class InboxConformance(StoreConformanceBase):
         assert work.do(work.store.inbox.database()) != identity, "declared to be a copy"
 
 
-def _add(work: StoreTestConnection, *, wait: bool = True) -> ExistingInboxRow | None:
+def _add(work: Work, *, wait: bool = True) -> ExistingInboxRow | None:
     return work.do(work.store.markers.add(_INBOX_KEY, b"hash", None, keep_s=math.inf, wait=wait))
 
 
 class ManualInboxConformance(StoreConformanceBase):
     """Tests of the steps behind ``service.inbox``."""
 
-    def test_the_application_commits_an_inbox_row_with_its_result(self, work: StoreTestConnection) -> None:
+    def test_the_application_commits_an_inbox_row_with_its_result(self, work: Work) -> None:
         """Fails: ``inbox.add`` lets a duplicate through, or the duplicate gets a different result than the original."""
         markers = work.store.markers
         assert work.do(markers.read(_INBOX_KEY)) is None
@@ -463,7 +451,7 @@ class ManualInboxConformance(StoreConformanceBase):
         with work.transaction():
             assert _add(work) == ExistingInboxRow("p", b"hash", b"1")
 
-    def test_a_worker_takes_over_the_rows_of_a_loop(self, work: StoreTestConnection) -> None:
+    def test_a_worker_takes_over_the_rows_of_a_loop(self, work: Work) -> None:
         """Fails: after an application moves from its own consume loop to a worker, all old messages take effect again."""
         with work.transaction():
             work.do(work.store.markers.lock_consumer(_INBOX_KEY.consumer))
@@ -473,9 +461,7 @@ class ManualInboxConformance(StoreConformanceBase):
         assert self.process(work, registered.id, "m1", "m2") == {("shop", "m2")}
 
     @concerns(many_writers=True)
-    def test_a_copy_need_not_wait_for_the_first(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_a_copy_need_not_wait_for_the_first(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: repeated requests pile up behind a slow first one, or refuse one another after it has committed."""
         other = workers()
         with work.transaction(), other.transaction():
@@ -486,9 +472,7 @@ class ManualInboxConformance(StoreConformanceBase):
             assert _add(work, wait=False) == _add(other, wait=False) == ExistingInboxRow("p", b"hash", None)
 
     @concerns(many_writers=True)
-    def test_a_named_lock_ends_with_its_transaction(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_a_named_lock_ends_with_its_transaction(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: one consumer gets two inboxes, or a request is refused for ever."""
         admin = work.store.admin
         other = workers()

@@ -13,7 +13,7 @@ from bothends.testing.conformance.bench import (
     LEASE_S,
     OTHER,
     StoreConformanceBase,
-    StoreTestConnection,
+    Work,
     concerns,
     message,
     waiting,
@@ -25,7 +25,7 @@ _THIRD = OrderingKey("orders", True, b"16")
 
 def _enqueue_keys(
     bench: StoreConformanceBase,
-    work: StoreTestConnection,
+    work: Work,
     consumer: int,
     lines: dict[OrderingKey, str],
     bands: tuple[str, ...] = (),
@@ -40,7 +40,7 @@ def _enqueue_keys(
 class RateLimitConformance(StoreConformanceBase):
     """Tests of the steps with which messages wait for a ``Limit``, or for the end of an outage."""
 
-    def test_only_the_first_keys_of_a_line_are_woken(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_only_the_first_keys_of_a_line_are_woken(self, work: Work, consumer: int) -> None:
         """Fails: waiting keys overtake each other, all run at once, or wait behind another tenant's."""
         inbox = work.store.inbox
         _enqueue_keys(self, work, consumer, {KEY: "big", OTHER: "small", _THIRD: "big"})
@@ -56,7 +56,7 @@ class RateLimitConformance(StoreConformanceBase):
         assert work.do(inbox.find_turn(consumer, "big", 2)) == turns["big"].asleep
         assert work.do(inbox.wake_lines(consumer, {"big": 1}, from_end=True)) == [_THIRD]
 
-    def test_the_newest_key_of_a_line_may_have_any_priority(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_the_newest_key_of_a_line_may_have_any_priority(self, work: Work, consumer: int) -> None:
         """Fails: a backlog of low priority for a host that is down hides that newer messages could run."""
         bands = ("high", "middle", "low")
         keys = [KEY._replace(topic=topic, key=topic.encode()) for topic in ("low", "high", "middle")]
@@ -64,7 +64,7 @@ class RateLimitConformance(StoreConformanceBase):
         for count in (1, 2, 3):
             assert work.do(work.store.inbox.wake_lines(consumer, {"line": count}, from_end=True)) == [keys[-count]]
 
-    def test_a_key_returns_to_its_turn_or_to_the_end(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_key_returns_to_its_turn_or_to_the_end(self, work: Work, consumer: int) -> None:
         """Fails: a key that finds no free slot loses its place in the wait queue, or an outage is always probed with the same
         key."""
         inbox = work.store.inbox
@@ -81,7 +81,7 @@ class RateLimitConformance(StoreConformanceBase):
         assert work.do(inbox.find_turn(consumer, "line", 2)) is None
         assert work.do(inbox.wake_lines(consumer, {"line": 1})) == [KEY]
 
-    def test_waiting_messages_are_counted_apart(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_waiting_messages_are_counted_apart(self, work: Work, consumer: int) -> None:
         """Fails: one tenant's wait queue pauses the consumer at ``parked_max``, or grows without a limit."""
         inbox = work.store.inbox
         _enqueue_keys(self, work, consumer, {KEY: "line", OTHER: "line"})
@@ -92,9 +92,7 @@ class RateLimitConformance(StoreConformanceBase):
         assert work.do(inbox.measure_waiting(consumer, 10)) == (2, 2 * size)
         assert work.do(inbox.measure_waiting(consumer, 1)) == (1, size)
 
-    def test_time_in_a_line_does_not_count_as_waiting_for_a_newer_worker(
-        self, work: StoreTestConnection, consumer: int
-    ) -> None:
+    def test_time_in_a_line_does_not_count_as_waiting_for_a_newer_worker(self, work: Work, consumer: int) -> None:
         """Fails: an event that has waited for a limit becomes a dead letter as soon as a worker with an older schema reads
         it."""
         inbox = work.store.inbox
@@ -103,7 +101,7 @@ class RateLimitConformance(StoreConformanceBase):
         work.transact(inbox.begin_schema_patience(consumer, KEY))
         assert [head.parked_s < 3_600 for head in work.do(inbox.heads(consumer, KEY, 1))] == [True]
 
-    def test_an_old_line_sleeps_on(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_an_old_line_sleeps_on(self, work: Work, consumer: int) -> None:
         """Fails: after a day, all keys of a long wait queue become due at once, and retries wait behind them."""
         _enqueue_keys(self, work, consumer, {KEY: "line"})
         self.forward(work, 0.75 * ASLEEP_S)
@@ -113,7 +111,7 @@ class RateLimitConformance(StoreConformanceBase):
         self.forward(work, 0.5 * ASLEEP_S)
         assert [lease.key for lease in self.lease(work, consumer)] == [KEY]
 
-    def test_a_counter_stays_until_it_expires(self, work: StoreTestConnection) -> None:
+    def test_a_counter_stays_until_it_expires(self, work: Work) -> None:
         """Fails: a rate is exceeded because its last slot is forgotten, or each value of ``by=`` leaves a row for ever."""
         inbox = work.store.inbox
         with work.transaction():
@@ -124,7 +122,7 @@ class RateLimitConformance(StoreConformanceBase):
         assert work.do(read_slots(work.store.admin, ["used", "old"])).latest == {"used": now_s + 0.25, "old": 0}
         assert work.transact(inbox.lock_counters(["used"])).latest == {"used": now_s + 0.25}
 
-    def test_turns_are_replaced_only_as_they_were_seen(self, work: StoreTestConnection) -> None:
+    def test_turns_are_replaced_only_as_they_were_seen(self, work: Work) -> None:
         """Fails: a consumer that shares a limit starves, since its refusal is not stored or another's run is forgotten."""
         inbox = work.store.inbox
         waits = "[[1, 0, 7, true]]"
@@ -134,9 +132,7 @@ class RateLimitConformance(StoreConformanceBase):
         assert (turns["same"].text, turns["changed"].text) == (waits, "[]")
 
     @concerns(many_writers=True)
-    def test_one_worker_at_a_time_has_a_counter(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_one_worker_at_a_time_has_a_counter(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: two workers take the same slot, and together exceed the limit."""
         inbox = work.store.inbox
         other = workers()
@@ -147,7 +143,7 @@ class RateLimitConformance(StoreConformanceBase):
             work.connection.commit()
         assert second.result().latest == {"api": 7.0}
 
-    def test_a_slot_of_running_ends_with_its_start_marker(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_slot_of_running_ends_with_its_start_marker(self, work: Work, consumer: int) -> None:
         """Fails: more handlers run at once than ``running=`` allows, or slots are never given back."""
         inbox = work.store.inbox
         me = this_process(work.store.dialect.has_server)

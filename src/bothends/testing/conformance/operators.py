@@ -26,7 +26,7 @@ from bothends.testing.conformance.bench import (
     LEASE_S,
     ManualRelay,
     StoreConformanceBase,
-    StoreTestConnection,
+    Work,
     added,
     hash_of,
     message,
@@ -40,9 +40,7 @@ DAY_S = 86_400.0
 class OperatorCommandConformance(StoreConformanceBase):
     """Tests of the statements behind ``bothends status``, ``dead``, ``keys``, ``consumers`` and ``trace``."""
 
-    def dies(
-        self, work: StoreTestConnection, consumer: int, id: str = "m1", *, holds: bool = False, reason: str = "permanent"
-    ) -> int:
+    def dies(self, work: Work, consumer: int, id: str = "m1", *, holds: bool = False, reason: str = "permanent") -> int:
         """Makes a message a dead letter, and returns the dead letter's number."""
         with self.admitting(work, consumer, id):
             failed = message(id, reason=reason, fingerprint=f"f-{reason}", attempts=5)
@@ -52,10 +50,10 @@ class OperatorCommandConformance(StoreConformanceBase):
         letters = work.do(dead_letters.letters(work.store.admin, DeadLetterFilter(consumer=NAME)))
         return next(letter.id for letter in letters if letter.message_id == id)
 
-    def queue(self, work: StoreTestConnection, consumer: int) -> list[str]:
+    def queue(self, work: Work, consumer: int) -> list[str]:
         return [head.id for head in work.do(work.store.inbox.heads(consumer, KEY, 10))]
 
-    def test_the_parts_of_the_tables_are_listed(self, work: StoreTestConnection) -> None:
+    def test_the_parts_of_the_tables_are_listed(self, work: Work) -> None:
         """Fails: ``bothends doctor`` cannot notice a dropped column or index, or workers refuse tables that fit."""
         parts = [part for name, part in work.connection.execute(work.store.admin.objects()).rows if name.endswith("inbox")]
         assert any("index" in part for part in parts)
@@ -63,7 +61,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         assert columns == [{part.split()[1] for part in parts if part.startswith("column ")}]
         assert {"consumer", "source", "id"} <= columns[0]
 
-    def test_status_tells_what_waits_in_the_outbox(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
+    def test_status_tells_what_waits_in_the_outbox(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: ``bothends status`` and the alarms on it are wrong."""
         relay = relays()
         self.add(work, added("a", "1"), added("b", "2"), added("c", "3", delay=timedelta(days=1)))
@@ -91,7 +89,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         assert work.do(status.outbox_status(work.store.admin))["waiting"] == 0
         assert work.connection.execute(work.store.admin.backlog()).rows[0][0] == 0
 
-    def test_status_tells_how_a_consumer_does(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_status_tells_how_a_consumer_does(self, work: Work, consumer: int) -> None:
         """Fails: ``bothends status`` and ``health`` are wrong about consumers."""
         self.process(work, consumer, "m0")
         self.dies(work, consumer)
@@ -111,7 +109,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         }
         assert {name: value for name, value in consumer_status.items() if name in wanted} == wanted
 
-    def test_dead_letters_are_found_and_shown(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_dead_letters_are_found_and_shown(self, work: Work, consumer: int) -> None:
         """Fails: an operator cannot find a dead letter, or is shown the wrong body for it."""
         number = self.dies(work, consumer)
         self.dies(work, consumer, "m2", reason="conflict")
@@ -131,7 +129,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         assert shown["headers"] == [["ce_id", "m1"]]
         assert {group["reason"]: group["count"] for group in work.do(causes.causes(admin))} == {"permanent": 1, "conflict": 1}
 
-    def test_a_redriven_message_runs_in_its_old_place(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_redriven_message_runs_in_its_old_place(self, work: Work, consumer: int) -> None:
         """Fails: a redrive applies an old event after newer ones of its key, or applies it twice."""
         number = self.dies(work, consumer, holds=True)
         self.park(work, consumer, message("m2"))
@@ -142,7 +140,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         assert len(self.lease(work, consumer)) == 1
         assert self.state(work, consumer, "m1") == "k"
 
-    def test_an_unknown_effect_needs_a_decision(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_an_unknown_effect_needs_a_decision(self, work: Work, consumer: int) -> None:
         """Fails: a redrive charges a card again although the first charge may have happened."""
         number = self.dies(work, consumer, reason="outcome_unknown")
         admin = work.store.admin
@@ -158,7 +156,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         assert row is not None
         assert (row.state, bytes(row.result or b"")) == ("completed", b'"r1"')
 
-    def test_a_discarded_dead_letter_lets_its_key_go_on(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_discarded_dead_letter_lets_its_key_go_on(self, work: Work, consumer: int) -> None:
         """Fails: a key stays blocked for ever by a message that an operator has discarded, or the message comes back."""
         number = self.dies(work, consumer, holds=True)
         self.park(work, consumer, message("m2"))
@@ -167,7 +165,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         assert len(self.lease(work, consumer)) == 1
         assert self.process(work, consumer, "m1") == set()
 
-    def test_an_edited_dead_letter_runs_with_its_new_body(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_an_edited_dead_letter_runs_with_its_new_body(self, work: Work, consumer: int) -> None:
         """Fails: a repaired message fails again with its old body, or copies of the original count as a conflict."""
         number = self.dies(work, consumer)
         admin = work.store.admin
@@ -176,7 +174,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         (head,) = work.do(work.store.inbox.heads(consumer, KEY, 1))
         assert (head.body, head.hash, head.dead_letter) == (b'{"a":1}', hash_of(b"{}"), number)
 
-    def test_waiting_keys_are_listed_retried_and_skipped(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_waiting_keys_are_listed_retried_and_skipped(self, work: Work, consumer: int) -> None:
         """Fails: an operator cannot unblock a key that waits for its next attempt."""
         admin = work.store.admin
         self.park(work, consumer, message("m1", attempts=2), message("m2"), delay_s=600)
@@ -192,7 +190,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         with pytest.raises(OperatorTargetNotFound):
             work.transact(keys.retry(admin, NAME, b"18", ACTOR))
 
-    def test_a_paused_consumer_is_told_so(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_paused_consumer_is_told_so(self, work: Work, consumer: int) -> None:
         """Fails: ``bothends consumers pause`` does not stop the workers."""
         admin = work.store.admin
         inbox = work.store.inbox
@@ -204,7 +202,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         acts = work.do(audit_rows(admin))
         assert [(act["by"], act["verb"]) for act in acts] == [("operator", "consumers resume"), ("operator", "consumers pause")]
 
-    def test_the_life_of_an_event_is_told(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_the_life_of_an_event_is_told(self, work: Work, consumer: int) -> None:
         """Fails: ``bothends trace`` does not find an event that is there."""
         self.add(work, added("m1"))
         self.dies(work, consumer)
@@ -215,11 +213,11 @@ class OperatorCommandConformance(StoreConformanceBase):
 class PurgeConformance(StoreConformanceBase):
     """Tests of the rows that a purge removes, and of those that must stay."""
 
-    def age(self, work: StoreTestConnection, name: str, column: str, seconds: float) -> None:
+    def age(self, work: Work, name: str, column: str, seconds: float) -> None:
         """Makes all rows of a table older."""
         work.transact(earlier(work.store, name, [column], seconds))
 
-    def test_processed_messages_go_and_others_stay(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_processed_messages_go_and_others_stay(self, work: Work, consumer: int) -> None:
         """Fails: the inbox grows for ever, or a message that still waits is forgotten and comes a second time."""
         self.process(work, consumer, "old")
         self.park(work, consumer, message("parked"))
@@ -235,7 +233,7 @@ class PurgeConformance(StoreConformanceBase):
         states = {id: self.state(work, consumer, id) for id in ("old", "last", "new", "parked", "dead")}
         assert states == {"old": None, "last": "p", "new": "p", "parked": "k", "dead": "d"}
 
-    def test_a_time_out_of_service_purges_nothing(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_time_out_of_service_purges_nothing(self, work: Work, consumer: int) -> None:
         """Fails: after a long outage, messages that the broker delivers again are handled twice. Ages count from the
         consumer's last activity, not from now."""
         self.process(work, consumer, "m1")
@@ -244,7 +242,7 @@ class PurgeConformance(StoreConformanceBase):
         purge.purge_inbox(work.connection, work.store.admin, consumer, NAME, 8 * DAY_S, grace_s=DAY_S, purged=removed)
         assert self.state(work, consumer, "m1") == "p"
 
-    def test_history_goes_but_no_effect_before_its_message(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_history_goes_but_no_effect_before_its_message(self, work: Work, consumer: int) -> None:
         """Fails: a copy of an old message calls another system again, or closed dead letters stay for ever."""
         inbox = work.store.inbox
         effects = work.store.effects
@@ -278,7 +276,7 @@ class PurgeConformance(StoreConformanceBase):
         assert work.rows(f"select message_id from {table(work.store, 'effects')}") == [("kept",)]
         assert [letter.message_id for letter in work.do(dead_letters.letters(admin, DeadLetterFilter()))] == ["open"]
 
-    def test_a_request_keeps_its_first_reply(self, work: StoreTestConnection) -> None:
+    def test_a_request_keeps_its_first_reply(self, work: Work) -> None:
         """Fails: a caller gets a late reply, a second one, or that of another service's request."""
         admin = work.store.admin
         first = EncodedReply("yes", 1, b"\0first")
@@ -293,9 +291,7 @@ class PurgeConformance(StoreConformanceBase):
         }
         assert work.do(request_rows.ask_again(admin, "shop", "late", type="ask", hash=b"h", timeout_s=1.0)) == first
 
-    def test_a_given_id_is_free_again_after_its_retention(
-        self, work: StoreTestConnection, relays: Callable[..., ManualRelay]
-    ) -> None:
+    def test_a_given_id_is_free_again_after_its_retention(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: an id that an application chose is accepted twice although the event was published meanwhile, or is refused
         for ever."""
         self.add(work, added(id="invoice-1"))
@@ -308,7 +304,7 @@ class PurgeConformance(StoreConformanceBase):
         purge.purge_given_ids(work.connection, work.store.admin, DAY_S, purged=removed)
         assert removed.rows == {"given ids": 1}
 
-    def test_a_forgotten_consumer_leaves_nothing(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_forgotten_consumer_leaves_nothing(self, work: Work, consumer: int) -> None:
         """Fails: a new consumer with the name of a removed one skips the messages that the removed consumer had handled."""
         self.process(work, consumer, "m1")
         self.park(work, consumer, message("m2"))

@@ -17,7 +17,7 @@ from bothends.engine.relay.records import KEY
 from bothends.errors import DuplicateEventId
 from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S, TimerName
 from bothends.testing.clock import table
-from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, StoreTestConnection, added, concerns
+from bothends.testing.conformance.bench import ManualRelay, StoreConformanceBase, Work, added, concerns
 
 _HOUR_S = 3_600.0
 
@@ -25,10 +25,10 @@ _HOUR_S = 3_600.0
 class OutboxConformance(StoreConformanceBase):
     """Tests adding outbox rows in the caller's transaction."""
 
-    def outbox(self, work: StoreTestConnection, columns: str) -> list[tuple[Any, ...]]:
+    def outbox(self, work: Work, columns: str) -> list[tuple[Any, ...]]:
         return work.rows(f"select {columns} from {table(work.store, 'outbox')} order by seq")
 
-    def test_events_stand_in_the_order_of_add(self, work: StoreTestConnection) -> None:
+    def test_events_stand_in_the_order_of_add(self, work: Work) -> None:
         """Fails: events of one transaction are published in another order than they were added."""
         with work.transaction():
             work.do(work.store.outbox.add([added(key=str(n)) for n in range(5)]))
@@ -36,20 +36,20 @@ class OutboxConformance(StoreConformanceBase):
         keys = [bytes(key) for (key,) in self.outbox(work, "key")]
         assert keys == [b"0", b"1", b"2", b"3", b"4", b"last"]
 
-    def test_many_events_are_one_batch_in_order(self, work: StoreTestConnection) -> None:
+    def test_many_events_are_one_batch_in_order(self, work: Work) -> None:
         """Fails: large lists of events are truncated, or reordered where they are split into several statements."""
         with work.transaction():
             work.do(work.store.outbox.add([added(key=str(n)) for n in range(1_203)]))
         assert [int(bytes(key)) for (key,) in self.outbox(work, "key")] == list(range(1_203))
 
-    def test_a_rolled_back_event_is_not_there(self, work: StoreTestConnection) -> None:
+    def test_a_rolled_back_event_is_not_there(self, work: Work) -> None:
         """Fails: events are published although their transaction was rolled back."""
         work.connection.begin()
         work.do(work.store.outbox.add([added()]))
         work.connection.rollback()
         assert work.count("outbox") == 0
 
-    def test_bytes_keys_and_nothing_keep_their_differences(self, work: StoreTestConnection) -> None:
+    def test_bytes_keys_and_nothing_keep_their_differences(self, work: Work) -> None:
         """Fails: an empty key or body arrives as None, or None arrives as an empty value."""
         events = [
             added(body=b""),
@@ -66,7 +66,7 @@ class OutboxConformance(StoreConformanceBase):
         ]
         assert rows == [(b"17", b""), (b"17", b"null"), (b"", bytes(range(256))), (None, b"x"), (b"k", None)]
 
-    def test_the_same_id_twice_is_refused_and_the_transaction_goes_on(self, work: StoreTestConnection) -> None:
+    def test_the_same_id_twice_is_refused_and_the_transaction_goes_on(self, work: Work) -> None:
         """Fails: a request that is repeated publishes its event twice, or the refusal costs the whole transaction."""
         with work.transaction():
             work.do(work.store.outbox.add([added(id="a")]))
@@ -76,7 +76,7 @@ class OutboxConformance(StoreConformanceBase):
             work.do(work.store.outbox.add([added(id="a", source="other")]))
         assert [id for (id,) in self.outbox(work, "id")] == ["a", "b", "a"]
 
-    def test_the_lane_depends_on_the_key_alone(self, work: StoreTestConnection) -> None:
+    def test_the_lane_depends_on_the_key_alone(self, work: Work) -> None:
         """Fails: two events of one key are published by two relays, out of order."""
         keys = ["a", "é", "a", "é", ""]
         with work.transaction():
@@ -91,9 +91,7 @@ class OutboxConformance(StoreConformanceBase):
 class ErasureConformance(StoreConformanceBase):
     """Tests of the steps behind ``bothends scheduled`` and ``bothends erase``."""
 
-    def test_unread_events_are_those_that_no_relay_has_recorded(
-        self, work: StoreTestConnection, relays: Callable[..., ManualRelay]
-    ) -> None:
+    def test_unread_events_are_those_that_no_relay_has_recorded(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: ``bothends scheduled`` misses a delayed event, or offers to cancel one that is published."""
         admin = work.store.admin
         relay = relays()
@@ -105,9 +103,7 @@ class ErasureConformance(StoreConformanceBase):
             assert work.connection.execute(unread).rows == [("unread",)]
 
     @concerns(keeps_published=True)
-    def test_an_erasure_tells_published_rows_from_the_others(
-        self, work: StoreTestConnection, relays: Callable[..., ManualRelay]
-    ) -> None:
+    def test_an_erasure_tells_published_rows_from_the_others(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: an erasure deletes an unpublished event without ``--unhandled``, or refuses to erase a published one."""
         relay = relays()
         self.add(work, added("published"))
@@ -116,7 +112,7 @@ class ErasureConformance(StoreConformanceBase):
         published, unread = (seq for (seq,) in work.rows(f"select seq from {table(work.store, 'outbox')} order by seq"))
         assert work.do(work.store.erasure.passed_by_relays([published, unread])) == {published}
 
-    def test_a_row_of_the_outbox_can_be_erased(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_row_of_the_outbox_can_be_erased(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: an erased event is published, or takes the next event of its key with it."""
         erasure = work.store.erasure
         relay = relays()
@@ -129,9 +125,7 @@ class ErasureConformance(StoreConformanceBase):
         assert relay.publish() == ["next"]
 
 
-def _set(
-    work: StoreTestConnection, name: str, after_s: float, *, id: str | None = None, latest_s: float | None = None
-) -> TimerSet:
+def _set(work: Work, name: str, after_s: float, *, id: str | None = None, latest_s: float | None = None) -> TimerSet:
     """Sets a timer in the caller's transaction. The event's id is the timer's name, unless ``id`` is given."""
     return work.do(
         work.store.timers.set(
@@ -143,7 +137,7 @@ def _set(
 class TimerConformance(StoreConformanceBase):
     """Tests of ``Store.timers``."""
 
-    def test_due_timers_fire_once_and_in_order(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
+    def test_due_timers_fire_once_and_in_order(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: a timer fires early, twice, never, or before one of its key that was due earlier."""
         timers = work.store.timers
         relay = relays()
@@ -157,7 +151,7 @@ class TimerConformance(StoreConformanceBase):
         assert relay.publish() == ["first", "second"]
         assert [timer.id for timer in work.do(timers.first_waiting(10))] == ["later"]
 
-    def test_a_moved_timer_has_its_last_event_and_its_first_deadline(self, work: StoreTestConnection) -> None:
+    def test_a_moved_timer_has_its_last_event_and_its_first_deadline(self, work: Work) -> None:
         """Fails: a timer that is set again fires twice, with its old event, or after ``at_latest``."""
         with work.transaction():
             first = _set(work, "t", _HOUR_S, id="old", latest_s=2 * _HOUR_S)
@@ -166,7 +160,7 @@ class TimerConformance(StoreConformanceBase):
         assert (second.due_at - first.due_at).total_seconds() == pytest.approx(_HOUR_S, abs=1)
         assert [(timer.name, timer.id) for timer in work.do(work.store.timers.first_waiting(10))] == [(("shop", "t"), "new")]
 
-    def test_a_timer_is_either_cancelled_or_fired(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_timer_is_either_cancelled_or_fired(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: a cancelled timer fires, ``cancel`` claims to have stopped one that has fired, or an operator's "run now"
         does nothing."""
         timers = work.store.timers
@@ -181,7 +175,7 @@ class TimerConformance(StoreConformanceBase):
         assert not work.do(timers.cancel("shop", "fired"))
         assert relay.publish() == ["fired"]
 
-    def test_a_firing_that_is_rolled_back_leaves_the_timer(self, work: StoreTestConnection) -> None:
+    def test_a_firing_that_is_rolled_back_leaves_the_timer(self, work: Work) -> None:
         """Fails: a relay that dies while it fires a timer loses the event, or adds it twice."""
         with work.transaction():
             for name in ("a", "b"):
@@ -192,14 +186,14 @@ class TimerConformance(StoreConformanceBase):
         work.connection.rollback()
         assert (work.count("timers"), work.count("outbox")) == (2, 0)
 
-    def test_timers_fire_in_batches(self, work: StoreTestConnection) -> None:
+    def test_timers_fire_in_batches(self, work: Work) -> None:
         """Fails: after a stop, all overdue timers fire in one transaction without a limit."""
         with work.transaction():
             for number in range(BATCH_MAX + 1):
                 _set(work, str(number), 0)
         assert [work.do(work.store.timers.fire()) for _ in range(2)] == [BATCH_MAX, 1]
 
-    def test_a_relay_learns_of_the_next_timer(self, work: StoreTestConnection, relays: Callable[..., ManualRelay]) -> None:
+    def test_a_relay_learns_of_the_next_timer(self, work: Work, relays: Callable[..., ManualRelay]) -> None:
         """Fails: timers fire late, or one that the outbox refuses is tried without a pause."""
         timers = work.store.timers
         relay = relays()
@@ -215,9 +209,7 @@ class TimerConformance(StoreConformanceBase):
             assert 1 < (due_in_s or 0) < 901
 
     @concerns(many_writers=True)
-    def test_firing_passes_a_timer_that_is_being_moved(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection]
-    ) -> None:
+    def test_firing_passes_a_timer_that_is_being_moved(self, work: Work, workers: Callable[[], Work]) -> None:
         """Fails: one open transaction stops all timers, or a timer fires although it was moved."""
         timers = work.store.timers
         other = workers()

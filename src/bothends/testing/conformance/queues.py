@@ -23,7 +23,7 @@ from bothends.testing.conformance.bench import (
     LEASE_S,
     OTHER,
     StoreConformanceBase,
-    StoreTestConnection,
+    Work,
     concerns,
     message,
     waiting,
@@ -41,14 +41,14 @@ class ParkedMessageConformance(StoreConformanceBase):
 
     # Parking
 
-    def test_a_parked_message_makes_its_key_wait_and_no_other(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_parked_message_makes_its_key_wait_and_no_other(self, work: Work, consumer: int) -> None:
         """Fails: a later message overtakes a failed one of its key, or other keys stop."""
         self.park(work, consumer, message("m1"), delay_s=300)
         assert self.state(work, consumer, "m1") == "k"
         with work.transaction():
             assert work.do(work.store.inbox.blocked(consumer, [KEY, OTHER])) == {KEY: "retrying"}
 
-    def test_the_check_with_a_start_marker_lets_only_a_new_message_pass(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_the_check_with_a_start_marker_lets_only_a_new_message_pass(self, work: Work, consumer: int) -> None:
         """Fails: a handler with effects runs for a duplicate, or overtakes a failed message of its key."""
         inbox = work.store.inbox
         self.park(work, consumer, message("m1"), delay_s=300)
@@ -59,7 +59,7 @@ class ParkedMessageConformance(StoreConformanceBase):
             assert (run.id, json.loads(run.messages), run.alone) == (marker, [["shop", id]], False)
             work.do(inbox.unmark_start([marker]))
 
-    def test_a_key_of_bytes_and_a_message_without_key_are_two_queues(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_key_of_bytes_and_a_message_without_key_are_two_queues(self, work: Work, consumer: int) -> None:
         """Fails: a message without a key holds up a key that looks like its id."""
         keyed = OrderingKey("orders", True, b"m1")
         alone = OrderingKey("orders", False, b"m1")
@@ -67,7 +67,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         with work.transaction():
             assert work.do(work.store.inbox.blocked(consumer, [keyed, alone])) == {alone: "retrying"}
 
-    def test_a_queue_stands_in_the_order_of_parking_byte_for_byte(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_queue_stands_in_the_order_of_parking_byte_for_byte(self, work: Work, consumer: int) -> None:
         """Fails: parked messages run out of order, or their content changes."""
         messages = [
             message("m3", body=bytes(range(256)), attempts=2, history='[{"attempt":1}]', reason="transient"),
@@ -101,7 +101,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert len(work.do(work.store.inbox.heads(consumer, KEY, 2))) == 2
 
     def test_a_key_is_leased_when_it_is_due_and_to_one_worker(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
+        self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: two workers run the same parked message, or one before its time."""
         self.park(work, consumer, message("m1"), delay_s=300)
@@ -112,7 +112,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert self.lease(workers(), consumer, "d2") == []
 
     def test_an_expired_lease_is_taken_over_and_fences_its_former_holder(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
+        self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: the keys of a dead worker wait for ever, or a worker that wakes up commits beside its successor."""
         self.park(work, consumer, message("m1"))
@@ -125,9 +125,7 @@ class ParkedMessageConformance(StoreConformanceBase):
             assert not work.do(work.store.inbox.hold(consumer, first))
             assert work.do(work.store.inbox.hold(consumer, second))
 
-    def test_a_renewed_lease_stays(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
-    ) -> None:
+    def test_a_renewed_lease_stays(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: a message whose handler is slow runs twice side by side."""
         self.park(work, consumer, message("m1"))
         (held,) = self.lease(work, consumer)
@@ -136,16 +134,14 @@ class ParkedMessageConformance(StoreConformanceBase):
         self.forward(work, LEASE_S * 0.6)
         assert self.lease(workers(), consumer, "d2") == []
 
-    def test_a_lease_that_is_given_up_is_free_at_once(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
-    ) -> None:
+    def test_a_lease_that_is_given_up_is_free_at_once(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: parked messages wait for a lease to run out whenever a worker ends."""
         self.park(work, consumer, message("m1"))
         (held,) = self.lease(work, consumer)
         work.do(work.store.inbox.give_up(consumer, held))
         assert len(self.lease(workers(), consumer, "d2")) == 1
 
-    def test_a_retry_takes_the_head_and_frees_the_key_only_when_empty(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_retry_takes_the_head_and_frees_the_key_only_when_empty(self, work: Work, consumer: int) -> None:
         """Fails: new messages of a key overtake parked ones, or the key waits for ever."""
         inbox = work.store.inbox
         self.park(work, consumer, message("m1"), message("m2"))
@@ -163,13 +159,13 @@ class ParkedMessageConformance(StoreConformanceBase):
             assert work.do(inbox.blocked(consumer, [KEY])) == {}
         assert (work.count("parked"), work.count("blocked_keys")) == (0, 0)
 
-    def test_a_processed_message_is_not_taken_again(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_processed_message_is_not_taken_again(self, work: Work, consumer: int) -> None:
         """Fails: a parked message that was handled meanwhile runs again."""
         self.process(work, consumer, "m1")
         with work.transaction():
             assert work.do(work.store.inbox.take(consumer, [("shop", "m1"), ("shop", "m9")])) == set()
 
-    def test_a_failed_head_is_written_down_and_due_later(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_failed_head_is_written_down_and_due_later(self, work: Work, consumer: int) -> None:
         """Fails: a failing message is tried without a pause, or for ever, since its attempts are not counted."""
         inbox = work.store.inbox
         self.park(work, consumer, message("m1"), message("m2"))
@@ -186,20 +182,20 @@ class ParkedMessageConformance(StoreConformanceBase):
         self.forward(work, 301)
         assert len(self.lease(work, consumer)) == 1
 
-    def test_a_held_key_is_never_due(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_held_key_is_never_due(self, work: Work, consumer: int) -> None:
         """Fails: a key that waits for an operator is unblocked without one."""
         self.park(work, consumer, message("m1"), state="held")
         self.forward(work, 1_000_000)
         assert self.lease(work, consumer) == []
 
-    def test_a_new_worker_wakes_keys_that_wait_for_a_schema(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_new_worker_wakes_keys_that_wait_for_a_schema(self, work: Work, consumer: int) -> None:
         """Fails: messages with a newer schema version stay parked after the workers were upgraded."""
         self.park(work, consumer, message("m1"), state="schema", delay_s=86_400)
         self.park(work, consumer, message("m2", queue=OTHER), state="held")
         work.do(work.store.inbox.wake_schema(consumer))
         assert [held.key for held in self.lease(work, consumer)] == [KEY]
 
-    def test_leases_are_bounded(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_leases_are_bounded(self, work: Work, consumer: int) -> None:
         """Fails: one worker takes all keys that are due, and the others have nothing to do."""
         self.park(work, consumer, *(message(f"m{n}", queue=OrderingKey("orders", True, b"%d" % n)) for n in range(5)))
         assert len(self.lease(work, consumer, most=3)) == 3
@@ -207,7 +203,7 @@ class ParkedMessageConformance(StoreConformanceBase):
 
     @concerns(many_writers=True)
     def test_a_key_is_not_freed_while_a_message_gets_behind_it(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
+        self, work: Work, workers: Callable[[], Work], consumer: int
     ) -> None:
         """Fails: a message is parked just as its key is unblocked, so the message never runs."""
         inbox = work.store.inbox
@@ -233,9 +229,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert freed.result() is False
         assert [parked.id for parked in work.do(inbox.heads(consumer, KEY, 10))] == ["m2"]
 
-    def test_a_former_lease_changes_nothing(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
-    ) -> None:
+    def test_a_former_lease_changes_nothing(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: a worker that was presumed dead wakes up and ends its successor's lease, so a third worker runs the same
         message at the same time."""
         inbox = work.store.inbox
@@ -252,7 +246,7 @@ class ParkedMessageConformance(StoreConformanceBase):
             assert successor.do(inbox.hold(consumer, lease))
             assert successor.do(inbox.blocked(consumer, [KEY])) == {KEY: "retrying"}
 
-    def test_what_is_parked_is_measured(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_what_is_parked_is_measured(self, work: Work, consumer: int) -> None:
         """Fails: a consumer whose every message fails fills the database."""
         inbox = work.store.inbox
         assert work.do(inbox.measure(consumer, 10)) == (0, 0, False)
@@ -264,7 +258,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         work.do(inbox.set_full(consumer, True))
         assert work.do(inbox.measure(consumer, 10)).full
 
-    def test_large_parked_messages_are_read_a_few_at_a_time(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_large_parked_messages_are_read_a_few_at_a_time(self, work: Work, consumer: int) -> None:
         """Fails: parked messages fill the worker's memory. A read must stop after the message that exceeds
         ``HEADS_BYTES_MAX``."""
         body = bytes(HEADS_BYTES_MAX // 2 + 1)
@@ -273,7 +267,7 @@ class ParkedMessageConformance(StoreConformanceBase):
 
     # Dead letters
 
-    def test_a_dead_letter_keeps_everything(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_dead_letter_keeps_everything(self, work: Work, consumer: int) -> None:
         """Fails: an operator cannot see or redrive a dead letter with its exact original bytes."""
         inbox = work.store.inbox
         failed = message("m1", body=b"\x00\xff", attempts=3, reason="permanent", error="E", fingerprint="f", history="[1]")
@@ -286,7 +280,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         ((body, headers),) = work.rows(f"select body, headers from {table(work.store, 'dead_letters')}")
         assert (bytes(body), bytes(headers)) == (b"\x00\xff", failed.headers)
 
-    def test_an_undecodable_record_is_dead_once_per_position(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_an_undecodable_record_is_dead_once_per_position(self, work: Work, consumer: int) -> None:
         """Fails: each delivery of one unreadable record makes another dead letter."""
         strange = message("x", source="", offset=5, reason="undecodable")._replace(id="")
         for _ in range(2):
@@ -296,7 +290,7 @@ class ParkedMessageConformance(StoreConformanceBase):
             work.do(work.store.inbox.dead_letter(consumer, "", [strange._replace(offset=6)]))
         assert work.count("dead_letters") == 2
 
-    def test_a_conflict_leaves_what_was_processed_alone(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_conflict_leaves_what_was_processed_alone(self, work: Work, consumer: int) -> None:
         """Fails: a second message with an id that is already used makes the first message count as dead, so it runs again."""
         self.process(work, consumer, "m1")
         for _ in range(2):
@@ -305,7 +299,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert self.state(work, consumer, "m1") == "p"
         assert work.count("dead_letters") == 1
 
-    def test_a_redriven_message_that_dies_again_is_the_same_dead_letter(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_redriven_message_that_dies_again_is_the_same_dead_letter(self, work: Work, consumer: int) -> None:
         """Fails: each redrive of one bad message creates another dead letter."""
         inbox = work.store.inbox
         with self.admitting(work, consumer, "m1"):
@@ -317,7 +311,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         rows = work.rows(f"select id, state, reason, attempts, redrives from {table(work.store, 'dead_letters')}")
         assert rows == [(number, "open", "again", 1, 1)]
 
-    def test_a_redrive_that_succeeds_closes_its_dead_letter(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_redrive_that_succeeds_closes_its_dead_letter(self, work: Work, consumer: int) -> None:
         """Fails: repaired messages stay on the list of dead letters."""
         inbox = work.store.inbox
         with self.admitting(work, consumer, "m1"):
@@ -339,7 +333,7 @@ class ParkedMessageConformance(StoreConformanceBase):
 class EntitySequenceConformance(StoreConformanceBase):
     """Tests of the steps behind ``@event(sequence=...)``."""
 
-    def test_a_stored_version_wakes_only_the_next_one(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_stored_version_wakes_only_the_next_one(self, work: Work, consumer: int) -> None:
         """Fails: an old version of an entity is applied, or a message goes on waiting although its gap is closed."""
         sequences = work.store.sequences
         inbox = work.store.inbox
@@ -353,7 +347,7 @@ class EntitySequenceConformance(StoreConformanceBase):
         assert work.do(sequences.lock(consumer, [entity])) == {entity: version}
         assert work.do(inbox.blocked(consumer, keys)) == {keys[0]: "retrying", keys[1]: "gap"}
 
-    def test_a_jobs_schedule_counts_until_another_release_plans_a_run(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_jobs_schedule_counts_until_another_release_plans_a_run(self, work: Work, consumer: int) -> None:
         """Fails: a changed schedule is applied to the past."""
         sequences = work.store.sequences
         with work.transaction():
@@ -366,11 +360,11 @@ class EntitySequenceConformance(StoreConformanceBase):
         assert work.do(sequences.job(consumer))[:2] == (120, None)
 
 
-def _die(work: StoreTestConnection, consumer: int, cause: str, *ids: str, **more: Any) -> Steps[None]:
+def _die(work: Work, consumer: int, cause: str, *ids: str, **more: Any) -> Steps[None]:
     return work.store.inbox.dead_letter(consumer, "team", [message(id, reason="x", fingerprint=cause, **more) for id in ids])
 
 
-def _counts(work: StoreTestConnection) -> dict[str, tuple[int, int]]:
+def _counts(work: Work) -> dict[str, tuple[int, int]]:
     """Returns, for each cause, the number of open dead letters and the number created in the last day."""
     return {cause["fingerprint"]: (cause["count"], sum(cause["trend"])) for cause in work.do(causes.causes(work.store.admin))}
 
@@ -378,7 +372,7 @@ def _counts(work: StoreTestConnection) -> dict[str, tuple[int, int]]:
 class DeadLetterCauseConformance(StoreConformanceBase):
     """Tests of ``dead_counts``, ``dead_holds`` and the tables of redrive jobs."""
 
-    def test_counts_follow_every_change_of_a_dead_letter(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_counts_follow_every_change_of_a_dead_letter(self, work: Work, consumer: int) -> None:
         """Fails: the dashboard, metrics and alerts report dead letters that are gone, or miss some."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1", "m2", "m3", "m4"))
@@ -396,9 +390,7 @@ class DeadLetterCauseConformance(StoreConformanceBase):
         assert _counts(work) == {"a": (1, 4), "b": (1, 1)}
 
     @concerns(many_writers=True)
-    def test_workers_do_not_wait_for_each_others_counts(
-        self, workers: Callable[[], StoreTestConnection], consumer: int
-    ) -> None:
+    def test_workers_do_not_wait_for_each_others_counts(self, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: when many messages fail, workers wait for each other's handlers, or deadlock."""
         first = workers()
         second = workers()
@@ -414,7 +406,7 @@ class DeadLetterCauseConformance(StoreConformanceBase):
         ]
 
     @concerns(many_writers=True)
-    def test_a_transaction_gives_way(self, workers: Callable[[], StoreTestConnection]) -> None:
+    def test_a_transaction_gives_way(self, workers: Callable[[], Work]) -> None:
         """Fails: a redrive job that waits for one handler keeps the keys of its whole batch locked."""
         first = workers()
         second = workers()
@@ -426,7 +418,7 @@ class DeadLetterCauseConformance(StoreConformanceBase):
                 second.do(second.store.admin.lock("taken"))
         assert fault_of(caught.value) is DatabaseErrorKind.CONTENTION
 
-    def test_a_cause_is_put_on_hold(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_cause_is_put_on_hold(self, work: Work, consumer: int) -> None:
         """Fails: a dead-letter cause keeps raising alerts while it is on hold, or stays silent after the hold is released."""
         admin = work.store.admin
         work.transact(_die(work, consumer, "a", "m1"))
@@ -435,7 +427,7 @@ class DeadLetterCauseConformance(StoreConformanceBase):
         assert [work.transact(causes.release(admin, NAME, "a", ACTOR)) for _ in range(2)] == [True, False]
         assert work.do(causes.of_consumer(admin, consumer))["dead_on_hold"] == 0
 
-    def test_a_job_redrives_what_was_seen_once(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_job_redrives_what_was_seen_once(self, work: Work, consumer: int) -> None:
         """Fails: pressing the redrive button twice starts two jobs, or a job includes dead letters newer than those the
         operator saw."""
         admin = work.store.admin

@@ -18,23 +18,23 @@ from bothends.testing.conformance.bench import (
     RELAY_LEASE_S,
     ManualRelay,
     StoreConformanceBase,
-    StoreTestConnection,
+    Work,
     added,
     concerns,
     waiting,
 )
 
 Relays = Callable[..., ManualRelay]
-Workers = Callable[[], StoreTestConnection]
+Workers = Callable[[], Work]
 
 
 class OutboxReadConformance(StoreConformanceBase):
     """Tests of reading the outbox, and of storing how far it is published."""
 
-    def turn_storage(self, work: StoreTestConnection) -> None:
+    def turn_storage(self, work: Work) -> None:
         """Makes the store free the space of published events at its next chance, if it normally waits for a reason."""
 
-    def test_each_event_is_handed_out_once_and_in_order(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_each_event_is_handed_out_once_and_in_order(self, work: Work, relays: Relays) -> None:
         """Fails: events are lost, published twice without need, or out of order."""
         relay = relays()
         self.add(work, *(added(f"e{n}", str(n % 7)) for n in range(30)))
@@ -44,7 +44,7 @@ class OutboxReadConformance(StoreConformanceBase):
         assert relay.fetch(20) == ["e30"]
         assert relay.fetch(20) == []
 
-    def test_what_is_not_settled_comes_again_after_a_restart(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_what_is_not_settled_comes_again_after_a_restart(self, work: Work, relays: Relays) -> None:
         """Fails: events are lost if a relay dies between reading them and the broker's confirmation."""
         relay = relays()
         self.add(work, added("a"), added("b"))
@@ -60,7 +60,7 @@ class OutboxReadConformance(StoreConformanceBase):
     @concerns(many_writers=True)
     @pytest.mark.parametrize("when", ["before the page is settled", "after that"])
     def test_a_transaction_that_commits_late_is_published(
-        self, work: StoreTestConnection, workers: Workers, relays: Relays, when: str
+        self, work: Work, workers: Workers, relays: Relays, when: str
     ) -> None:
         """Fails: an event is lost whenever its transaction commits after one that began later. Sequence numbers are assigned
         before the commit, so the store must not skip or delete every row up to the highest published number."""
@@ -82,9 +82,7 @@ class OutboxReadConformance(StoreConformanceBase):
         assert relay.publish() == []
 
     @concerns(many_writers=True)
-    def test_a_late_transaction_is_found_by_the_next_relay_too(
-        self, work: StoreTestConnection, workers: Workers, relays: Relays
-    ) -> None:
+    def test_a_late_transaction_is_found_by_the_next_relay_too(self, work: Work, workers: Workers, relays: Relays) -> None:
         """Fails: an event is lost if its transaction commits late and the relay is replaced meanwhile. What is stored must be
         enough to find it."""
         relay = relays()
@@ -100,7 +98,7 @@ class OutboxReadConformance(StoreConformanceBase):
 
     @concerns(many_writers=True)
     def test_a_large_late_transaction_comes_before_later_events_of_its_key(
-        self, work: StoreTestConnection, workers: Workers, relays: Relays
+        self, work: Work, workers: Workers, relays: Relays
     ) -> None:
         """Fails: events of one key are published out of order after a long import."""
         relay = relays()
@@ -161,9 +159,7 @@ class OutboxReadConformance(StoreConformanceBase):
             assert of_key == sorted(of_key)
 
     @concerns(many_writers=False)
-    def test_a_transaction_that_writes_lets_no_other_write(
-        self, work: StoreTestConnection, workers: Workers, relays: Relays
-    ) -> None:
+    def test_a_transaction_that_writes_lets_no_other_write(self, work: Work, workers: Workers, relays: Relays) -> None:
         """Fails: the dialect declares ``many_writers=False``, but transactions do write concurrently. Declare True, so that the
         tests of late commits run for this store."""
         second = workers()
@@ -174,7 +170,7 @@ class OutboxReadConformance(StoreConformanceBase):
         done.result()
         assert relays().publish() == ["first", "second"]
 
-    def test_a_rolled_back_event_leaves_no_gap_that_is_waited_for(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_rolled_back_event_leaves_no_gap_that_is_waited_for(self, work: Work, relays: Relays) -> None:
         """Fails: a transaction that rolls back stops the relay."""
         relay = relays()
         work.connection.begin()
@@ -183,7 +179,7 @@ class OutboxReadConformance(StoreConformanceBase):
         self.add(work, added("a"))
         assert relay.publish() == ["a"]
 
-    def test_a_relay_reads_its_own_lanes_alone(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_relay_reads_its_own_lanes_alone(self, work: Work, relays: Relays) -> None:
         """Fails: two relays publish the same events, and a key gets out of order."""
         first = relays(lanes=20)
         second = relays()
@@ -193,7 +189,7 @@ class OutboxReadConformance(StoreConformanceBase):
         assert first.publish() == first_keys
         assert second.publish() == [key for key in keys if key not in first_keys]
 
-    def test_a_page_has_bounded_bytes(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_page_has_bounded_bytes(self, work: Work, relays: Relays) -> None:
         """Fails: large events fill the relay's memory. The event that goes beyond ``PAGE_BYTES`` is the last of its page, and a
         body above ``BODY_MAX``, which ``add`` refuses, is not read at all."""
         relay = relays()
@@ -207,14 +203,14 @@ class OutboxReadConformance(StoreConformanceBase):
         (row,) = relay.page.rows
         assert (row[FLAG], row[BODY]) == (TOO_LARGE, None)
 
-    def test_an_event_that_is_due_later_is_flagged(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_an_event_that_is_due_later_is_flagged(self, work: Work, relays: Relays) -> None:
         """Fails: delayed events are published at once."""
         relay = relays()
         self.add(work, added("now"), added("later", delay=timedelta(minutes=1)))
         assert relay.fetch() == ["now", "later"]
         assert [row[FLAG] for row in relay.page.rows] == [0, DELAYED]
 
-    def test_space_is_freed_when_all_of_it_is_published(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_space_is_freed_when_all_of_it_is_published(self, work: Work, relays: Relays) -> None:
         """Fails: the outbox grows for ever, or events that were never published are deleted."""
         relay = relays()
         self.add(work, added("a"), added("b"))
@@ -228,7 +224,7 @@ class OutboxReadConformance(StoreConformanceBase):
         assert work.count("outbox") == 0
 
     @concerns(many_writers=True)
-    def test_an_open_transaction_keeps_its_space(self, work: StoreTestConnection, workers: Workers, relays: Relays) -> None:
+    def test_an_open_transaction_keeps_its_space(self, work: Work, workers: Workers, relays: Relays) -> None:
         """Fails: events of a transaction that is open while space is freed are deleted."""
         relay = relays()
         late = workers()
@@ -267,7 +263,7 @@ class RelayLeaseConformance(StoreConformanceBase):
         assert len(second.take()) == LANES - 3
 
     @concerns()
-    def test_a_lease_that_is_over_frees_its_lanes(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_lease_that_is_over_frees_its_lanes(self, work: Work, relays: Relays) -> None:
         """Fails: the events of a relay whose machine died are never published."""
         dead = relays(lanes=10)
         alive = relays(lanes=0)
@@ -279,7 +275,7 @@ class RelayLeaseConformance(StoreConformanceBase):
         assert not dead.renew()
 
     @concerns()
-    def test_a_lease_that_is_renewed_stays(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_lease_that_is_renewed_stays(self, work: Work, relays: Relays) -> None:
         """Fails: live relays lose their lanes again and again."""
         relay = relays(lanes=10)
         other = relays(lanes=0)
@@ -304,7 +300,7 @@ class RelayLeaseConformance(StoreConformanceBase):
         assert first.do(first.steps.leases.others(first.me)) == [(second.me, "here:1:1")]
 
     @concerns()
-    def test_a_renewal_hides_no_lease_that_is_over(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_renewal_hides_no_lease_that_is_over(self, work: Work, relays: Relays) -> None:
         """Fails: an idle relay never takes over from a dead relay, or keeps working after it was presumed dead."""
         dead = relays(lanes=10)
         alive = relays(lanes=0)
@@ -317,7 +313,7 @@ class RelayLeaseConformance(StoreConformanceBase):
         assert (survey.shares or alive.expire()) == (1, LANES)
         assert dead.survey() is None
 
-    def test_a_relay_that_was_taken_for_dead_changes_nothing(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_relay_that_was_taken_for_dead_changes_nothing(self, work: Work, relays: Relays) -> None:
         """Fails: a frozen relay wakes up and marks events as published that its successor has not published, or changes held
         events that now belong to the successor. Every statement must check that the relay is still registered."""
         zombie = relays()
@@ -348,14 +344,14 @@ class RelayLeaseConformance(StoreConformanceBase):
         assert self.rows_of_relays(work) == before
         assert successor.publish() == ["e"]
 
-    def rows_of_relays(self, work: StoreTestConnection) -> list[object]:
+    def rows_of_relays(self, work: Work) -> list[object]:
         """Returns the rows that relays keep beside the outbox."""
         held = work.rows(f"select seq, state, passed, attempts from {work.store.admin.table('held')} order by seq")
         delayed = work.rows(f"select seq from {work.store.admin.table('delayed')} order by seq")
         return [held, delayed, work.count("relay_progress")]
 
     @concerns(many_writers=True)
-    def test_a_step_of_a_relay_waits_for_its_takeover(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_step_of_a_relay_waits_for_its_takeover(self, work: Work, relays: Relays) -> None:
         """Fails: a relay can still write while it is being declared dead, because it checked its registration before the
         deletion and wrote afterwards."""
         relay = relays()
@@ -376,7 +372,7 @@ class RelayLeaseConformance(StoreConformanceBase):
         relay.do(leases.restamp("broker", "b"))
         assert relay.do(leases.recorded("broker")) == "b"
 
-    def test_a_restored_database_is_published_again(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_restored_database_is_published_again(self, work: Work, relays: Relays) -> None:
         """Fails: events that a backup has brought back, or new ones with numbers that were used before, are never
         published."""
         relay = relays()
@@ -392,7 +388,7 @@ class RelayLeaseConformance(StoreConformanceBase):
         self.add(work, added("b"))
         assert following.publish() == ["a", "b"]
 
-    def test_a_restore_publishes_nothing_again(self, work: StoreTestConnection, relays: Relays) -> None:
+    def test_a_restore_publishes_nothing_again(self, work: Work, relays: Relays) -> None:
         """Fails: after a failover, events are repeated whose inbox rows are long gone."""
         relay = relays()
         leases = relay.steps.leases

@@ -8,7 +8,7 @@ from bothends.stores.operations import purge_rows
 from bothends.stores.sagas import instance_rows, operations
 from bothends.stores.sagas.instance import SagaEventWait, SagaInstanceState
 from bothends.stores.sagas.instance_rows import SagaRow
-from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns, message, waiting
+from bothends.testing.conformance.bench import StoreConformanceBase, Work, concerns, message, waiting
 
 _HOUR_S = 3_600.0
 _FINISHED = SagaInstanceState("finished")
@@ -18,7 +18,7 @@ def _due_in(hours: float) -> SagaInstanceState:
     return SagaInstanceState("running", waits=(SagaEventWait("wait#1", ("approved",), hours * _HOUR_S),))
 
 
-def _save(work: StoreTestConnection, consumer: int, key: str, instance: SagaInstanceState) -> SagaRow:
+def _save(work: Work, consumer: int, key: str, instance: SagaInstanceState) -> SagaRow:
     """Saves ``instance`` under ``key`` in the caller's transaction. A new instance gets the id ``id-KEY``."""
     [row] = work.do(instance_rows.lock_or_add(work.store.admin, consumer, {key: f"id-{key}"}))
     row.record.instance = instance
@@ -26,7 +26,7 @@ def _save(work: StoreTestConnection, consumer: int, key: str, instance: SagaInst
     return row
 
 
-def _add(work: StoreTestConnection, consumer: int, **instances: SagaInstanceState) -> None:
+def _add(work: Work, consumer: int, **instances: SagaInstanceState) -> None:
     with work.transaction():
         rows = work.do(instance_rows.lock_or_add(work.store.admin, consumer, {key: f"id-{key}" for key in instances}))
         for row in rows:
@@ -34,14 +34,14 @@ def _add(work: StoreTestConnection, consumer: int, **instances: SagaInstanceStat
         work.do(instance_rows.save(work.store.admin, rows))
 
 
-def _keys(work: StoreTestConnection, consumer: int, selection: operations.Selection) -> list[str]:
+def _keys(work: Work, consumer: int, selection: operations.Selection) -> list[str]:
     return [row.key for row in work.do(operations.page(work.store.admin, consumer, selection, "", 10))]
 
 
 class SagaConformance(StoreConformanceBase):
     """Tests of the table ``sagas``, whose statements all stores share."""
 
-    def test_an_instance_is_found_by_its_key_and_by_its_id(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_an_instance_is_found_by_its_key_and_by_its_id(self, work: Work, consumer: int) -> None:
         """Fails: a second event starts an instance anew, or an answer misses its instance or reaches another saga's."""
         admin = work.store.admin
         with work.transaction():
@@ -54,7 +54,7 @@ class SagaConformance(StoreConformanceBase):
             assert row._replace(age_s=0) == saved._replace(age_s=0)
         assert work.transact(instance_rows.lock_by_ids(admin, consumer + 1, [saved.id])) == []
 
-    def test_deadlines_are_due_in_order_until_they_are_postponed(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_deadlines_are_due_in_order_until_they_are_postponed(self, work: Work, consumer: int) -> None:
         """Fails: a deadline fires early, never, or again without a pause."""
         admin = work.store.admin
         _add(work, consumer, a=_due_in(2), b=_due_in(4), c=_due_in(1), d=_FINISHED)
@@ -68,14 +68,14 @@ class SagaConformance(StoreConformanceBase):
         assert [row.key for row in rows] == ["c", "a"]
         assert work.do(instance_rows.find_due(admin, [consumer])) == {}
 
-    def test_a_saga_reads_all_its_parked_messages_in_pages(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_a_saga_reads_all_its_parked_messages_in_pages(self, work: Work, consumer: int) -> None:
         """Fails: a deadline overtakes an answer that is parked."""
         self.park(work, consumer, *map(message, "cab"))
         first = work.do(instance_rows.read_parked(work.store.admin, consumer, None, 2))
         second = work.do(instance_rows.read_parked(work.store.admin, consumer, first[-1], 2))
         assert [parked.id for parked in first + second] == ["a", "b", "c"]
 
-    def test_open_and_stuck_instances_are_counted_and_listed(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_open_and_stuck_instances_are_counted_and_listed(self, work: Work, consumer: int) -> None:
         """Fails: ``health``, ``sagas list`` or the dashboard hides an instance that needs a person."""
         admin = work.store.admin
         _add(work, consumer, a=_FINISHED, b=_due_in(4), c=_due_in(1))
@@ -89,7 +89,7 @@ class SagaConformance(StoreConformanceBase):
             listed = work.do(operations.list_instances(admin, consumer, selection, b"", 10))
             assert [instance.key.decode() for instance in listed] == _keys(work, consumer, selection) == list(keys)
 
-    def test_no_running_instance_is_erased_or_purged(self, work: StoreTestConnection, consumer: int) -> None:
+    def test_no_running_instance_is_erased_or_purged(self, work: Work, consumer: int) -> None:
         """Fails: the steps of an instance are never undone, or closed instances stay for ever."""
         admin = work.store.admin
         _add(work, consumer, old=_FINISHED, running=_due_in(4))
@@ -104,9 +104,7 @@ class SagaConformance(StoreConformanceBase):
         assert _keys(work, consumer, "all") == ["new", "running"]
 
     @concerns(many_writers=True)
-    def test_a_second_message_waits_for_a_new_instance(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
-    ) -> None:
+    def test_a_second_message_waits_for_a_new_instance(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: two events of one key each start an instance, or one overwrites what the other has done."""
         other = workers()
         work.connection.begin()
@@ -118,9 +116,7 @@ class SagaConformance(StoreConformanceBase):
         assert [(row.id, row.record) for row in second.result()] == [(saved.id, saved.record)]
 
     @concerns(many_writers=True)
-    def test_deadlines_pass_an_instance_that_is_locked(
-        self, work: StoreTestConnection, workers: Callable[[], StoreTestConnection], consumer: int
-    ) -> None:
+    def test_deadlines_pass_an_instance_that_is_locked(self, work: Work, workers: Callable[[], Work], consumer: int) -> None:
         """Fails: one handler stops all deadlines, or a deadline fires while its answer is being handled."""
         admin = work.store.admin
         _add(work, consumer, answered=_due_in(-1), free=_due_in(-1))

@@ -20,7 +20,7 @@ from bothends.stores.connection import CommitRefused
 from bothends.stores.dialect import COUNT
 from bothends.stores.schema import apply, status
 from bothends.stores.steps import SqlResult, Steps
-from bothends.testing.conformance.bench import StoreConformanceBase, StoreTestConnection, concerns
+from bothends.testing.conformance.bench import StoreConformanceBase, Work, concerns
 from bothends.testing.conformance.effects import ExternalEffectConformance
 from bothends.testing.conformance.held import HeldEventConformance
 from bothends.testing.conformance.hosts import WorkerQueriesConformance
@@ -37,7 +37,7 @@ _INSERT_TWO = _INSERT + ", ('b', :value)"
 __all__ = ["StoreConformance"]
 
 
-def _stored(work: StoreTestConnection) -> dict[str, str]:
+def _stored(work: Work) -> dict[str, str]:
     return dict(work.rows(work.store.admin.write("select name, value from {s}.meta where name in ('a', 'b')")))
 
 
@@ -45,7 +45,7 @@ class SqlDialectConformance(StoreConformanceBase):
     """Tests the dialect-specific helpers of ``SqlBuilder`` and ``AdminSteps`` on which the SQL shared by all stores is
     built."""
 
-    def test_insert_new_returns_only_new_rows_and_changes_no_other(self, work: StoreTestConnection) -> None:
+    def test_insert_new_returns_only_new_rows_and_changes_no_other(self, work: Work) -> None:
         """Fails: a copy of a message counts as new, or it ends the application's transaction."""
         texts = work.store.admin
         work.do(texts.insert_new(_INSERT, value="first"))
@@ -55,7 +55,7 @@ class SqlDialectConformance(StoreConformanceBase):
             assert work.do(texts.insert_new(_INSERT_TWO, unique="name", returning="name", value="third")).rows == [("b",)]
         assert _stored(work) == {"a": "first", "b": "third"}
 
-    def test_upsert_inserts_or_updates_and_obeys_its_condition(self, work: StoreTestConnection) -> None:
+    def test_upsert_inserts_or_updates_and_obeys_its_condition(self, work: Work) -> None:
         """Fails: reports and counts stay old, or a row is replaced that had to stay."""
 
         def upsert(insert: str, update: str, value: str) -> Steps[SqlResult]:
@@ -66,7 +66,7 @@ class SqlDialectConformance(StoreConformanceBase):
         assert work.do(upsert(_INSERT, "value = excluded.value where excluded.value = 'other'", "third")).rows == []
         assert _stored(work) == {"a": "both", "b": "second"}
 
-    def test_the_clause_on_conflict_skips_or_updates(self, work: StoreTestConnection) -> None:
+    def test_the_clause_on_conflict_skips_or_updates(self, work: Work) -> None:
         """Fails: a relay stops when it repeats a write, or live workers count as gone."""
         texts = work.store.admin
         for value in ("first", "second"):
@@ -75,7 +75,7 @@ class SqlDialectConformance(StoreConformanceBase):
         work.connection.execute(texts.sql(_INSERT_TWO + texts.on_conflict("name", "value = excluded.value"), value="third"))
         assert _stored(work) == {"a": "third", "b": "third"}
 
-    def test_change_returning_returns_each_row_that_it_has_matched(self, work: StoreTestConnection) -> None:
+    def test_change_returning_returns_each_row_that_it_has_matched(self, work: Work) -> None:
         """Fails: a worker believes that it owns a lease or a parked message although another worker does, or the reverse."""
 
         def changed(change: str, value: str) -> list[tuple[str, str]]:
@@ -89,14 +89,14 @@ class SqlDialectConformance(StoreConformanceBase):
         assert changed("delete from {s}.meta where value = :value", "old") == [("b", "old")]
         assert _stored(work) == {"a": "new"}
 
-    def test_values_are_cast_to_each_type(self, work: StoreTestConnection) -> None:
+    def test_values_are_cast_to_each_type(self, work: Work) -> None:
         """Fails: times, numbers or bodies are stored in another form than the one that is read."""
         values = {"text": "ž", "int": 7, "bigint": 2**62, "float": 0.1, "boolean": True, "blob": b"\x00\xff"}
         casts = ", ".join(f"cast(:a_{name} as {{type:{name}}})" for name in values)
         rows = work.rows(work.store.admin.write(f"select {casts}"), **{f"a_{name}": value for name, value in values.items()})
         assert rows == [tuple(values.values())]
 
-    def test_contains_finds_a_part_and_knows_no_wildcards(self, work: StoreTestConnection) -> None:
+    def test_contains_finds_a_part_and_knows_no_wildcards(self, work: Work) -> None:
         """Fails: a search finds the wrong dead letters, and an operator redrives or discards them."""
         admin = work.store.admin
         work.do(admin.insert_new(_INSERT, value="50% Off"))
@@ -132,7 +132,7 @@ class StoreConformance(
         """Fails: ``dialect`` of the test class is not the store's, so the wrong tests have run."""
         assert self.dialect == store.dialect
 
-    def test_tables_are_removed_and_made_again(self, store: Store, work: StoreTestConnection) -> None:
+    def test_tables_are_removed_and_made_again(self, store: Store, work: Work) -> None:
         """Fails: a release cannot be taken back, or the command line does not find the tables."""
         version = status(store)
         for target, there in ((0, False), (version.latest, True)):
@@ -140,7 +140,7 @@ class StoreConformance(
             assert bool(work.connection.execute(store.admin.exists()).rows[0][0]) is there
         assert status(store) == version
 
-    def test_a_commit_without_a_transaction_is_refused(self, work: StoreTestConnection) -> None:
+    def test_a_commit_without_a_transaction_is_refused(self, work: Work) -> None:
         """Fails: after a handler has ended the worker's transaction, its message counts as handled."""
         with pytest.raises(CommitRefused):
             work.connection.commit()
