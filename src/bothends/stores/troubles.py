@@ -15,7 +15,7 @@ from bothends.base.config.urls import mask
 from bothends.core.error_texts import describe_error
 from bothends.core.times import unix_of
 from bothends.errors import BothendsError, ConfigError, PositionLost, PublishError
-from bothends.stores import Store, dated_rows, meta, schema, troubles
+from bothends.stores import Store, dated_rows, meta, schema
 from bothends.stores.carried_over import NOTE
 from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.dialect import SqlBuilder
@@ -159,7 +159,7 @@ class PermanentErrorReporter:
     """Logs a component's failures to use a server, and stores the permanent ones (refusals) for ``health``. It is for one
     thread.
 
-    ``place`` is as in ``troubles.note``, ``user`` is the component's name in the log, and ``who`` names it in a sentence.
+    ``place`` is as in ``note``, ``user`` is the component's name in the log, and ``who`` names it in a sentence.
     """
 
     def __init__(self, store: Store, place: str, user: str, who: str, connect: ConnectionFactory | None = None) -> None:
@@ -183,19 +183,19 @@ class PermanentErrorReporter:
             self._url = url
         if refused and time.monotonic() >= self._renew_at:
             self._renew_at = time.monotonic() + RENEW_S
-            trouble = troubles.HealthProblem(
+            trouble = HealthProblem(
                 "refused",
-                f"{mask(url)} refuses {self._who}: {troubles.safe_error_text(error)}",
+                f"{mask(url)} refuses {self._who}: {safe_error_text(error)}",
                 "see `refused` in the log, and remove the cause; it is tried again, and nothing is lost meanwhile",
             )
-            self._write(troubles.note(self._store.admin, self._place, self._reporter, trouble))
+            self._write(note(self._store.admin, self._place, self._reporter, trouble))
 
     def succeeded(self) -> None:
         if self.count:
             self.count = 0
             self._renew_at = 0.0
             outages.back(self._url, self._user)
-            self._write(troubles.clear(self._store.admin, self._place, self._reporter))
+            self._write(clear(self._store.admin, self._place, self._reporter))
 
     def _write(self, steps: Steps[None]) -> None:
         """Runs ``steps`` on a new connection, and only logs database errors. If the report cannot be stored, ``health`` still

@@ -17,7 +17,6 @@ from redis.exceptions import NoPermissionError
 from redis.retry import Retry
 
 from bothends.base.config.urls import mask
-from bothends.brokers.redis import client
 from bothends.brokers.time_limit import time_left
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, PublishError
@@ -107,7 +106,7 @@ class InterruptibleBlockingCommand:
         connection = self._pool.get_connection()
         try:
             connection.send_command(*command)
-            if self._is_answered(connection._sock, blocks_s + client.ANSWER_S):
+            if self._is_answered(connection._sock, blocks_s + ANSWER_S):
                 return connection.read_response()
             connection.disconnect()
             return None
