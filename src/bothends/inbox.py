@@ -18,10 +18,17 @@ from bothends.base.contexts import RUNNING, AsyncBatchContext, BatchContext
 from bothends.base.events import UNSET, check_consumer_name
 from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, NoResult, PayloadConflict
 from bothends.stores import Store, open_store
-from bothends.stores.caller_transaction import Dialect, handle_of, join, join_async
+from bothends.stores.caller_transaction import (
+    Dialect,
+    NonSuppressingContextManager,
+    check_begin,
+    check_commits,
+    handle_of,
+    join,
+    join_async,
+)
 from bothends.stores.common.markers import StandaloneInboxKey, StandaloneInboxSteps
 from bothends.stores.steps import Steps, run
-from bothends.stores.user_transactions import NonSuppressingContextManager, check_begin, check_commits
 
 if TYPE_CHECKING:
     from bothends.base.config.resolving import DeclaredServiceSettings

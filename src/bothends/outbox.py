@@ -52,13 +52,11 @@ class _DjangoConnection(Protocol):
     def validate_no_broken_transaction(self) -> None: ...
 
 
-SyncTransaction: TypeAlias = (
-    "Session | SAConnection | psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Connection | _DjangoConnection"
-    " | Context[Any]"
-)
+# Two aliases each: type checkers accept a type in one string literal, not in several joined ones.
+_DriverConnection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Connection"
+SyncTransaction: TypeAlias = "Session | SAConnection | _DriverConnection | _DjangoConnection | Context[Any]"
 """What ``add`` takes: a session or connection of SQLAlchemy, a connection of psycopg, psycopg2, Django or sqlite3, or
 a handler's context."""
-# Two aliases: type checkers accept a type in one string literal, not in several joined ones.
 AsyncpgHandle: TypeAlias = "asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]"
 AsyncTransaction: TypeAlias = (
     "AsyncSession | SAAsyncConnection | psycopg.AsyncConnection[Any] | AsyncpgHandle | aiosqlite.Connection | AsyncContext[Any]"

@@ -186,7 +186,7 @@ def test_a_full_disk_breaks_the_publisher_is_said_by_a_ping_and_costs_no_record(
 def test_a_full_queue_behind_a_lock_is_said(
     broker: EmbeddedBroker, holder: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bothends.brokers.log.publisher._QUEUED_MAX", 25)
+    monkeypatch.setattr("bothends.brokers.log.broker._QUEUED_MAX", 25)
     publisher = broker.publisher("p")
     holder.execute("begin immediate")
     publisher.send(0, numbered(0, 20))

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from bothends.brokers.contract import Outgoing
-from bothends.brokers.log.publisher import LogPublisher
+from bothends.brokers.log.broker import LogPublisher
 from bothends.errors import Blame, PublishError
 
 CONFIRMED_MAX = 4_000

@@ -319,7 +319,7 @@ def test_packets_are_two_for_each_event_at_each_end_and_none_while_idle(serve: S
 
 
 def test_a_server_that_drops_in_silence_is_refused_and_flagged(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.brokers.mqtt.risks.ANSWER_S", 0.1)
+    monkeypatch.setattr("bothends.brokers.mqtt.server.ANSWER_S", 0.1)
     server, _ = serve(partitions=0)
     with closing(MqttBroker(server.url)) as broker:
         broker.create_topic("t", 1)
@@ -330,7 +330,7 @@ def test_a_server_that_drops_in_silence_is_refused_and_flagged(serve: Serve, mon
 
 
 def test_a_server_without_a_limit_passes_and_its_durability_is_flagged(serve: Serve, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bothends.brokers.mqtt.risks.ANSWER_S", HANG_S)
+    monkeypatch.setattr("bothends.brokers.mqtt.server.ANSWER_S", HANG_S)
     _, broker = serve(NO_LIMIT, probe=1_100)
     assert [risk[:2] for risk in broker.risks()] == [("unknown", "queue_size"), ("error", "durability")]
 

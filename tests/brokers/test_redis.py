@@ -107,7 +107,7 @@ def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(
         publisher.send(0, numbered("t", 0, 1))
         pauses_s: list[float] = []
         with monkeypatch.context() as patch:
-            patch.setattr("bothends.brokers.log.publisher.time", SimpleNamespace(monotonic=lambda: 0.0, sleep=pauses_s.append))
+            patch.setattr("bothends.brokers.log.broker.time", SimpleNamespace(monotonic=lambda: 0.0, sleep=pauses_s.append))
             assert publisher.poll(0.05) == []
         assert pauses_s == [0.05], "a relay would ask again at once"
         publisher.abandon()

@@ -16,9 +16,9 @@ from bothends import Service
 from bothends.admin import status
 from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
-from bothends.admin.retentions import retentions_sharing_tables
+from bothends.admin.purge import retentions_sharing_tables
 from bothends.brokers import open_broker
-from bothends.brokers.log.publisher import LogPublisher
+from bothends.brokers.log.broker import LogPublisher
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.worker import Worker

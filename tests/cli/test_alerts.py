@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from bothends.admin import status, webhook
+from bothends.admin import alerts, status
 from bothends.admin.alerts import AlertMonitor
 from bothends.admin.console import AdminSession
 from bothends.admin.metrics import DatabaseMetrics
@@ -59,7 +59,7 @@ def receiver(project: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Receive
     with Receiver() as server:
         monkeypatch.setenv("BOTHENDS_INVENTORY_ALERT_WEBHOOK_URL", server.url)
         monkeypatch.setenv("no_proxy", "127.0.0.1")
-        monkeypatch.setattr(webhook, "_TIMEOUT_S", HANG_S)
+        monkeypatch.setattr(alerts, "_TIMEOUT_S", HANG_S)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
         server.shutdown()
@@ -144,8 +144,8 @@ def test_an_outbox_that_keeps_up_is_not_slow(watch: Watch, shelf: Shelf) -> None
 
 
 def test_alerts_wait_for_their_receiver_in_order(receiver: Receiver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(webhook, "WAITING_MAX", 3)
-    hook = webhook.AlertWebhookSender(receiver.url)
+    monkeypatch.setattr(alerts, "WAITING_MAX", 3)
+    hook = alerts.AlertWebhookSender(receiver.url)
     for id_ in ("one too many", "refused", "first", "second"):
         hook.add({"id": id_})
     receiver.failures = [400, 0, 302, 503, 429]
@@ -167,7 +167,7 @@ def test_the_address_is_a_secret(receiver: Receiver, bothends: Cli) -> None:
     assert "s3cret" not in bothends("config")
     for url in ("file:///s3cret", "https://host/s3cret x", "https://host:s3cret/", "s3cret", "http://a..b/s3cret"):
         with pytest.raises(ConfigError) as caught:
-            webhook.AlertWebhookSender(url)
+            alerts.AlertWebhookSender(url)
         assert "s3cret" not in str(caught.value)
 
 

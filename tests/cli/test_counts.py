@@ -4,8 +4,7 @@ import re
 
 import pytest
 
-from bothends.core.capped_counts import CappedCount
-from bothends.core.display import amount
+from bothends.core.display import CappedCount, amount
 from bothends.web.formats import amount as page_amount
 from bothends.web.formats import number
 

@@ -11,7 +11,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from bothends.brokers.kafka.risks import topic_risks
-from bothends.stores import drift, open_store
+from bothends.stores import open_store, schema_detection
 from bothends.stores.schema_detection import columns_file
 from tests.acceptance.servers import Server, servers
 from tests.admin.shelf import Shelf
@@ -202,7 +202,7 @@ def test_the_shipped_list_is_that_of_the_migrations(database: str, request: pyte
         open_store(request.getfixturevalue(database), "Our Events") if database else open_store(f"sqlite:///{tmp_path}/a.db")
     )
     assert columns_file(store.dialect.name).read_text() == columns_of(store), "run `python -m tests.stores.objects`"
-    assert drift.expected_file(store.admin).read_text() == text_of(store), "run `python -m tests.stores.objects`"
+    assert schema_detection.expected_file(store.admin).read_text() == text_of(store), "run `python -m tests.stores.objects`"
 
 
 def test_drift_on_sqlite(bothends: Cli) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from bothends import Service
-from bothends.admin.retentions import retentions_sharing_tables
+from bothends.admin.purge import retentions_sharing_tables
 from bothends.brokers import open_broker
 from bothends.engine.worker.registration import register
 from bothends.errors import ConfigError

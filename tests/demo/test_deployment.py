@@ -10,8 +10,7 @@ import psycopg
 import pytest
 
 from bothends.demo import names
-from bothends.demo.deployment import DemoDeployment
-from bothends.demo.leftovers import sweep
+from bothends.demo.deployment import DemoDeployment, sweep
 from bothends.demo.proxies import TcpAddress
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
 from bothends.stores.postgresql.wal.replication import ReplicationConnection

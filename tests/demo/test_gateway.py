@@ -15,10 +15,8 @@ from urllib.parse import urlsplit
 import pytest
 
 from bothends import NOT_DONE, NotSent, Permanent
-from bothends.demo import gateway_client as wallet_module
 from bothends.demo.audit import GatewayCharge
-from bothends.demo.gateway import DemoPaymentGateway, read_charges
-from bothends.demo.gateway_client import PaymentGatewayClient
+from bothends.demo.gateway import DemoPaymentGateway, PaymentGatewayClient, read_charges
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
 
@@ -40,7 +38,7 @@ def running(ledger: Path, **options: float) -> Iterator[DemoPaymentGateway]:
 @pytest.fixture(autouse=True)
 def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a busy machine, an answer can take longer than the second that the demo's wallet waits."""
-    monkeypatch.setattr(wallet_module, "TIMEOUT_S", HANG_S)
+    monkeypatch.setattr("bothends.demo.gateway.TIMEOUT_S", HANG_S)
 
 
 @pytest.fixture

@@ -10,8 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.demo.audit import DemoProductTotals, plain_sums
-from bothends.demo.csv_files import InvalidOrders
-from bothends.demo.orders import COLUMNS, LINES_MAX, InvoiceLine, make_orders, read_orders
+from bothends.demo.orders import COLUMNS, LINES_MAX, InvalidOrders, InvoiceLine, make_orders, read_orders
 
 HEADER = ",".join(COLUMNS)
 

@@ -5,7 +5,7 @@ from contextlib import closing
 import psycopg
 import pytest
 
-from bothends.engine.handling.transactions.uncharged_failures import LOST_CONNECTIONS_MAX
+from bothends.engine.handling.transactions.consumer_config import LOST_CONNECTIONS_MAX
 from tests.django.project import Project
 from tests.django.task_projects import backend_with, dead, effects, write_tasks
 from tests.django.test_connections import limited_url  # noqa: F401

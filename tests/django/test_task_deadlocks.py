@@ -7,7 +7,7 @@ from tests.django.task_projects import BACKEND, write_tasks
 
 TASKS = """
 from django.db import connection
-from bothends.engine.worker.deadlock_rate import MANY
+from bothends.engine.worker.shared_state import MANY
 
 left = {"40001": 2 * MANY, "40P01": MANY}
 

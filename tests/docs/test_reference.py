@@ -8,8 +8,8 @@ import pytest
 from bothends import errors
 from bothends.base.codecs.cloudevents import ATTRIBUTES, pack_attributes
 from bothends.base.codecs.outbox_rows import LIMITS
-from bothends.base.config.schemes import SCHEMES
 from bothends.base.config.settings import reference as settings_reference
+from bothends.base.config.urls import SCHEMES
 from bothends.engine.handling.transactions.dead_letter_topic import HEADERS
 from tests.base.events.wire import to_headers
 from tests.docs.command_line import commands, options_of
@@ -116,7 +116,7 @@ def test_the_limits_are_those_of_the_code() -> None:
         "service.requests.caller.IN_FLIGHT_MAX",
         "inbox.RESULT_MAX",
         None,
-        "endpoints.http_calls.RESPONSE_MAX",
+        "endpoints.calls.RESPONSE_MAX",
         None,
         None,
         "brokers.rabbitmq.messages._HEADERS_MAX",

@@ -14,13 +14,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from bothends.brokers.contract import BatchReport
-from bothends.brokers.log.broker import LogBroker
-from bothends.brokers.log.publisher import LogPublisher
+from bothends.brokers.log.broker import LogBroker, LogPublisher
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.core import effect_states
+from bothends.core.consuming import DeliveryOutcome
 from bothends.core.positions import OffsetTracker
 from bothends.core.relay_rules import FetchedOutboxPage
-from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running import once as effects
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.runner import SyncHandlerRunner

@@ -9,7 +9,7 @@ import pytest
 from bothends import ConfigError
 from bothends.errors import StoreUnavailable
 from bothends.explorer.databases.postgresql.snapshots import read as read_postgresql
-from bothends.explorer.databases.sqlite.snapshots import read as read_sqlite
+from bothends.explorer.databases.sqlite.database import read as read_sqlite
 from bothends.explorer.functions.sources import UserDatabaseFinder
 from tests.conftest import fresh_database
 
@@ -140,7 +140,7 @@ def test_postgresql_is_copied_as_of_one_moment(pg_database, copy, monkeypatch):
 def test_sqlite_is_copied_as_of_one_moment(tmp_path, monkeypatch):
     with closing(sqlite3.connect(tmp_path / "db")) as other, closing(sqlite3.connect(":memory:", isolation_level=None)) as copy:
         other.executescript("pragma journal_mode = wal;" + TWO_TABLES + TRANSFER)
-        monkeypatch.setattr("bothends.explorer.databases.sqlite.snapshots.check_size", lambda *_: other.executescript(TRANSFER))
+        monkeypatch.setattr("bothends.explorer.databases.sqlite.database.check_size", lambda *_: other.executescript(TRANSFER))
         snapshot_of(tmp_path / "db").write(copy)
         assert (copy.execute(COUNTS).fetchone(), other.execute(COUNTS).fetchone()) == ((1, 1), (3, 3))
 

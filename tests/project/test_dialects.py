@@ -15,8 +15,7 @@ OF_DRIVERS = {"pgconn", "backend_pid", "sqlite_errorcode"}
 
 MAY_ASK = {
     "cli/demo.py": "checks a URL's scheme",
-    "base/config/schemes.py": "lists the schemes of stores and brokers",
-    "base/config/urls.py": "reads URLs",
+    "base/config/urls.py": "reads URLs, and lists the schemes of stores and brokers",
     "integrations/sessions.py": "names the outbox of an SQLAlchemy engine",
     "integrations/sqlalchemy.py": "explicit_begin() is for SQLite alone",
     "outbox.py": "the caller's connection is psycopg's",
@@ -93,7 +92,7 @@ MAY_USE = {
     "stores/groups.py:RENEW": "a store overrides GroupRows._renew",
     "stores/groups.py:_take": "an UPDATE from a locked join; a store overrides the method",
     "stores/groups.py:store_all": "an UPDATE from a locked join; a store overrides the method",
-    "stores/lost_events/resend_plan.py:add": "a temporary SQLite file, whichever the store is",
+    "stores/lost_events/resends.py:add": "a temporary SQLite file, whichever the store is",
 }
 """Where shared code has such SQL, with the reason. The list may only become shorter: use the helpers of ``SqlBuilder``."""
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bothends.base.config.schemes import SCHEMES
+from bothends.base.config.urls import SCHEMES
 from tests.planted.listed import faults
 from tests.suite import costs, outcomes
 from tests.suite.costs import Cost

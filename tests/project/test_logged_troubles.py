@@ -20,7 +20,6 @@ LOGGING = (
     "features/outages/gate.py",
     "features/requests/replies.py",
     "features/sagas/withdrawal.py",
-    "features/timers/debezium.py",
     "features/timers/firing.py",
     "runtime",
     "telemetry/outages.py",

@@ -21,7 +21,7 @@ import msgspec
 import pytest
 
 from bothends import Service
-from bothends.admin.retentions import retentions_sharing_tables
+from bothends.admin.purge import retentions_sharing_tables
 from bothends.base.codecs import manifests
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.engine.worker import Worker, host_connections

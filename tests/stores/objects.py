@@ -5,7 +5,7 @@ import os
 import tempfile
 from contextlib import closing
 
-from bothends.stores import Store, drift, open_store
+from bothends.stores import Store, open_store, schema_detection
 from bothends.stores.schema import apply, migrations
 from bothends.stores.schema_detection import columns_file
 from bothends.stores.steps import run
@@ -15,7 +15,7 @@ from tests.conftest import VARIABLES, fresh_database
 def text_of(store: Store) -> str:
     apply(store)
     with closing(store.connect()) as connection:
-        found = run(drift.present(store.admin), connection)
+        found = run(schema_detection.present(store.admin), connection)
     return "{\n" + ",\n".join(f" {json.dumps(name)}: {json.dumps(parts)}" for name, parts in found.items()) + "\n}\n"
 
 
@@ -35,4 +35,4 @@ if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as folder, fresh_database(os.environ[VARIABLES["postgresql_url"]]) as url:
         for one in (open_store(url), open_store(f"sqlite:///{folder}/objects.db")):
             columns_file(one.dialect.name).write_text(columns_of(one))
-            drift.expected_file(one.admin).write_text(text_of(one))
+            schema_detection.expected_file(one.admin).write_text(text_of(one))

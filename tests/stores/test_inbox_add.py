@@ -28,7 +28,7 @@ from sqlalchemy.orm import Session, sessionmaker
 from bothends import ConfigError, InvalidEvent, NoResult, NoTransaction, PayloadConflict, Service
 from bothends.admin.purge import PurgeStatistics, purge
 from bothends.base.config.resolving import resolve
-from bothends.engine.worker.renamed_consumers import find_consumer_row
+from bothends.engine.worker.registration import find_consumer_row
 from bothends.stores import open_store
 from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from bothends.stores.steps import run

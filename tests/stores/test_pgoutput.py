@@ -12,8 +12,14 @@ from hypothesis import strategies as st
 
 from bothends.core.relay_rules import DELAYED, EVERY_LANE, UNREADABLE, LaneGroupCursor, OutboxCursor
 from bothends.stores import open_store
-from bothends.stores.postgresql.wal.inserts import COLUMNS, LogUnreadable
-from bothends.stores.postgresql.wal.pgoutput import MESSAGE_SEQ, PgOutputDecoder, WalEventPage, WalStreamEnded
+from bothends.stores.postgresql.wal.pgoutput import (
+    COLUMNS,
+    MESSAGE_SEQ,
+    LogUnreadable,
+    PgOutputDecoder,
+    WalEventPage,
+    WalStreamEnded,
+)
 from bothends.stores.postgresql.wal.replication import ReplicationConnection, ReplicationFailed
 from bothends.stores.postgresql.wal.slots import lsn_text, publication_of
 from bothends.stores.schema import apply

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from bothends import ConfigError
-from bothends.stores import drift, open_store, schema
+from bothends.stores import open_store, schema, schema_detection
 from bothends.stores.schema import Migration, apply, migrations, need
 from bothends.stores.steps import run
 
@@ -28,7 +28,7 @@ def do(store, *texts, **params):
 
 def everything(store):
     with closing(store.connect()) as connection:
-        return run(drift.present(store.admin), connection), ask(store, "select * from {s}.meta order by 1")
+        return run(schema_detection.present(store.admin), connection), ask(store, "select * from {s}.meta order by 1")
 
 
 @pytest.mark.parametrize(

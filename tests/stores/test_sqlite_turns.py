@@ -9,7 +9,6 @@ import pytest
 
 from bothends import Service
 from bothends.stores.faults import DatabaseErrorKind, fault_of
-from bothends.stores.sqlite import write_lock_throttle
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql
 from bothends.testing import Harness
@@ -46,7 +45,9 @@ def desk(tmp_path):
 @pytest.fixture
 def application(desk, tmp_path, monkeypatch):
     made = Application(tmp_path / "shop.db")
-    monkeypatch.setattr(write_lock_throttle, "time", SimpleNamespace(monotonic=lambda: made.now_s, sleep=made.sleep))
+    monkeypatch.setattr(
+        "bothends.stores.sqlite.connection.time", SimpleNamespace(monotonic=lambda: made.now_s, sleep=made.sleep)
+    )
     with closing(made.connection):
         yield made
 
@@ -137,7 +138,7 @@ def test_a_gap_ends_although_a_users_test_has_frozen_the_clock(tmp_path, monkeyp
     def handler(event):
         clock.now_s += 60
 
-    monkeypatch.setattr(write_lock_throttle, "time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
+    monkeypatch.setattr("bothends.stores.sqlite.connection.time", SimpleNamespace(monotonic=lambda: clock.now_s, sleep=sleep))
     with Harness(service, database=f"sqlite:///{tmp_path}/shop.db") as harness:
         for order in "ab":
             session = harness.session()

@@ -10,7 +10,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from bothends.admin.status_types import DeadLetterCounts
-from bothends.base.config.durations import EXAMPLES, seconds_of
+from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.core.begun import failed_runs
 from bothends.core.display import users_line
 from bothends.core.message_names import TASK_TYPE, is_cause_of

@@ -12,8 +12,7 @@ from bothends.admin.status_types import (
     LoopStatus,
     LostTopic,
 )
-from bothends.core.capped_counts import at_least, capped_names
-from bothends.core.display import rounded
+from bothends.core.display import at_least, capped_names, rounded
 from bothends.service import Consumer
 from bothends.stores.consumers import (
     WORKER_GONE_S,

@@ -7,8 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from bothends.admin.console import AdminSession
-from bothends.admin.left_behind import is_replaced
-from bothends.admin.owed import REMEDY, describe_owed
+from bothends.admin.left_behind import REMEDY, describe_owed, is_replaced
 from bothends.core.display import amount
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused

@@ -12,7 +12,7 @@ from typing import Literal
 from urllib.parse import quote
 
 from bothends.admin.console import AdminSession
-from bothends.admin.owed import describe_owed, read_all
+from bothends.admin.left_behind import describe_owed, read_all
 from bothends.admin.topics import find_events_in_source_files, modules_of
 from bothends.base.codecs.confluent import format_of, subject_of
 from bothends.base.codecs.schemas import json_schema

@@ -15,7 +15,7 @@ from bothends.engine.repairs.dead_letters import DeadLetterFilter, hex_of, lette
 from bothends.message import Record
 from bothends.service.requests.reply_rows import is_over
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import audit_log, dead_letter_rows, effect_rows, inbox_rows
+from bothends.stores.operations import audit_log, dead_letter_rows, inbox_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.steps import Steps
 
@@ -64,7 +64,7 @@ def show(admin: AdminSteps, letter_id: int) -> Steps[dict[str, Any]]:
     letter = yield from letter_of(admin, letter_id)
     body, headers, history, hash_, edited, changed_at = yield from dead_letter_rows.contents_of(admin, letter_id)
     audited = yield from audit_log.of_target(admin, f"dead letter {letter_id}")
-    effects = yield from effect_rows.details(admin, letter.inbox)
+    effects = yield from inbox_rows.details(admin, letter.inbox)
     is_overdue = letter.state == "done" and REPLY_TO in dict(headers) and is_over(dict(headers), changed_at)
     late_outcome = (yield from _describe_late_request(admin, letter)) if is_overdue else None
     return {

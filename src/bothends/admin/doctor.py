@@ -26,7 +26,7 @@ from bothends.errors import BothendsError, ConfigError, RegistryError
 from bothends.service import Consumer, Service
 from bothends.service.application import LoadedApplication
 from bothends.service.handlers import TASK_TIMEOUT_S
-from bothends.stores import drift, schema
+from bothends.stores import schema, schema_detection
 from bothends.stores.connection import is_pooled
 from bothends.stores.consumers import WORKER_GONE_S, recorded, seen
 from bothends.stores.contract import AdminSteps
@@ -144,7 +144,7 @@ def _database_risks(database: AdminDatabase) -> Iterator[ConfigurationRisk]:
             "upgrade bothends; until then it runs on them, but cannot check them for changes",
         )
         return
-    changes = database.ask(drift.missing(database.store.admin))
+    changes = database.ask(schema_detection.missing(database.store.admin))
     for line in changes:
         yield ConfigurationRisk(
             "error", "schema-drift", line, "undo the change; `bothends schema sql` prints the original statements"

@@ -8,9 +8,8 @@ from bothends.admin.console import AdminSession
 from bothends.admin.dead_letters import record_of
 from bothends.base.codecs.requests import REPLY_TO, EncodedReply, failure
 from bothends.base.config.resolving import need_source
-from bothends.core.capped_counts import at_least, with_capped
 from bothends.core.content_hash import content_hash
-from bothends.core.display import shown
+from bothends.core.display import at_least, shown, with_capped
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.dead_letters import edit
 from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTargetNotFound

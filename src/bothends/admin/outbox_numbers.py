@@ -13,8 +13,7 @@ from bothends.admin.status_types import (
     TopicStatus,
 )
 from bothends.core.capacity import drain_s, rate_per_s
-from bothends.core.capped_counts import at_least, capped_names
-from bothends.core.display import rounded
+from bothends.core.display import at_least, capped_names, rounded
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import audit_log, outbox_counts
 from bothends.stores.operations.outbox_counts import debezium_status

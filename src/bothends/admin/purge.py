@@ -6,7 +6,7 @@ the broker delivers again. The age is also not measured beyond an event that is 
 could otherwise not be proven new. Several processes may purge at once, since each skips rows that another has locked.
 
 Services may share the tables. Each purges its own rows by its own retention. Rows that belong to none of them, such as audit
-rows, stay for the longest retention.
+rows, stay for the longest retention. So each service records its retention in the database.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from bothends.admin.retentions import record
 from bothends.base.config.settings import Settings
 from bothends.engine.repairs.inbox_retention import inbox_cutoff_s, note_purge
+from bothends.service import Service
+from bothends.service.application import LoadedApplication
 from bothends.stores.common import tasks
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import by_name, recorded
@@ -34,6 +35,7 @@ from bothends.stores.steps import Steps, run
 from bothends.stores.timers import scheduled_rows
 from bothends.stores.transactions import in_transaction
 
+_DAY_S = 86_400.0
 _BATCH_FIRST, _BATCH_MIN, _BATCH_MAX = 200, 20, 2_000
 _SLOW_S, _QUICK_S = 0.25, 0.05
 _PAGES_AT_ONCE = 20
@@ -44,6 +46,29 @@ _LOST_S = 90 * 86_400.0
 """Seconds after which the call of a task is taken as lost if no inbox knows it."""
 _Delete = Callable[[int], Steps[int]]
 """A step function that deletes up to the given number of rows, and returns how many it has deleted."""
+
+
+def retentions_sharing_tables(app: LoadedApplication, service: Service) -> list[ServiceRetentionPeriods]:
+    """Returns the retention of each service of the application that uses the same tables as ``service``, itself included."""
+    place = app.settings[service.name].database_url, service.schema
+    return [
+        ServiceRetentionPeriods(
+            other.name, other.source, settings.history_keep_days * _DAY_S, settings.given_id_keep_days * _DAY_S
+        )
+        for other in app.services
+        if ((settings := app.settings[other.name]).database_url, other.schema) == place
+    ]
+
+
+def record(admin: AdminSteps, ours: Sequence[ServiceRetentionPeriods]) -> Steps[dict[str, ServiceRetentionPeriods]]:
+    """Stores the retentions in ``ours``, and returns the stored retentions of all services by name. Runs in the caller's
+    transaction. Raises ConfigError for a row that cannot be read, since it may have the longest retention."""
+    stored = yield from purge_rows.stored_retentions(admin)
+    for retention in sorted(ours):
+        if stored.get(retention.service) != retention:
+            yield from purge_rows.save_retentions(admin, retention)
+            stored[retention.service] = retention
+    return stored
 
 
 def _always() -> bool:

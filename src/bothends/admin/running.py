@@ -8,8 +8,7 @@ from typing import Any
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import ConsumerStatus, Run
-from bothends.core.capped_counts import at_least, capped_names
-from bothends.core.display import amount, shown
+from bothends.core.display import amount, at_least, capped_names, shown
 from bothends.core.start_markers import LONG_S, is_run_in_progress
 from bothends.service import Consumer
 from bothends.stores.common.running import MARKERS_MAX, HandlerRunInProgress

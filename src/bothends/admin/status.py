@@ -1,6 +1,6 @@
 """Reads the figures of ``status`` from databases and brokers, so that they are known even if no relay or worker runs.
 
-Counts stop at a limit (see ``core/capped_counts.py``), so that ``status`` stays fast with a large backlog. The counts of dead
+Counts stop at a limit (see ``core/display.py``), so that ``status`` stays fast with a large backlog. The counts of dead
 letters are exact.
 """
 
@@ -14,9 +14,8 @@ from bothends.admin.console import AdminDatabase, AdminSession, WrongTables
 from bothends.admin.consumer_numbers import consumer_status, loops, never_started
 from bothends.admin.health import HealthFinding, unreachable
 from bothends.admin.hooks import StatusHooks
-from bothends.admin.left_behind import left_behind
+from bothends.admin.left_behind import left_behind, stranded
 from bothends.admin.outbox_numbers import outbox_status
-from bothends.admin.owed import stranded
 from bothends.admin.status_types import (
     AppStatus,
     ConsumerNumbers,

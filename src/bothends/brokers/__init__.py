@@ -5,8 +5,7 @@ from __future__ import annotations
 import importlib.util
 from typing import Any
 
-from bothends.base.config.schemes import SCHEMES
-from bothends.base.config.urls import normal_broker
+from bothends.base.config.urls import SCHEMES, normal_broker
 from bothends.brokers.contract import Broker
 from bothends.errors import MissingExtra
 

@@ -13,15 +13,14 @@ from bothends.admin import resets
 from bothends.admin.console import actor, console
 from bothends.admin.consumers import of_worker
 from bothends.admin.keys import receiver_of
-from bothends.admin.owed import left_by, read_all
+from bothends.admin.left_behind import left_by, read_all
 from bothends.admin.purge import PurgeStatistics, purge_forgotten
 from bothends.admin.queues import has_foreign_positions, left_behind
 from bothends.admin.topics import forget_manifests
 from bothends.base.config.urls import mask
 from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, fields, progress, say, table
-from bothends.core.capped_counts import with_capped
-from bothends.core.display import amount
+from bothends.core.display import amount, with_capped
 from bothends.engine.repairs.audit import consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.errors import hint

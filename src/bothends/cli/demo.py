@@ -94,7 +94,7 @@ def demo(
 
 
 def _audited(as_json: bool, options: DemoOptions) -> None:
-    from bothends.demo.csv_files import InvalidOrders
+    from bothends.demo.orders import InvalidOrders
     from bothends.demo.report import DemoProgressDisplay
     from bothends.demo.run import run_demo
     from bothends.errors import BothendsError

@@ -10,7 +10,7 @@ import typer
 
 from bothends.admin.console import console
 from bothends.admin.doctor import examine
-from bothends.base.config.durations import EXAMPLES, seconds_of
+from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.cli.options import AppArgument, AppOption, Json, ServiceOption
 from bothends.cli.output import CliUsageError, as_json, copyable, duration, paint, say
 from bothends.core.capacity import drain_s

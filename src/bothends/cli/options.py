@@ -7,7 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
-from bothends.base.config.durations import EXAMPLES, seconds_of
+from bothends.base.config.settings import EXAMPLES, seconds_of
 
 AppArgument = Annotated[str | None, typer.Argument(metavar="APP", hidden=True)]
 """The application as a positional argument. It still works, but help and docs show ``--app``."""

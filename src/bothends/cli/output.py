@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TextIO
 
 from bothends.core.command_texts import MentionedCliCommand, rewritten
-from bothends.core.terminal import escape_for_terminal
+from bothends.core.display import escape_for_terminal
 from bothends.errors import ConfigError, hint
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ import typer
 
 from bothends.admin import purge as operations
 from bothends.admin.console import actor, console
-from bothends.admin.retentions import retentions_sharing_tables
+from bothends.admin.purge import retentions_sharing_tables
 from bothends.admin.topics import needs_broker
 from bothends.brokers.contract import expire
 from bothends.cli.options import AppArgument, AppOption, By, Json, Reason, ServiceOption, Yes

@@ -3,10 +3,27 @@ the failure.
 
 The caller passes the time of the failure and a random number. Every stored text has a limit, and no characters that
 databases refuse (NUL, lone surrogates).
+
+The states of a message (its inbox row):
+
+    (none) ── handler committed ──────────────▶ PROCESSED
+    (none) ── failed, or its key waits ───────▶ PARKED ── handler committed ──▶ PROCESSED
+    (none), PARKED ── given up ───────────────▶ DEAD ── redriven ─────────────▶ PARKED
+    DEAD ── discarded ────────────────────────▶ DISCARDED ── redriven ────────▶ PARKED
+
+The states of a key (its row in ``blocked_keys``; a key without a row is not blocked), whose *head* is its oldest parked
+message:
+
+    (none) ── head failed ──▶ RETRYING ── nothing left ──▶ (none)
+    (none), RETRYING ── head has a newer version ──▶ SCHEMA ── worker knows it ──▶ RETRYING
+    (none), RETRYING ── an earlier version of the entity is missing ──▶ GAP ── it is handled ──▶ RETRYING
+    (none), RETRYING ── head must wait, without using a retry ──▶ WAITING ── head failed ──▶ RETRYING
+    RETRYING, SCHEMA ── head dead, policy ``hold`` ──▶ HELD ── operator: retry, skip, replace ──▶ RETRYING
 """
 
 from __future__ import annotations
 
+import enum
 import hashlib
 import json
 import traceback
@@ -232,3 +249,33 @@ def history_with(history: str, *, at: str, attempt: int, error: str, trace: str,
 def is_not_sent(error: BaseException) -> bool:
     """Returns whether this error, raised by the function of a ``ctx.once`` call, says that the outside call had no effect."""
     return isinstance(error, NotSent) or (isinstance(error, Unavailable) and attribute_of(error, "not_sent") is True)
+
+
+class DeliveryOutcome(enum.Enum):
+    """The outcome of delivering one message to a consumer."""
+
+    PROCESSED = "processed"
+    DUPLICATE = "duplicate"
+    CONFLICT = "conflict"
+    PARKED = "parked"
+    DEAD = "dead"
+    IGNORED = "ignored"
+
+
+class InboxMessageState(enum.Enum):
+    """The state of a message in a consumer's inbox, stored as one character in ``inbox.state``."""
+
+    PROCESSED = "p"
+    PARKED = "k"
+    DEAD = "d"
+    DISCARDED = "x"
+
+
+class BlockedKeyState(enum.Enum):
+    """Why a key's messages are blocked in a consumer, as stored in ``blocked_keys.state``."""
+
+    RETRYING = "retrying"
+    HELD = "held"
+    SCHEMA = "schema"
+    GAP = "gap"
+    WAITING = "waiting"

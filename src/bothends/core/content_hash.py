@@ -4,6 +4,9 @@ equal.
 The hash is the SHA-256 of canonical JSON: names sorted by code point, no white space, strings in their shortest form,
 number tokens as written (1.0 and 1.00 differ). A body that is not JSON, or has a name twice in one object, is hashed
 unchanged.
+
+``bothends erase`` finds content that outlives its message by a hash of the key, the *key digest* (ADR 74). Digests are stored,
+so their form never changes.
 """
 
 from __future__ import annotations
@@ -22,6 +25,7 @@ HASH_OF_NONE = bytes(32)
 
 _DEPTH_MAX = 200
 """JSON that is nested deeper than this is hashed unchanged, so that the hash does not depend on how much stack is left."""
+_KEY_BYTES, _TOPIC_BYTES = 16, 8
 
 
 def content_hash(body: bytes | None) -> bytes:
@@ -89,3 +93,10 @@ _NO_BRACKETS = re.compile(rb'"(?:[^"\\]|\\.)*+"?|[^][{}"]+', re.DOTALL)
 def _depth(body: bytes) -> int:
     brackets = _NO_BRACKETS.sub(b"", body)
     return max(accumulate(1 if bracket in b"[{" else -1 for bracket in brackets), default=0)
+
+
+def key_digest(key: bytes | None, topic: str | None, *, id: str = "") -> bytes:
+    """Returns the digest of a message key, followed by the digest of its topic if one is given. For a message without a key,
+    its ``id`` is used. Digests may be concatenated, so a search asks whether the stored value contains the wanted digest."""
+    digest = sha256(id.encode(errors="replace") if key is None else key).digest()[:_KEY_BYTES]
+    return digest if topic is None else digest + sha256(topic.encode(errors="replace")).digest()[:_TOPIC_BYTES]

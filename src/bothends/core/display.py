@@ -1,4 +1,8 @@
-"""Formats counts, sizes, keys and JSON for people, and parses keys that people type."""
+"""Formats counts, sizes, keys and JSON for people, and parses keys that people type.
+
+Counts that have stopped at a limit are marked, so that no text, page or JSON shows them as exact. Control characters in text
+from messages are escaped, so that the text cannot control a terminal.
+"""
 
 from __future__ import annotations
 
@@ -6,8 +10,8 @@ import base64
 import binascii
 import re
 from codecs import BOM_UTF8, getincrementaldecoder
-from collections.abc import Iterable
-from typing import overload
+from collections.abc import Iterable, Mapping
+from typing import Any, overload
 
 import msgspec
 
@@ -19,6 +23,9 @@ _STRUCTURE = re.compile(rb'"(?:[^"\\]++|\\.)*+"?|[][{},]')
 _BINARY = re.compile("[\x00-\x08\x0e-\x1f\x7f]")
 FRAME = re.compile(r'^  File "')
 LIBRARY = re.compile(r'^  File ".*/(site-packages|lib/python3\.\d+)/')
+_ACTIVE = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
+"""Control characters except tab and line feed, characters that reorder the rest of a line, and surrogates, which cannot be
+encoded."""
 
 
 def amount(count: int, one: str, many: str | None = None) -> str:
@@ -106,3 +113,41 @@ def rounded(value: None) -> None: ...
 def rounded(value: float | None) -> float | None:
     """Rounds a rate or duration for the status output: to three decimals below 10, and otherwise to one decimal."""
     return None if value is None else round(value, 3 if value < 10 else 1)
+
+
+class CappedCount(int):
+    """A count that stopped at a limit, so the real value may be higher. It is printed with a trailing ``+``, and so is any sum
+    that includes it. In JSON it is a plain number."""
+
+    __slots__ = ()
+
+    def __add__(self, other: object) -> CappedCount:
+        return CappedCount(int(self) + other) if isinstance(other, int) else NotImplemented
+
+    __radd__ = __add__
+
+    def __str__(self) -> str:
+        return format(self)
+
+    def __format__(self, spec: str) -> str:
+        return f"{int(self):{spec}}+"
+
+
+def at_least(count: int, stopped: bool) -> int:
+    """Returns ``count``, as a ``CappedCount`` (a lower bound) if counting ``stopped`` before the end."""
+    return CappedCount(count) if stopped else count
+
+
+def capped_names(row: Mapping[str, object]) -> list[str]:
+    """Returns the names of the fields in ``row`` whose counts stopped at a limit, and so are only lower bounds."""
+    return [name for name, value in row.items() if isinstance(value, CappedCount)]
+
+
+def with_capped(row: dict[str, Any]) -> dict[str, Any]:
+    """Returns ``row`` with a field ``capped``, which tells readers of the JSON which counts are only lower bounds."""
+    return row | {"capped": capped_names(row)}
+
+
+def escape_for_terminal(text: str) -> str:
+    r"""Returns ``text`` with each character that a terminal would act on written as in Python: ``\x1b``."""
+    return _ACTIVE.sub(lambda match: match[0].encode("unicode_escape").decode(), text)

@@ -22,7 +22,6 @@ from pathlib import Path
 from bothends.brokers.contract import Lag, queues_for
 from bothends.demo import names
 from bothends.demo.audit import DemoEffectLogRow, audit
-from bothends.demo.csv_files import InvalidOrders
 from bothends.demo.deployment import DemoDeployment, address_of
 from bothends.demo.export import write_export
 from bothends.demo.fault_injector import DemoFaultInjector, Kind, lost_positions, plan_faults
@@ -30,7 +29,7 @@ from bothends.demo.gateway import read_charges
 from bothends.demo.losses import DemoEventLossScenario, ledger_of
 from bothends.demo.names import APP
 from bothends.demo.operator import DemoOperatorGaveUpError, SimulatedDemoOperator
-from bothends.demo.orders import Order
+from bothends.demo.orders import InvalidOrders, Order
 from bothends.demo.processes import DemoProcessGroup, terminate_with_parent
 from bothends.demo.producer import DemoOrderShard, DemoOrderSource
 from bothends.demo.proxies import ProxyProcessController, TcpAddress
@@ -183,7 +182,7 @@ class _DemoRun:
     def _sweep(self) -> None:
         """Removes the replication slots of killed runs, which would fill the server's disk."""
         if self._options.database is not None:
-            from bothends.demo.leftovers import sweep
+            from bothends.demo.deployment import sweep
 
             for slot in sweep(self._options.database):
                 self._report.note(f"dropped {slot}: a demo that was killed had left this replication slot")

@@ -17,7 +17,7 @@ from django.db import connections
 from django.utils import timezone
 
 from bothends.base.contexts import RUNNING, Context
-from bothends.django import task_logging, task_modules, task_results
+from bothends.django import task_calls, task_logging, task_results
 from bothends.django.boxes import outbox
 from bothends.django.conf import configured, keeps_own_topics, project_service
 from bothends.django.orm import HANDLER, is_before_begin
@@ -147,7 +147,7 @@ class Backend(BaseTaskBackend):
     def _call(
         self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[TaskResult[Any], EnqueuedTaskCall]:
-        declared = task_modules.loaded(task.module_path, Task)
+        declared = task_calls.loaded(task.module_path, Task)
         if declared is None or declared.func is not task.func or task.func.__module__ == "__main__":
             raise InvalidEvent(f"workers cannot find {task.module_path}; write @task above a function in an app's tasks.py")
         try:
@@ -181,7 +181,7 @@ class Backend(BaseTaskBackend):
 
     def _preload(self) -> None:
         try:
-            task_modules.import_all()
+            task_calls.import_all()
             for options in self._options.every():
                 options.on_dead_function()
         finally:

@@ -16,7 +16,7 @@ from django.db import connections, transaction
 from django.utils import timezone
 
 from bothends.core.start_markers import is_run_in_progress
-from bothends.django import task_modules
+from bothends.django import task_calls
 from bothends.django.conf import configured, project_service
 from bothends.django.orm import HANDLER, is_before_begin, within_transaction
 from bothends.django.task_calls import EnqueuedTaskCall
@@ -113,7 +113,7 @@ def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], f
         raise TaskResultDoesNotExist(id)
     row, progress, markers = stored
     name = json.loads(row.call)["task"]
-    task = task_modules.declared(name, Task).using(backend=alias, queue_name=queue)
+    task = task_calls.declared(name, Task).using(backend=alias, queue_name=queue)
     marker = next((candidate for candidate in markers if _is_still_running(candidate, timeout_of(name) + _LATE_S)), None)
     if marker is None:
         return _result(task, row, progress)

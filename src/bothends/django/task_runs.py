@@ -22,7 +22,7 @@ from bothends.base.events import describe
 from bothends.base.system.processes import this_process
 from bothends.core.begun import failed_runs
 from bothends.core.consuming import class_path
-from bothends.django import task_logging, task_modules
+from bothends.django import task_calls, task_logging
 from bothends.django.conf import configured
 from bothends.django.orm import ORM, after_transaction, refuse_broken
 from bothends.django.task_calls import TaskCall, TaskCallExtras, extras_of
@@ -74,7 +74,7 @@ class TaskRun:
                 skip_run(self._delivery, _NOT_RUN)
                 _end_without_run()
                 return
-        task = task_modules.declared(call.task, Task)
+        task = task_calls.declared(call.task, Task)
         # Copy the task only if necessary, since Django validates each copy.
         if (task.backend, task.queue_name, task.priority) != (backend, queue, self._extras.priority):
             task = task.using(backend=backend, queue_name=queue, priority=self._extras.priority)
@@ -232,7 +232,7 @@ def call_on_dead(function: Callable[[Any], object], call: TaskCall, *, backend: 
     message, failure = delivery.message, delivery.failure
     assert message is not None
     assert failure is not None
-    task = task_modules.declared(call.task, Task).using(backend=backend, queue_name=queue, priority=extras_of(message).priority)
+    task = task_calls.declared(call.task, Task).using(backend=backend, queue_name=queue, priority=extras_of(message).priority)
     runs = failed_runs(failure.history)
     enqueued_at, finished_at = in_order(message.time, now_text())
     result = ready(

@@ -17,7 +17,7 @@ from django.http import HttpRequest, HttpResponseBase, RawPostDataException
 
 from bothends.django.conf import configured, project_service
 from bothends.django.exchange import query_of, response_of
-from bothends.endpoints import http_calls
+from bothends.endpoints import calls
 from bothends.endpoints.calls import KEY, Caller, IdempotentIncomingRequest, IdempotentRequestRefusedError, ReplayableResponse
 from bothends.errors import ConfigError, HandlerEndedTransaction
 
@@ -33,7 +33,7 @@ def idempotent(
     caller: Callable[[Any], Caller] | None = None,
     required: bool = True,
     keep: timedelta | None = None,
-    request_max_bytes: int = http_calls.REQUEST_MAX,
+    request_max_bytes: int = calls.REQUEST_MAX,
 ) -> Callable[[View], View]:
     """Decorates a Django view, so that its changes commit together with its response, and a retry gets that response.
 
@@ -62,10 +62,10 @@ def idempotent(
         def once(request: HttpRequest, /, *arguments: Any, **named: Any) -> Any:
             if not hasattr(request, "META"):
                 raise ConfigError("idempotent() did not get a request: on a method, write @method_decorator(idempotent())")
-            if request.method in http_calls.SAFE_METHODS:
+            if request.method in calls.SAFE_METHODS:
                 return view(request, *arguments, **named)
             try:
-                call = http_calls.call(
+                call = calls.call(
                     project_service().inbox,
                     caller=(caller or _user_id)(request),
                     method=str(request.method),
@@ -77,7 +77,7 @@ def idempotent(
                 )
                 return _run(request, call, partial(view, request, *arguments, **named))
             except IdempotentRequestRefusedError as refused:
-                return response_of(http_calls.problem(refused))
+                return response_of(calls.problem(refused))
 
         return cast("View", once)
 
@@ -95,7 +95,7 @@ def _user_id(request: HttpRequest) -> Any:
 def _fingerprint(request: HttpRequest, limit: int) -> list[str]:
     length = str(request.META.get("CONTENT_LENGTH", ""))
     if length.isdecimal() and int(length) > limit:
-        raise http_calls.request_too_large(limit)
+        raise calls.request_too_large(limit)
     try:
         body = request.body
         size = len(body)
@@ -106,8 +106,8 @@ def _fingerprint(request: HttpRequest, limit: int) -> list[str]:
             raise
         body, size = _parsed_form(request)
     if size > limit:
-        raise http_calls.request_too_large(limit)
-    return http_calls.fingerprint(query_of(request), request.META.get("CONTENT_TYPE", ""), body)
+        raise calls.request_too_large(limit)
+    return calls.fingerprint(query_of(request), request.META.get("CONTENT_TYPE", ""), body)
 
 
 def _parsed_form(request: HttpRequest) -> tuple[bytes, int]:
@@ -134,7 +134,7 @@ def _run(request: HttpRequest, call: IdempotentIncomingRequest, view: Callable[[
     try:
         with transaction.atomic(alias):
             if (stored := call.claim(connections[alias])) is not None:
-                return response_of(http_calls.replayed(stored))
+                return response_of(calls.replayed(stored))
             response = _rendered(view())
             if response.status_code >= 400:
                 transaction.set_rollback(True, alias)
@@ -145,7 +145,7 @@ def _run(request: HttpRequest, call: IdempotentIncomingRequest, view: Callable[[
                     f"{request.path} has answered {response.status_code}, but its transaction must roll back, so nothing was "
                     f"saved; answer with a status of 400 or more, or catch database errors outside an atomic() of their own"
                 )
-            call.store(connections[alias], http_calls.stored(answer))
+            call.store(connections[alias], calls.stored(answer))
             return response
     finally:
         setattr(request, _RUNNING, False)
@@ -169,8 +169,8 @@ def _answer(response: Any) -> ReplayableResponse:
     body = bytearray()
     for chunk in response:
         body += chunk
-        if len(body) > http_calls.RESPONSE_MAX:
-            raise http_calls.response_too_large()
+        if len(body) > calls.RESPONSE_MAX:
+            raise calls.response_too_large()
     if response.streaming:
         response.streaming_content = [bytes(body)]
     headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in response.items()]

@@ -25,7 +25,7 @@ from bothends.endpoints.calls import (
 )
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
-from bothends.stores.user_transactions import NonSuppressingContextManager, check_begin, check_commits
+from bothends.stores.caller_transaction import NonSuppressingContextManager, check_begin, check_commits
 from bothends.telemetry import logs
 
 try:

@@ -21,7 +21,7 @@ from datetime import timedelta
 from functools import partial
 from typing import Any
 
-from bothends.endpoints import http_calls
+from bothends.endpoints import calls
 from bothends.endpoints.calls import (
     KEY,
     Caller,
@@ -35,7 +35,7 @@ from bothends.endpoints.calls import (
 )
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
-from bothends.stores.user_transactions import NonSuppressingContextManager, check_begin, check_commits
+from bothends.stores.caller_transaction import NonSuppressingContextManager, check_begin, check_commits
 
 try:
     from fastapi import Depends, FastAPI
@@ -74,7 +74,7 @@ class IdempotencyMiddleware:
         service: Service,
         begin: Callable[[], Any],
         keep: timedelta | None = None,
-        request_max_bytes: int = http_calls.REQUEST_MAX,
+        request_max_bytes: int = calls.REQUEST_MAX,
     ) -> None:
         check_begin(begin)
         self.app = app
@@ -94,7 +94,7 @@ class IdempotencyMiddleware:
         return self._pools[os.getpid()]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if scope["type"] != "http" or scope["method"] in http_calls.SAFE_METHODS:
+        if scope["type"] != "http" or scope["method"] in calls.SAFE_METHODS:
             return await self.app(scope, receive, send)
         exchange = scope[_SCOPE] = _IdempotentHttpExchange(self, receive, send)
         task = start(exchange.run(scope))
@@ -184,7 +184,7 @@ class _BufferedRequestBody:
         return len(self._copy) > self._limit
 
     def refusal(self) -> IdempotentRequestRefusedError:
-        return http_calls.request_too_large(self._limit)
+        return calls.request_too_large(self._limit)
 
     async def _next(self) -> Message:
         message = await self._receive()
@@ -291,7 +291,7 @@ class _IdempotentHttpExchange:
         whole body before it calls a dependency."""
         message = await self._request.receive()
         if self._request.is_too_large() and is_idempotent(scope):
-            self.substitute = http_calls.problem(self._request.refusal())
+            self.substitute = calls.problem(self._request.refusal())
             raise HTTPException(self.substitute.status)
         return message
 
@@ -299,12 +299,12 @@ class _IdempotentHttpExchange:
         """Begins the request's transaction, claims its idempotency key, and returns the session or connection. For a retry or a
         refused request, it sets ``substitute`` and returns None."""
         try:
-            fingerprint = http_calls.fingerprint(
+            fingerprint = calls.fingerprint(
                 request.scope["query_string"], request.headers.get("content-type", ""), await self._request.whole()
             )
             self.transaction = _HttpRequestTransaction(
                 self._middleware,
-                http_calls.call(
+                calls.call(
                     self._middleware.service.inbox,
                     caller=caller,
                     method=request.method,
@@ -317,13 +317,13 @@ class _IdempotentHttpExchange:
             )
             tx, stored = await self.transaction.claim()
         except IdempotentRequestRefusedError as refused:
-            self.substitute = http_calls.problem(refused)
+            self.substitute = calls.problem(refused)
             return None
         except BaseException:
             self.failed = True
             raise
         if stored is not None:
-            self.substitute = http_calls.replayed(stored)
+            self.substitute = calls.replayed(stored)
         return tx
 
     async def _hold_back(self, message: Message) -> None:
@@ -338,12 +338,12 @@ class _IdempotentHttpExchange:
         if self.transaction is None or self._start is None:
             return await self._send(message)
         self._response += message.get("body", b"")
-        if message["type"] != "http.response.body" or len(self._response) > http_calls.RESPONSE_MAX:
-            raise http_calls.response_too_large()
+        if message["type"] != "http.response.body" or len(self._response) > calls.RESPONSE_MAX:
+            raise calls.response_too_large()
         if not message.get("more_body", False):
             await self._end_writing()
             answer = ReplayableResponse(int(self._start["status"]), list(self._start.get("headers", ())), bytes(self._response))
-            await self.transaction.commit(http_calls.stored(answer))
+            await self.transaction.commit(calls.stored(answer))
             await self._send_whole(answer)
 
     async def _end_writing(self) -> None:

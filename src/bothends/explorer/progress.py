@@ -19,7 +19,7 @@ from time import perf_counter  # which the simulation leaves alone
 from types import FrameType
 from typing import NamedTuple, TextIO
 
-from bothends.core.terminal import escape_for_terminal
+from bothends.core.display import escape_for_terminal
 from bothends.explorer.findings.stories import relative
 from bothends.testing.guard import SourceLocation, is_user_file
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from bothends.engine.worker.host import WorkerHost
     from bothends.features.lost_events.verifier import DeliveryVerifier
     from bothends.features.outages.gate import OutageGate
-    from bothends.features.sagas.deadline_thread import SagaDeadlineThread
+    from bothends.features.sagas.deadlines import SagaDeadlineThread
     from bothends.service import Consumer
     from bothends.stores import Store
     from bothends.stores.connection import Connection
@@ -187,7 +187,7 @@ class FeatureThreadFactory:
         return threads if worker.consumer.saga is None else threads | self._add_to_deadlines(worker, broker_url, open_broker)
 
     def _add_to_deadlines(self, worker: Worker, broker_url: str, open_broker: Callable[[], Broker] | None) -> _Threads:
-        from bothends.features.sagas.deadline_thread import SagaDeadlineThread
+        from bothends.features.sagas.deadlines import SagaDeadlineThread
 
         thread = self._deadlines.setdefault((worker.host, broker_url), SagaDeadlineThread(open_broker))
         thread.workers.append(worker)

@@ -11,7 +11,7 @@ from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from bothends.admin.retentions import retentions_sharing_tables
+from bothends.admin.purge import retentions_sharing_tables
 from bothends.admin.topics import declared, needs_broker, partitions_of
 from bothends.base.codecs.manifests import group_for
 from bothends.base.config.resolving import need_broker, need_database, need_source
@@ -29,7 +29,7 @@ from bothends.engine.relay.events import TopicBecameUnavailable
 from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import ConfigError
 from bothends.features import wiring
-from bothends.features.timers.debezium import DebeziumTimerFiringLoop
+from bothends.features.timers.firing import DebeziumTimerFiringLoop
 from bothends.runtime.child_link import ChildStatusReport
 from bothends.runtime.counters import MessageCountLogger
 from bothends.runtime.meter import MetricsRecorder

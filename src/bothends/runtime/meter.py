@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import datetime
 from functools import cache
 
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
 from bothends.engine.worker.events import BatchHandled
 from bothends.service import Consumer, name_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import importlib
 
-from bothends.base.config.schemes import STORES
+from bothends.base.config.urls import STORES
 from bothends.errors import ConfigError
 from bothends.stores.contract import Store
 

@@ -184,7 +184,7 @@ class AdminSteps(SqlBuilder):
     @abstractmethod
     def objects(self) -> Sql:
         """Returns a query that describes every valid column, index and other part of bothends's tables, such as ("inbox",
-        "column id text"). ``stores.drift`` compares the rows with those of a new database."""
+        "column id text"). ``stores.schema_detection`` compares the rows with those of a new database."""
 
     def columns(self) -> Steps[dict[str, frozenset[str]]]:
         """Returns the column names of each of bothends's tables, named as in ``objects``. Must not wait for a table lock."""

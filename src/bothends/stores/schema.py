@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from bothends.base.config.urls import mask
 from bothends.base.system.processes import lives
-from bothends.core.capped_counts import at_least
+from bothends.core.display import at_least
 from bothends.errors import BothendsError, ConfigError, StoreUnavailable
 from bothends.stores import meta
 from bothends.stores.common.hosts import ConnectionFactory

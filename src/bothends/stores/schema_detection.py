@@ -1,9 +1,13 @@
-"""Recognises which tables of bothends a database has, by their columns and by what ``meta`` says.
+"""Recognises which tables of bothends a database has, by their columns and by what ``meta`` says. Also finds the columns,
+indexes and triggers that the migrations created and that the database no longer has.
 
 The version number alone is not enough: the first release numbered its migrations 1 to 5, and today's begin again at 1.
 
-``migrations/<dialect>/columns.json`` lists for each version the tables whose columns differ from the version before. After
-adding a migration, run ``python -m tests.stores.objects`` to write it again. Anything that users have added is ignored.
+``migrations/<dialect>/columns.json`` lists for each version the tables whose columns differ from the version before. Anything
+that users have added is ignored.
+
+``migrations/<dialect>/objects.json`` lists all objects of the newest version, so the check needs no right to create anything.
+After adding a migration, run ``python -m tests.stores.objects`` to write these files again.
 """
 
 from __future__ import annotations
@@ -155,3 +159,29 @@ def _read(admin: AdminSteps, latest: int) -> Steps[DetectedSchemaState]:
 
 def _short(admin: AdminSteps, table: str) -> str:
     return table if admin.dialect.has_schemas else admin.table(table)
+
+
+def expected_file(admin: AdminSteps) -> Path:
+    return Path(__file__).parent / "migrations" / admin.dialect.name / "objects.json"
+
+
+def present(admin: AdminSteps) -> Steps[dict[str, list[str]]]:
+    """Returns the parts of each table, sequence and function in the database, sorted."""
+    parts: dict[str, list[str]] = {}
+    for name, part in sorted(set((yield admin.objects()).rows)):
+        parts.setdefault(name, []).append(part)
+    return parts
+
+
+def missing(admin: AdminSteps) -> Steps[list[str]]:
+    """Returns a line of text for each database object that the migrations created and that is now missing or incomplete.
+    Objects that were added are not reported."""
+    expected: dict[str, list[str]] = json.loads(expected_file(admin).read_text("utf-8"))
+    actual = yield from present(admin)
+    lines = []
+    for name, parts in expected.items():
+        if name not in actual:
+            lines.append(f"{name} is missing")
+        elif absent := [part for part in parts if part not in actual[name]]:
+            lines.append(f"{name} was changed: expected {', '.join(absent)}")
+    return lines

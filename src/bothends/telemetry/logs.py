@@ -20,8 +20,8 @@ from datetime import UTC, datetime
 from functools import partialmethod
 from typing import Any, TextIO
 
+from bothends.core.display import escape_for_terminal
 from bothends.core.error_texts import describe_error, is_small, text_of, traceback_of
-from bothends.core.terminal import escape_for_terminal
 from bothends.errors import hint
 
 __all__ = [

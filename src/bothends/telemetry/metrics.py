@@ -12,7 +12,7 @@ from itertools import accumulate
 from types import ModuleType
 from typing import TYPE_CHECKING, NamedTuple
 
-from bothends.core.terminal import escape_for_terminal
+from bothends.core.display import escape_for_terminal
 from bothends.errors import MissingExtra
 
 if TYPE_CHECKING:

@@ -1,13 +1,18 @@
-"""Runs a consumer step by step in a test harness, with the real inbox and retry logic on a single connection."""
+"""Runs a consumer step by step in a test harness, with the real inbox and retry logic on a single connection.
+
+``Harness.settle`` finishes even if an external system stays unavailable.
+"""
 
 from __future__ import annotations
 
+import math
 import uuid
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 
 from bothends.brokers.contract import Broker, StartAt, Subscription
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.middleware import check_middleware
 from bothends.engine.handling.running.orm import OrmAdapter
@@ -15,20 +20,27 @@ from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands
+from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, read
+from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler, WokenKeys
 from bothends.features import wiring
 from bothends.features.jobs.planning import plan
+from bothends.features.outages.gate import OutageFailure, OutageGate
 from bothends.features.sagas.deadlines import SagaDeadlineEmitter
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.sagas.instance_rows import find_due
+from bothends.stores.steps import Steps
 from bothends.testing.clock import VirtualClock
 from bothends.testing.databases import HarnessDatabase
-from bothends.testing.outages import HarnessOutageGate
 
+_TRIES_MAX = 30
+_FOLLOWED_MAX_S = 3_600.0
+"""The harness gives up on a message that has waited this many seconds for an outage. Under a slow rate limit, ``_TRIES_MAX``
+tries would take so long that the message exceeded its maximum wait."""
 TAKE_MAX = 500
 """Largest number of records taken from the broker at once."""
 LEASES_MAX = 100
@@ -37,6 +49,35 @@ LEASE_S = 60.0
 needs to take over."""
 _MARGIN_S = 0.001
 """The resolution of SQLite's clock, in seconds."""
+
+
+class HarnessOutageGate(OutageGate):
+    """The outage gate of a test harness. It counts consecutive runs that failed without using a retry, and gives up after
+    ``_TRIES_MAX`` of them. All time that the test skips counts as time during which messages were tried."""
+
+    def __init__(self, *, sets_aside: bool) -> None:
+        super().__init__(untried_max_s=math.inf, sets_aside=sets_aside)
+        self.futile_runs = 0
+
+    @property
+    def has_given_up(self) -> bool:
+        """Whether messages that wait for an unavailable system are left parked until the next ``settle``."""
+        return self.futile_runs >= _TRIES_MAX
+
+    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+        failure = yield from super().note_failure(config, delivery, error)
+        if failure is not None:
+            runs = _TRIES_MAX if failure.wait.waited_s > _FOLLOWED_MAX_S else 1
+            self.futile_runs = self.futile_runs + runs if failure.is_excused else 0
+        return failure
+
+    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
+        if any(delivery.outcome is DeliveryOutcome.PROCESSED for delivery in part):
+            self.futile_runs = 0
+        return super().note_successes(config, part)
+
+    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
+        return {} if self.has_given_up else (yield from super().find_room(config, lines))
 
 
 class _InterruptibleHandlerRunner(SyncHandlerRunner):

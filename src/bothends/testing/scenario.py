@@ -15,7 +15,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self
 
 from bothends.base.codecs.cloudevents import from_record
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import ConfigError, Transient
 from bothends.message import Record

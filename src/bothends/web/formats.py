@@ -23,8 +23,7 @@ import jinja2
 
 from bothends.base.config.settings import DECLARED
 from bothends.core.command_texts import argument, code_apart
-from bothends.core.display import size
-from bothends.core.terminal import escape_for_terminal
+from bothends.core.display import escape_for_terminal, size
 from bothends.errors import hint
 
 _TYPES = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml", "txt": "text/plain"}

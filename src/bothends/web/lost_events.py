@@ -13,9 +13,8 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
-from bothends.admin.console import AdminDatabase
-from bothends.admin.time_limit import limited
-from bothends.base.config.durations import seconds_of
+from bothends.admin.console import AdminDatabase, limited
+from bothends.base.config.settings import seconds_of
 from bothends.core.display import parse, shown
 from bothends.engine.repairs.errors import OperatorCommandRefused, TooSlow
 from bothends.errors import ConfigError, hint

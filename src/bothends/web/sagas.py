@@ -10,8 +10,7 @@ from typing import Annotated, Any, TypedDict
 from msgspec import Meta
 
 from bothends.admin.console import AdminDatabase
-from bothends.core.capped_counts import at_least, capped_names
-from bothends.core.display import parse, shown
+from bothends.core.display import at_least, capped_names, parse, shown
 from bothends.core.times import rfc3339
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.features.sagas.instances import SagaInstanceAdmin

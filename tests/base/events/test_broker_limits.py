@@ -15,7 +15,7 @@ import pytest
 
 from bothends import ConfigError, InvalidEvent, RequestFailed, Retry, Service, command, event
 from bothends.base.codecs.outbox_rows import SMALL
-from bothends.base.config.schemes import SCHEMES
+from bothends.base.config.urls import SCHEMES
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.mqtt import messages as mqtt
 from bothends.brokers.pubsub import messages as pubsub

@@ -17,7 +17,7 @@ from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame
 from bothends.features.lost_events.later_events import ResendHeaderCompleter
 from bothends.features.lost_events.manifest_writer import EventManifestWriter
-from bothends.stores.lost_events.resend_plan import ResendPlan
+from bothends.stores.lost_events.resends import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.hosts import SqliteSessionTerminator
 from bothends.stores.sqlite.inbox import SqliteInbox

@@ -17,8 +17,8 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
-from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Command, Commands
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig

@@ -14,7 +14,7 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
 from bothends.errors import StoreUnavailable
 from bothends.stores.guard import Guard

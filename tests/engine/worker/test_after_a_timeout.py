@@ -9,7 +9,7 @@ import pytest
 from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.core.consuming import HandlerTimeout
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
 from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction

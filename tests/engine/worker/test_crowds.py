@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, RunExclusivelyCommand
 from bothends.engine.handling.transactions.crash_suspects import CROWD_MIN, CrashSuspects
 from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun

@@ -13,7 +13,7 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.engine.handling.running import async_runner
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency
 from bothends.engine.worker.in_flight import InFlightTracker

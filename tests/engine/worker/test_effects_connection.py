@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from bothends import AsyncContext, Context
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.errors import EffectNotAllowed, HandlerEndedTransaction

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from bothends import Retry, Transient
 from bothends.brokers.contract import Broker, Partition
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.commands import Released
 from bothends.engine.worker import Worker
 from bothends.engine.worker.in_flight import InFlightTracker

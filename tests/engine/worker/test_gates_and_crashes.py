@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from bothends import Permanent, Retry
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, NotBegun
 from bothends.engine.handling.transactions.delivery import ParkMessageDecision

@@ -17,8 +17,8 @@ from bothends.base.codecs.resent import NAMES
 from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
-from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner import SyncHandlerRunner
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, CommitCommand, ControlCommand, Released
 from bothends.engine.handling.transactions.on_dead import CRASHES_MAX

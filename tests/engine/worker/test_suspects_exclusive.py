@@ -13,7 +13,7 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer
 from bothends.engine.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 from bothends.stores import Store

@@ -15,7 +15,7 @@ from bothends import running
 from bothends.brokers import open_broker
 from bothends.brokers.contract import queues_for
 from bothends.brokers.embedded import EmbeddedBroker
-from bothends.features.sagas import deadline_thread
+from bothends.features.sagas import deadlines
 from bothends.stores.transactions import in_transaction
 from bothends.testing.clock import clock_forward
 from tests.brokers.conftest import patient  # noqa: F401
@@ -42,9 +42,9 @@ def here(
 ) -> Iterator[Deployment]:
     name, prefix = request.param, topic_prefix[-20:]
     monkeypatch.setenv("BOTHENDS_GROUP_PREFIX", prefix)
-    monkeypatch.setattr(deadline_thread, "ROUND_S", 0.25)
-    monkeypatch.setattr(deadline_thread, "_REST_MAX_S", 0.25)  # rounds further apart than QUIET_S / 4 count for nothing
-    monkeypatch.setattr(deadline_thread, "QUIET_S", 5.0)
+    monkeypatch.setattr(deadlines, "ROUND_S", 0.25)
+    monkeypatch.setattr(deadlines, "_REST_MAX_S", 0.25)  # rounds further apart than QUIET_S / 4 count for nothing
+    monkeypatch.setattr(deadlines, "QUIET_S", 5.0)
     be_patient_with_mqtt(monkeypatch)
     with ExitStack() as stack:
         url, database = f"embedded:///{tmp_path}/events.db", f"sqlite:///{tmp_path}/shop.db"
@@ -120,7 +120,7 @@ async def test_no_deadline_fires_before_the_backlog_is_read(here: Deployment, mo
     await _be_down_while_payments_answers(here)
     may_read = threading.Event()
     unfired: list[int] = []
-    subscribe, do_round = EmbeddedBroker.subscribe, deadline_thread.SagaDeadlineThread._do_round
+    subscribe, do_round = EmbeddedBroker.subscribe, deadlines.SagaDeadlineThread._do_round
 
     def subscribe_held(*arguments: Any, **options: Any) -> Any:
         subscription: Any = subscribe(*arguments, **options)
@@ -134,7 +134,7 @@ async def test_no_deadline_fires_before_the_backlog_is_read(here: Deployment, mo
         subscription.poll = poll_held
         return subscription
 
-    def do_counted_round(thread: deadline_thread.SagaDeadlineThread, connection: Any) -> None:
+    def do_counted_round(thread: deadlines.SagaDeadlineThread, connection: Any) -> None:
         has_joined = all(worker.active_registration for worker in thread.workers)
         do_round(thread, connection)
         if has_joined and not may_read.is_set():
@@ -143,7 +143,7 @@ async def test_no_deadline_fires_before_the_backlog_is_read(here: Deployment, mo
                 may_read.set()
 
     monkeypatch.setattr(EmbeddedBroker, "subscribe", subscribe_held)
-    monkeypatch.setattr(deadline_thread.SagaDeadlineThread, "_do_round", do_counted_round)
+    monkeypatch.setattr(deadlines.SagaDeadlineThread, "_do_round", do_counted_round)
     await _restart_and_see_one_timeout(here)
     assert unfired == [len(_PAID) + 1] * 3
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace as Stub
 
 import pytest
 
-from bothends.features.sagas import deadline_thread
+from bothends.features.sagas import deadlines
 
 
 @pytest.mark.parametrize(
@@ -16,9 +16,9 @@ def test_only_time_in_which_the_worker_reads_counts(monkeypatch, is_reading, is_
     lock = nullcontext(Stub(is_reading=lambda: is_reading))
     worker = Stub(idle_loop_count=0, group="trips", consumer=Stub(topics=["trips"]), in_flight_lock=lock)
     broker = Stub(features=Stub(positions=False), queues=Stub(state=lambda group, topic: Stub(oldest_s=None, lease_s=lease_s)))
-    watch = deadline_thread._SagaConsumerProgress(worker, "trips", broker)
+    watch = deadlines._SagaConsumerProgress(worker, "trips", broker)
     clock = Stub()
-    monkeypatch.setattr(deadline_thread, "time", clock)
+    monkeypatch.setattr(deadlines, "time", clock)
 
     def may_fire(second):
         clock.monotonic = lambda: second

@@ -11,7 +11,7 @@ import pytest
 
 from bothends import ConfigError, DuplicateEventId, Service, running
 from bothends.base.system.processes import this_process
-from bothends.stores import drift, open_store, schema
+from bothends.stores import open_store, schema, schema_detection
 from bothends.stores.migration_files import newest, statements
 from bothends.stores.steps import Sql, run
 from tests.engine.worker.conftest import Placed
@@ -53,7 +53,7 @@ def store(site):
 def definitions(store):
     """Returns columns, indexes, triggers and functions, without comments and the schema's name."""
     with closing(store.connect()) as connection:
-        parts = run(drift.present(store.admin), connection)
+        parts = run(schema_detection.present(store.admin), connection)
         if store.dialect.has_server:
             texts = connection.execute(Sql(_DEFINITIONS, {"space": store.schema, "name": store.schema})).rows
         else:

@@ -53,7 +53,7 @@ _SHORT = QUICK | {
     "admin.purge._BATCH_FIRST": 5,
     "admin.metrics._JOBS_MAX": 5,
     "engine.worker.in_flight._LEASES_MAX": 4,
-    "features.sagas.deadline_thread.ROUND_S": 0.1,
+    "features.sagas.deadlines.ROUND_S": 0.1,
     "web.backend.QUERY_S": HANG_S,
     "admin.metrics.WAIT_S": HANG_S,
 }

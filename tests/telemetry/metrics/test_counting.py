@@ -15,7 +15,7 @@ import pytest
 
 from bothends import Service
 from bothends.base.events import event
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
 from bothends.engine.worker.events import BatchHandled

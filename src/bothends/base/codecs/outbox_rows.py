@@ -1,6 +1,6 @@
 """Checks and encodes an event for the outbox, before any SQL: a refused event leaves the transaction as it was.
 
-It also refuses an event that is too large for the service's broker, by the limits in ``base/config/schemes.py``, or that
+It also refuses an event that is too large for the service's broker, by the limits in ``base/config/urls.py``, or that
 Debezium cannot publish, and reads the records that Debezium's outbox router makes from outbox rows (docs/how-to/debezium.md).
 """
 
@@ -23,8 +23,7 @@ from bothends.base.codecs.casts import encode_all_versions
 from bothends.base.codecs.cloudevents import ATTRIBUTE_MAX, is_text, unpack_headers
 from bothends.base.codecs.confluent import SCHEMA, SUBJECT, framed
 from bothends.base.codecs.json import encode
-from bothends.base.config.schemes import SCHEMES, BrokerSizeLimit
-from bothends.base.config.urls import parts_of
+from bothends.base.config.urls import SCHEMES, BrokerSizeLimit, parts_of
 from bothends.base.events import (
     SEQUENCE_MAX,
     TOPIC_MAX,

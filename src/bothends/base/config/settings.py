@@ -2,19 +2,25 @@
 
 `bothends config`, the environment variables and docs/reference/settings.md come from this table. No value is read here;
 ``config.resolving`` finds the values and remembers where each came from.
+
+Settings, options and forms all read durations with the one grammar that is defined here.
 """
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from dataclasses import dataclass, field, fields
+from decimal import Decimal
 from typing import Any, Literal
 
 import msgspec
 
-from bothends.base.config.durations import EXAMPLES, seconds_of
 from bothends.errors import ConfigError
 
+EXAMPLES = "90s, 30m, 1.5h or 2d"
+_UNITS: dict[str, Decimal | int] = {"ms": Decimal("0.001"), "s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400}
+_DURATION = re.compile(rf"(\d{{1,9}}(?:\.\d{{1,9}})?|\.\d{{1,9}}) ?({'|'.join(_UNITS)})")
 Source = Literal["auto", "poll", "wal", "message"]
 """Where relays read events from: the outbox table or the write-ahead log."""
 
@@ -22,6 +28,15 @@ _WORDS = {"yes": True, "on": True, "no": False, "off": False}
 """Words that a boolean setting accepts besides 1, true, 0 and false."""
 _UNIT_S = {"seconds": 1, "days": 86_400}
 """The units of settings that are durations."""
+
+
+def seconds_of(text: str) -> float | None:
+    """Converts a duration such as ``90s`` or ``1.5h`` to seconds. Returns None for any other text.
+
+    A number without a unit is left to the caller, since it is valid only where a setting or an option has a default unit.
+    """
+    match = _DURATION.fullmatch(text.strip())
+    return None if match is None else float(Decimal(match[1]) * _UNITS[match[2]])
 
 
 @dataclass(frozen=True, slots=True)

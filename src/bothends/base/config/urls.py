@@ -1,17 +1,17 @@
-"""Checks, normalises and masks the URLs of databases and brokers."""
+"""Lists the URL schemes of stores and brokers, and checks, normalises and masks their URLs.
+
+Each scheme names its adapter, and what must be known before the adapter is imported.
+"""
 
 from __future__ import annotations
 
 import os
 import re
+from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote, urlencode
 
-from bothends.base.config.schemes import SCHEMES, STORES
 from bothends.errors import ConfigError
 
-DATABASES = tuple(STORES)
-BROKERS = tuple(SCHEMES)
-_ALIASES = {alias: name for name, store in STORES.items() for alias in store.aliases}
 _SCHEME = re.compile(r"([a-z][a-z0-9]*)(?:\+[a-z0-9_]+)?://", re.IGNORECASE)
 _SECRET = re.compile(r"pass|secret|token|credential|api_?key|sasl\.jaas|private", re.IGNORECASE)
 _RENAMED = {"ssl": "sslmode", "timeout": "connect_timeout", "database": "dbname"}
@@ -31,6 +31,96 @@ _OF_THE_CLIENT = frozenset(
 )
 """Parameters of asyncpg, SQLAlchemy, psycopg and Prisma that only tune the application's own client."""
 _SSL_MODES = {"true": "require", "false": "disable", "verify_ca": "verify-ca", "verify_full": "verify-full"}
+
+
+class DatabaseUrlScheme(NamedTuple):
+    """Describes the store adapter for one database URL scheme."""
+
+    store: str
+    """The name of the store's class, in the package of ``bothends.stores`` that is named after the scheme."""
+    example: str
+    """An example URL for error messages."""
+    sqlalchemy: str
+    """The URL of an SQLAlchemy engine with the store's driver."""
+    sqlalchemy_async: str
+    aliases: tuple[str, ...] = ()
+    """Other schemes that mean the same."""
+
+
+STORES = {
+    "postgresql": DatabaseUrlScheme(
+        "PostgresqlStore", "postgresql://...", "postgresql+psycopg://", "postgresql+psycopg://", aliases=("postgres",)
+    ),
+    "sqlite": DatabaseUrlScheme("SqliteStore", "sqlite:///path", "sqlite://", "sqlite+aiosqlite://"),
+}
+"""The store schemes, by ``Dialect.name``."""
+
+
+class BrokerSizeLimit(NamedTuple):
+    """A broker's size limits for one event, where they are lower than what ``add`` allows for every broker."""
+
+    name: str
+    """The broker's name in error messages."""
+    bytes: int
+    """Body, key and headers together."""
+    head_bytes: int | None = None
+    """Key and headers alone."""
+    text_only: bool = False
+    """Whether a body that is not text travels as base64, and the headers as JSON, whose escapes can double their size."""
+    option: str = ""
+    """The option of the URL that replaces ``bytes``."""
+
+
+class BrokerUrlScheme(NamedTuple):
+    """Describes the broker adapter for one broker URL scheme."""
+
+    module: str
+    """The adapter's module in ``bothends.brokers``."""
+    broker: str
+    client: str = ""
+    """The module that the adapter needs; ``extra`` is the extra of bothends that installs it. Empty: none."""
+    extra: str = ""
+    port: int | None = None
+    """The default port for a URL that names none. If None, the demo cannot put its proxy in front of such a URL."""
+    size: BrokerSizeLimit | None = None
+
+
+_MQTT = BrokerSizeLimit("MQTT", 1_048_576, head_bytes=65_535)
+
+SCHEMES = {
+    "kafka": BrokerUrlScheme("kafka", "KafkaBroker", "confluent_kafka", "kafka", 9092),
+    "amqp": BrokerUrlScheme("rabbitmq", "RabbitBroker", "pika", "rabbitmq", 5672),
+    "amqps": BrokerUrlScheme("rabbitmq", "RabbitBroker", "pika", "rabbitmq"),
+    "redis": BrokerUrlScheme("redis", "RedisBroker", "redis", "redis", 6379),
+    "rediss": BrokerUrlScheme("redis", "RedisBroker", "redis", "redis"),
+    "sqs": BrokerUrlScheme("sqs", "SqsBroker", "boto3", "sqs", 443, BrokerSizeLimit("Amazon SNS", 262_144, text_only=True)),
+    "pubsub": BrokerUrlScheme(
+        "pubsub",
+        "PubSubBroker",
+        "google.cloud.pubsub_v1",
+        "pubsub",
+        443,
+        BrokerSizeLimit("Pub/Sub", 9_900_000, head_bytes=48_000),
+    ),
+    "servicebus": BrokerUrlScheme(
+        "servicebus",
+        "ServiceBusBroker",
+        "azure.servicebus",
+        "servicebus",
+        5671,
+        BrokerSizeLimit("Azure Service Bus", 256_000, head_bytes=30_000, option="message_bytes"),
+    ),
+    "mqtt": BrokerUrlScheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", 1883, _MQTT),
+    "mqtts": BrokerUrlScheme("mqtt", "MqttBroker", "paho.mqtt", "mqtt", size=_MQTT),
+    "postgresql": BrokerUrlScheme("database", "DatabaseBroker", "psycopg", "postgresql", 5432),
+    "embedded": BrokerUrlScheme("embedded", "EmbeddedBroker"),
+    "memory": BrokerUrlScheme("memory", "MemoryBroker"),
+    "memqueue": BrokerUrlScheme("queue.memory", "MemoryQueueBroker"),
+}
+
+DATABASES = tuple(STORES)
+BROKERS = tuple(SCHEMES)
+_ALIASES = {alias: name for name, store in STORES.items() for alias in store.aliases}
 
 
 def _split(url: str, known: tuple[str, ...], what: str, example: str) -> tuple[str, str]:

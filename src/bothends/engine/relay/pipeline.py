@@ -27,14 +27,14 @@ from bothends.engine.relay.records import (
     TOPIC,
     OutboxRowBatch,
     Row,
+    SchemaIdPublisher,
+    mark_restored,
     rejected_rows,
     rows_to_records,
     too_large_error,
     triage_failed_batches,
     with_read_errors,
 )
-from bothends.engine.relay.restored_events import mark_restored
-from bothends.engine.relay.schema_ids import SchemaIdPublisher
 from bothends.engine.relay.settings import PublishRetryPolicies, RelaySettings
 from bothends.engine.relay.spans import TracedPublisher
 from bothends.errors import Blame, PublishError

@@ -1,22 +1,34 @@
 """Turns rows of the outbox into records for a publisher, and describes a batch of them on its way to the broker.
 
 A record is made for every event, so bodies are never decoded, and headers that repeat from row to row are made once.
+
+Two kinds of events are changed on the way. Those with ``codec=`` get the id of their registered schema. Those that were still
+unpublished in a restored backup are marked, because the original database may have published them since (ADR 57).
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection, Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal
 
-from bothends.base.codecs.cloudevents import ATTRIBUTES, is_text, unpack_attributes, unpack_headers
+from bothends.base.codecs import resent
+from bothends.base.codecs.cloudevents import ATTRIBUTES, is_text, pack_headers, unpack_attributes, unpack_headers
+from bothends.base.codecs.confluent import NO_ID, SCHEMA, SUBJECT
 from bothends.base.codecs.resent import ID_PREFIX
-from bothends.brokers.contract import Checked, Outgoing
+from bothends.base.registry import ConfluentRegistryClient
+from bothends.brokers.contract import BatchReport, Checked, Outgoing, Publisher
 from bothends.core.error_texts import uncut
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import BODY_MAX, OutboxRowToHold
 from bothends.core.retry import Retry
-from bothends.errors import Blame, PublishError
+from bothends.errors import Blame, PublishError, RegistryError
+from bothends.stores import restores
+from bothends.stores.dialect import SqlBuilder
+from bothends.stores.lost_events import kept_events
+from bothends.stores.restores import DatabaseRestoreRecord
+from bothends.stores.steps import Steps
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.pgoutput import WalEventPage
@@ -41,6 +53,8 @@ NOT_SENT = "not_sent"
 """The reason that a publisher gives for records that only failed because another one did."""
 
 Key = tuple[str, bytes]
+_REGISTRY_WAIT_S = 0.5
+"""The longest time that one batch waits for the registry. The lease is renewed before the wait, and must outlast it."""
 
 
 class _HeaderCache(dict[Any, tuple[str, bytes]]):
@@ -257,3 +271,112 @@ def triage_failed_batches(
                 continue
             outcomes[row[SEQ]] = False
     return to_hold, outcomes
+
+
+class SchemaIdPublisher:
+    """Wraps a publisher, and writes the schema registry's ids into the bodies of its records.
+
+    A record that gets no id fails as if its topic were unavailable, without using a retry. As the broker contract requires, the
+    records before it are sent, and none after it.
+    """
+
+    def __init__(self, inner: Publisher, registry: ConfluentRegistryClient, renew_lease: Callable[[], None]) -> None:
+        self._inner = inner
+        self._registry = registry
+        self._renew_lease = renew_lease
+        self._has_failed = False
+        self._unsent_failures: dict[int, dict[int, PublishError]] = {}
+        """The failures to report, by batch. A batch with a failure at index 0 has not reached the inner publisher."""
+
+    def send(self, batch: int, records: Sequence[Outgoing]) -> None:
+        if not self._has_failed and SUBJECT not in [record[3][-1][0] for record in records if record[3]]:
+            self._inner.send(batch, records)
+            return
+        self._renew_lease()
+        ready = Checked()
+        deadline = time.monotonic() + _REGISTRY_WAIT_S
+        cause = not_sent = PublishError("an earlier record got no schema id", blame=Blame.TOPIC, reason=NOT_SENT)
+        try:
+            for record in () if self._has_failed else records:
+                ready.append(self._insert_schema_id(record, max(0.0, deadline - time.monotonic())))
+        except RegistryError as error:
+            cause = PublishError(str(error), blame=Blame.TOPIC, reason="schema_refused" if error.refused else "registry")
+        if ready:
+            self._inner.send(batch, ready)
+        if len(ready) < len(records):
+            self._has_failed = True
+            self._unsent_failures[batch] = dict.fromkeys(range(len(ready), len(records)), not_sent) | {len(ready): cause}
+
+    def _insert_schema_id(self, record: Outgoing, wait_s: float) -> Outgoing:
+        last = {name: value.decode(errors="replace") for name, value in record.headers[-2:]}
+        if list(last) != [SCHEMA, SUBJECT] or record.value is None or not record.value.startswith(NO_ID):
+            return record
+        schema_type, _, subject = last[SUBJECT].partition(" ")
+        id = self._registry.register(subject, schema_type, last[SCHEMA], wait_s=wait_s)
+        if id is None:
+            raise RegistryError(f"{self._registry.url} has not answered yet")
+        return record._replace(value=id.to_bytes(len(NO_ID)) + record.value[len(NO_ID) :], headers=record.headers[:-2])
+
+    def poll(self, timeout_s: float) -> list[BatchReport]:
+        return self._add_unsent_failures(
+            self._inner.poll(0.0 if self._unsent_failures and not self._inner.pending() else timeout_s)
+        )
+
+    def _add_unsent_failures(self, reports: list[BatchReport]) -> list[BatchReport]:
+        if not self._unsent_failures:
+            return reports
+        whole = [BatchReport(batch, {}) for batch, failures in self._unsent_failures.items() if 0 in failures]
+        return [BatchReport(batch, failures | self._unsent_failures.pop(batch, {})) for batch, failures in reports + whole]
+
+    def pending(self) -> int:
+        return self._inner.pending() + sum(map(len, self._unsent_failures.values()))
+
+    def broken(self) -> PublishError | None:
+        return self._inner.broken()
+
+    def abandon(self) -> None:
+        self._inner.abandon()
+
+    def close(self, timeout_s: float) -> list[BatchReport]:
+        return self._add_unsent_failures(self._inner.close(timeout_s))
+
+
+def mark_restored(texts: SqlBuilder, known: Sequence[DatabaseRestoreRecord], rows: Sequence[Row]) -> Steps[Sequence[Row]]:
+    """Returns ``rows``, adding the header ``bothends-restored`` to each row that the original database may have published well
+    before it was restored from a backup. Raises ValueError if the headers of such a row cannot be read."""
+    seqs = {
+        row[SEQ]
+        for row in rows
+        if restores.is_application_event(row[TYPE]) and any(_was_in_backup(row, restore) for restore in known)
+    }
+    if not seqs:
+        return rows
+    due = yield from restores.due_times(texts, sorted(seqs))
+    now_s = yield from kept_events.now_s(texts)
+    return [_add_restored_header(row, known, due.get(row[SEQ], 0.0), now_s) if row[SEQ] in seqs else row for row in rows]
+
+
+def _was_in_backup(row: Row, restore: DatabaseRestoreRecord) -> bool:
+    """Returns whether the row was in the restored backup. For an event that gets its sequence number only when it is due,
+    its time decides whether the original database may have published it too."""
+    return restore.has(row[SEQ]) or (restores.is_numbered_when_due(row[TIME]) and added_at(row) < restore.until)
+
+
+def _add_restored_header(row: Row, known: Sequence[DatabaseRestoreRecord], due_s: float, now_s: float) -> Row:
+    """Returns the row with the header ``bothends-restored`` added, if it was ready to be published well before a restore.
+
+    Only the event's own time shows that it was added after a promotion, or to a restored file. A time in the future is ignored.
+    """
+    added_s = added_at(row)
+    ready_s = max(due_s, added_s if added_s <= now_s + restores.RECENT_S else 0.0)
+    firsts = [
+        first
+        for restore in known
+        if _was_in_backup(row, restore) and (first := max(restore.since, ready_s)) < restore.until - restores.RECENT_S
+    ]
+    if not firsts:
+        return row
+    header = resent.encode(resent.ResentEventHeader(resent.RESTORE, first=min(firsts), sent=now_s))
+    headers = [] if row[HEADERS] is None else unpack_headers(row[HEADERS])
+    # Prepend the header, because the two headers that carry a schema must remain the last ones.
+    return (*row[:HEADERS], pack_headers([header, *headers]), *row[HEADERS + 1 :])

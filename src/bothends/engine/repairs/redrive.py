@@ -30,7 +30,7 @@ from bothends.message import Headers
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import seen
 from bothends.stores.contract import AdminSteps
-from bothends.stores.operations import dead_letter_rows, effect_rows, inbox_rows, key_rows
+from bothends.stores.operations import dead_letter_rows, inbox_rows, key_rows
 from bothends.stores.operations.dead_letter_rows import DeadLetter
 from bothends.stores.operations.inbox_rows import InboxKey
 from bothends.stores.steps import Steps, run
@@ -131,7 +131,7 @@ def refusal(
     if letter.reason == "conflict":
         return _AGAINST["processed"].format(letter=letter.id, id=letter.message_id)
     if decisions or letter.reason == "outcome_unknown":
-        effects = yield from effect_rows.states(admin, letter.inbox, lock=lock)
+        effects = yield from inbox_rows.states(admin, letter.inbox, lock=lock)
         undecided = sorted({name for name, state, _ in effects if state in _UNKNOWN} - set(decisions))
         if letter.reason == "outcome_unknown" and undecided:
             return (
@@ -147,7 +147,7 @@ def refusal(
     return None
 
 
-def _accepts_decision(effect: effect_rows.ExternalCallState, verdict: UnknownEffectDecision) -> bool:
+def _accepts_decision(effect: inbox_rows.ExternalCallState, verdict: UnknownEffectDecision) -> bool:
     """Returns whether an operator may decide the outcome of this external call. A result that an operator gave may be replaced.
     If the call was refused after a ``repeat`` decision, the outcome of the earlier call is still unknown."""
     if effect.state == "refused":
@@ -158,7 +158,7 @@ def _accepts_decision(effect: effect_rows.ExternalCallState, verdict: UnknownEff
 def _decide(admin: AdminSteps, letter: DeadLetter, decisions: Mapping[str, UnknownEffectDecision]) -> Steps[None]:
     for name, verdict in decisions.items():
         # With "repeat", the operator overrides the handler's own if_unknown=, which would hold the key again.
-        yield from effect_rows.decide(
+        yield from inbox_rows.decide(
             admin,
             letter.inbox,
             name,

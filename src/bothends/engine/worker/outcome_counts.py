@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from bothends.base.events import TYPE_MAX
 from bothends.brokers.contract import Partition
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
 from bothends.engine.worker.work import InFlightRecord
 from bothends.stores.common.hosts import PendingHourlyCounts

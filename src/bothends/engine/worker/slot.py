@@ -16,9 +16,9 @@ from functools import partial
 from typing import NamedTuple, TypeAlias, TypeVar, cast
 
 from bothends.core.backoff import Backoff
+from bothends.core.consuming import DeliveryOutcome
 from bothends.core.error_texts import describe_error
 from bothends.core.message_names import subtype_of
-from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.context_variables import report_dead
 from bothends.engine.handling.running.runner import SyncHandlerRunner

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 
 from bothends.base.system import deadline
-from bothends.engine.handling.running.permit import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
 from bothends.engine.handling.transactions.commands import (
     ExclusiveRunAnswer,
     ExpireExclusiveRun,

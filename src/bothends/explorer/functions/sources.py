@@ -13,7 +13,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from bothends.explorer.databases.snapshots import UserDatabaseCloneScript
-from bothends.explorer.databases.sqlite.snapshots import read as read_sqlite
+from bothends.explorer.databases.sqlite.database import read as read_sqlite
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import sqlite_file
 from bothends.testing.patches import replacing

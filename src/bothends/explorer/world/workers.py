@@ -18,8 +18,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from bothends.brokers.contract import StartAt, Subscription
+from bothends.core.consuming import DeliveryOutcome
 from bothends.core.retry import Retry
-from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor

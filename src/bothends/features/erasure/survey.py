@@ -9,8 +9,8 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeVar
 
 from bothends.admin.console import AdminDatabase
+from bothends.core.content_hash import key_digest
 from bothends.core.display import shown
-from bothends.core.key_digests import key_digest
 from bothends.engine.handling.transactions import dead_letter_topic
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
 from bothends.message import Record

@@ -17,10 +17,9 @@ from functools import partial
 from msgspec.structs import replace
 
 from bothends.brokers.contract import Broker, Lag
-from bothends.core.consuming import fingerprint_of_reason
+from bothends.core.consuming import BlockedKeyState, fingerprint_of_reason
 from bothends.core.error_texts import ERROR_MAX, plain
 from bothends.core.retry import DELAY_MAX_S
-from bothends.core.states import BlockedKeyState
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_envelope
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.topic_records import pages

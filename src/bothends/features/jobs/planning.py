@@ -8,8 +8,8 @@ from datetime import UTC, datetime
 
 from bothends.base.codecs.json import encode
 from bothends.base.events import describe
+from bothends.core.consuming import BlockedKeyState
 from bothends.core.schedule import JobSchedule
-from bothends.core.states import BlockedKeyState
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import read
 from bothends.message import Record, RecordPosition

@@ -8,8 +8,7 @@ from functools import partial
 
 from bothends.admin.console import AdminDatabase, AdminSession
 from bothends.admin.status_types import LimitStatus, LimitWait, WaitingValue
-from bothends.core.capped_counts import at_least, capped_names
-from bothends.core.display import rounded
+from bothends.core.display import at_least, capped_names, rounded
 from bothends.core.limits import STUCK_S, WAIT_QUEUE_PREFIX, AppliedLimit, Limit, RateAndConcurrencyBounds, RateLimit
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.errors import OperatorTargetNotFound

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.base.config.durations import seconds_of
 from bothends.base.config.resolving import need_source
+from bothends.base.config.settings import seconds_of
 from bothends.core.display import parse
 from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339

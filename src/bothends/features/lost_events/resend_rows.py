@@ -20,7 +20,7 @@ from bothends.features.lost_events.manifest_writer import epoch_of
 from bothends.features.lost_events.resend_selection import SelectedResendEvents
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
-from bothends.stores.lost_events.resend_plan import PlannedResendEvent, ResendPlan
+from bothends.stores.lost_events.resends import PlannedResendEvent, ResendPlan
 from bothends.stores.steps import StepFunctionRunner
 
 OTHERS_MAX = 100_000

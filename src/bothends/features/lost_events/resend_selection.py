@@ -12,7 +12,7 @@ from bothends.engine.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
 from bothends.stores.lost_events.kept_events import RetainedPageMetadata
-from bothends.stores.lost_events.resend_plan import PlannedResendEvent, ResendPlan
+from bothends.stores.lost_events.resends import PlannedResendEvent, ResendPlan
 from bothends.stores.steps import StepFunctionRunner
 
 _UNSETTLED_MAX = 200_000

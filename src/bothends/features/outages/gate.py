@@ -12,11 +12,10 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from bothends.core.consuming import FailureDecision
+from bothends.core.consuming import BlockedKeyState, DeliveryOutcome, FailureDecision
 from bothends.core.error_texts import describe_error
 from bothends.core.message_names import message_name
 from bothends.core.retry import Retry
-from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.commands import Commands
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision, needs_run

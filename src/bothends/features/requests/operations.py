@@ -8,8 +8,7 @@ from bothends.admin.console import AdminSession
 from bothends.admin.health import HealthFinding
 from bothends.admin.topics import known_events
 from bothends.base.codecs.requests import FAILED
-from bothends.core.capped_counts import at_least
-from bothends.core.display import amount
+from bothends.core.display import amount, at_least
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.requests.request_rows import RequestReplyRow, count_unanswered, latest_requests

@@ -20,7 +20,7 @@ from bothends.base.codecs.requests import (
     failure,
 )
 from bothends.base.events import describe
-from bothends.core.states import DeliveryOutcome, InboxMessageState
+from bothends.core.consuming import DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, needs_run, skip_run
 from bothends.engine.handling.transactions.hooks import HandlerTransactionHook

@@ -1,17 +1,26 @@
-"""Fires due timers, a batch at a time, on its caller's thread and connection."""
+"""Fires due timers, a batch at a time, on its caller's thread and connection.
+
+The caller is usually a relay. No relay runs for an outbox that Debezium publishes, so there the workers' process fires them.
+"""
 
 from __future__ import annotations
 
 import math
+import threading
 import time
+from contextlib import closing
+from functools import partial
 
 from bothends.engine.relay.hooks import RelaySchedulerHook
+from bothends.errors import StoreUnavailable
+from bothends.stores import Store
+from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.contract import TimerSteps
-from bothends.stores.faults import is_refusal, sqlstate_of
-from bothends.stores.steps import StepFunctionRunner
+from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
+from bothends.stores.steps import StepFunctionRunner, run
 from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S
-from bothends.stores.troubles import safe_error_text
+from bothends.stores.troubles import OUTBOX, PermanentErrorReporter, safe_error_text
 from bothends.telemetry import logs
 
 SWEEP_S = 10.0
@@ -157,3 +166,37 @@ def _describe(error: Exception) -> str:
     """Describes a database error for the log, without the database's own text, which may quote the row."""
     code = sqlstate_of(error)
     return safe_error_text(error) if code is None else f"{safe_error_text(error)} (SQLSTATE {code})"
+
+
+class DebeziumTimerFiringLoop:
+    """Fires the due timers of an outbox that Debezium publishes. It looks for timers as often as a relay would renew a lease of
+    ``lease_s``. ``connect`` lends a connection for each iteration."""
+
+    def __init__(self, store: Store, connect: ConnectionFactory, lease_s: float) -> None:
+        self._url = store.url
+        self._connect = connect
+        self._probe_every_s = lease_s / 4
+        self._firing = DueTimerFirer(store.timers, lease_s)
+        self._refusals = PermanentErrorReporter(store, OUTBOX, "timers", "the firing of timers", connect)
+
+    def run(self, stop: threading.Event, ready: threading.Event) -> None:
+        ready.set()
+        wait_s = 0.0
+        while not stop.wait(wait_s):
+            wait_s = self._probe_every_s
+            try:
+                self._fire_or_probe()
+            except Exception as error:
+                if not isinstance(error, StoreUnavailable) and fault_of(error) is None:
+                    raise
+                self._refusals.failed(self._url, error)
+            else:
+                self._refusals.succeeded()
+                wait_s = max(0.0, min(wait_s, self._firing.schedule.fire_at - time.monotonic()))
+
+    def _fire_or_probe(self) -> None:
+        with closing(self._connect(name="bothends timers")) as connection:
+            if time.monotonic() >= self._firing.schedule.fire_at:
+                self._firing.fire_batch(partial(run, executor=connection))
+            else:
+                self._firing.probe(partial(run, executor=connection))

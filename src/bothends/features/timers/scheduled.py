@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple, TypedDict, get_args
 import msgspec
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.base.config.durations import EXAMPLES, seconds_of
+from bothends.base.config.settings import EXAMPLES, seconds_of
 from bothends.core.display import shown
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339, unix_of

@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple
 
 from bothends.admin.console import AdminDatabase
 from bothends.admin.trace import event_audit_target
-from bothends.core.key_digests import key_digest
+from bothends.core.content_hash import key_digest
 from bothends.core.message_names import TASK_TYPE
 from bothends.core.times import rfc3339
 from bothends.engine.repairs.audit import AuditActor, audit

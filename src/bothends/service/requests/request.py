@@ -1,12 +1,17 @@
-"""Checks one request, writes it, and turns its reply into an answer or an error."""
+"""Checks one request, writes it, and turns its reply into an answer or an error.
+
+The requests that a handler sends with ``ask`` are recorded as outside calls of its message, like the calls of ``ctx.once``.
+"""
 
 from __future__ import annotations
 
 import json
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
+from contextvars import ContextVar
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -21,8 +26,7 @@ from bothends.base.contexts import RUNNING
 from bothends.base.events import describe
 from bothends.base.system.wakeup import database_of
 from bothends.core.command_texts import argument
-from bothends.core.content_hash import content_hash
-from bothends.core.key_digests import key_digest
+from bothends.core.content_hash import content_hash, key_digest
 from bothends.errors import (
     ConfigError,
     EffectNotAllowed,
@@ -35,15 +39,43 @@ from bothends.errors import (
 )
 from bothends.message import Message
 from bothends.outbox import Outbox
-from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerSentRequestTracker
 from bothends.stores import Store
 from bothends.stores.requests.request_rows import ASK, add_request, ask_again, record_call
+from bothends.stores.rows import ExternalCallKey
 from bothends.stores.steps import Steps
 
 _TIMEOUT_MAX_S = 86_400
 _ID_BYTES_MAX = 255
 """The limit of AMQP's correlation id."""
 _read_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+@dataclass(eq=False)
+class HandlerSentRequestTracker:
+    """Tracks the requests that one run of a handler with ``effects=True`` sends with ``ask``."""
+
+    store: Store
+    service: str
+    message: ExternalCallKey
+    """Identifies the handler's message. Its ``name`` is not set."""
+    key_digest: bytes
+    is_over: Callable[[], bool]
+    """Returns True once the handler has returned. Requests from tasks that it left running then count as ordinary requests."""
+    is_current: Callable[[], bool]
+    """Returns False once the run has been abandoned. Its message may be a dead letter by then."""
+    names: list[str] = field(default_factory=list)
+    """The requests' names in the table ``effects``. A request's row may not be committed yet, and a request in another database
+    has none."""
+    outage: BaseException | None = None
+    """The latest ``ReplyTimeout`` that the consumer's own database has caused."""
+
+
+ASKING: ContextVar[HandlerSentRequestTracker | None] = ContextVar("bothends_asking", default=None)
+"""The requests of the current handler run. None within a call of ``ctx.once``, which records the outcome of all that it
+sends."""
+BLOCKS: ContextVar[Callable[[str, str], bool] | None] = ContextVar("bothends_blocks", default=None)
+"""Set within ``ctx.reading()``. The function gets a command's type and its reply topic, and returns whether handling either
+would wait for the connection that the block holds."""
 
 
 def _without(fields: dict[str, msgspec.Raw], names: list[str]) -> bytes:

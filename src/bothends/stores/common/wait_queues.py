@@ -7,7 +7,7 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from bothends.core.states import BlockedKeyState
+from bothends.core.consuming import BlockedKeyState
 from bothends.stores.common.parked_messages import KEY, ParkedMessageSteps
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey

@@ -7,7 +7,7 @@ import json
 from collections.abc import Collection
 from typing import NamedTuple, TypedDict
 
-from bothends.core.capped_counts import at_least
+from bothends.core.display import at_least
 from bothends.stores.common.wait_queues import IN_LINE, NAMED_LINES
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.dialect import AdminSteps, SqlBuilder

@@ -11,8 +11,7 @@ from bothends.message import Headers, Record
 from bothends.stores.common.parked_messages import KEY
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.message_names import is_named, name_in, of_task
-from bothends.stores.operations.effect_rows import OF_MESSAGE
-from bothends.stores.operations.inbox_rows import INBOX, InboxKey
+from bothends.stores.operations.inbox_rows import INBOX, OF_MESSAGE, InboxKey
 from bothends.stores.operations.key_rows import ConsumerOrderingKey, record_from
 from bothends.stores.operations.queries import listed
 from bothends.stores.rows import unpack_headers

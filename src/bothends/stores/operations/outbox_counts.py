@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, TypedDict
 
-from bothends.core.capped_counts import at_least
+from bothends.core.display import at_least
 from bothends.core.times import unix_of
 from bothends.stores import meta
 from bothends.stores.dialect import AdminSteps, SqlBuilder

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from bothends.core.capped_counts import at_least
+from bothends.core.display import at_least
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import SqlResult, Steps
 

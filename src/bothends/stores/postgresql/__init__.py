@@ -17,10 +17,9 @@ from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.erasure import PostgresqlErasure
 from bothends.stores.postgresql.hosts import PostgresqlConsumerGroups, PostgresqlMultiConsumerSteps, PostgresqlRunningHandlers
 from bothends.stores.postgresql.inbox import PostgresqlInbox
-from bothends.stores.postgresql.outbox import PostgresqlOutbox
+from bothends.stores.postgresql.outbox import PostgresqlOutbox, PostgresqlTimers
 from bothends.stores.postgresql.risks import connection_limit, risks
 from bothends.stores.postgresql.sessions import PostgresqlSessionHeartbeats
-from bothends.stores.postgresql.timers import PostgresqlTimers
 from bothends.stores.steps import Steps, run
 
 if TYPE_CHECKING:

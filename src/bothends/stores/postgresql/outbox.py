@@ -1,23 +1,30 @@
-"""Adds events to the outbox on PostgreSQL."""
+"""Changes the outbox on PostgreSQL: adds events, and cancels and fires timers.
+
+Firing is one statement, so that no process can freeze while it holds the timers' locks.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import Any
 
 from msgspec.structs import asdict, astuple
 
 from bothends.base.codecs.cloudevents import pack_attributes, pack_headers
 from bothends.base.codecs.outbox_rows import OutboxRow
+from bothends.errors import StoreUnavailable
+from bothends.stores.common.held import FIELDS
 from bothends.stores.common.outbox import columns, duplicate
 from bothends.stores.dialect import quoted_schema
 from bothends.stores.steps import Sql, Steps
+from bothends.stores.timers.timer_rows import BATCH_MAX, BYTES_MAX, DUE, EVER_S, FIRED, NAMED, TimerName, TimerSteps
 
 ROWS_MAX = 500
 """Rows that one statement adds at most."""
 _IF_NEW = " on conflict do nothing"
 """Ends an insert of events that may be there already, because their handler runs again."""
-BYTES_MAX = 8 * 1024 * 1024
+_INSERT_BYTES_MAX = 8 * 1024 * 1024
 """Bytes of bodies and headers in one statement; its last row may go beyond."""
 
 _PLAIN = "id, source, type, topic, key, body, content_type, time"
@@ -40,6 +47,14 @@ _TYPES = {
 """The fields of ``OutboxRow`` that are written, in its order."""
 _VERSION = 1
 """The default of the table's column."""
+_SCAN_MAX = 10 * BATCH_MAX
+"""Most due timers among which a batch is chosen, while the keys of ``strict`` ones are locked."""
+_CANCELS_MAX = 1_000
+"""Most statements of one cancel. Each but the first follows the commit of another transaction that has deleted the timer."""
+_CANCEL = (
+    f"with gone as (delete from {{s}}.timers where {NAMED} returning 1) "
+    f"select exists (select from gone), exists (select from {{s}}.timers where {NAMED})"
+)
 
 
 def lock_keys(s: str, rows_added: Sequence[OutboxRow]) -> Steps[None]:
@@ -60,12 +75,12 @@ def lock_keys(s: str, rows_added: Sequence[OutboxRow]) -> Steps[None]:
 
 
 def statements(rows_added: Sequence[OutboxRow]) -> Iterator[Sequence[OutboxRow]]:
-    """Splits rows into groups for one statement each. A group ends at ROWS_MAX rows, or with the row that reaches BYTES_MAX
-    bytes."""
+    """Splits rows into groups for one statement each. A group ends at ROWS_MAX rows, or with the row that reaches
+    _INSERT_BYTES_MAX bytes."""
     begin = size = 0
     for end, row in enumerate(rows_added, 1):
         size += len(row.body or b"") + sum(len(name) + len(value) for name, value in row.headers)
-        if end - begin == ROWS_MAX or size >= BYTES_MAX:
+        if end - begin == ROWS_MAX or size >= _INSERT_BYTES_MAX:
             yield rows_added[begin:end]
             begin = end
             size = 0
@@ -130,3 +145,58 @@ class PostgresqlOutbox:
         lists["attributes"] = [pack_attributes(row.attributes) for row in rows_added]
         lists["headers"] = [pack_headers(row.headers) for row in rows_added]
         yield Sql(self._insert_many + end, lists, rows=False)
+
+
+class PostgresqlTimers(TimerSteps):
+    _from_unix = "to_timestamp(cast(:{} as float8))"
+    _due_unix = "extract(epoch from due_at)::float8"
+
+    def cancel(self, source: str, name: str) -> Steps[bool]:
+        """Deletes a timer, and returns whether it was pending. If the DELETE has waited for a transaction that replaced the
+        timer's row, it does not see the new row. So it is repeated whenever it has seen a row and deleted none."""
+        for _ in range(_CANCELS_MAX):
+            done = yield self._texts.sql(_CANCEL, source=source, name=name)
+            was_deleted, was_seen = done.rows[0]
+            if was_deleted or not was_seen:
+                return bool(was_deleted)
+        raise StoreUnavailable(
+            f"a timer still waits after {_CANCELS_MAX} tries to cancel it: repeat the transaction, and look for a trigger or a "
+            "policy that prevents a DELETE from the table timers"
+        )
+
+    def fire_inside(self, back_s: float = EVER_S, only: TimerName | None = None) -> Steps[int]:
+        named = {} if only is None else only._asdict()
+        done = yield self._texts.sql(_fire_text(self._texts.quoted, bool(named)), back_s=float(back_s), **named)
+        return int(done.rows[0][0])
+
+    fire = fire_inside
+
+
+@lru_cache(maxsize=16)
+def _fire_text(quoted: str, is_named: bool) -> str:
+    # One process fires at a time, or the batches of two would overtake each other.
+    my_turn = f"(select pg_try_advisory_xact_lock(hashtextextended('{quoted}.timers', 0)))"
+    # The same key lock as in ``outbox_add``. Only try it: waiting would deadlock with a caller that adds an event and then
+    # cancels the timer.
+    key_is_free = (
+        f"pg_try_advisory_xact_lock(hashtextextended('{quoted}.outbox key ' || topic || ' ' || encode(key, 'hex'), 0))"
+    )
+    # A limit that the planner cannot read makes it follow the index, whatever the statistics say. A row that has changed since
+    # the statement began has a ctid that the DELETE does not see, and is left to the next batch.
+    return f"""
+        with due as materialized (
+            select place, due_at, size from (
+                select ctid as place, due_at, strict, topic, key,
+                    coalesce(octet_length(body), 0) + coalesce(octet_length(headers), 0) as size
+                from {{s}}.timers where {DUE} and {NAMED if is_named else my_turn}
+                order by due_at limit (select {_SCAN_MAX}) for update skip locked) unlocked
+            where case when strict then {key_is_free} else true end limit {BATCH_MAX}),
+        gone as (
+            delete from {{s}}.timers where ctid = any (array(
+                select place from (
+                    select place, sum(size) over (order by due_at rows unbounded preceding) - size as before from due) summed
+                where before < {BYTES_MAX}))
+            returning *),
+        added as (
+            insert into {{s}}.outbox ({FIELDS}) select {FIRED} from gone order by due_at, time on conflict do nothing)
+        select count(*) from gone"""

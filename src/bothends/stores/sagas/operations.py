@@ -13,7 +13,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from bothends.core.capped_counts import at_least
+from bothends.core.display import at_least
 from bothends.errors import ConfigError
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.operations.queries import COUNT_MAX, counted

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from contextvars import Context, copy_context
 from functools import partial
 
+from bothends.core.consuming import DeliveryOutcome
 from bothends.core.message_names import has_subtypes, message_name
-from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.delivery import Delivery, PendingOnDeadCall, hide_all, log_fields
 from bothends.service import name_of
 from bothends.telemetry import sentry

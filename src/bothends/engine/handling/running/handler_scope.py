@@ -18,8 +18,7 @@ from bothends.base.ids import derived_id
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid
-from bothends.engine.handling.running.permit import HandlerFencingCheck
-from bothends.engine.handling.running.runner_connections import OrmAttachedConnection
+from bothends.engine.handling.running.runner_connections import HandlerFencingCheck, OrmAttachedConnection
 from bothends.engine.handling.running.spans import traced_once
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
@@ -27,7 +26,7 @@ from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.service.requests.reply_rows import BufferedReply, waiting_commands
-from bothends.service.requests.run_requests import ASKING, BLOCKS, HandlerSentRequestTracker
+from bothends.service.requests.request import ASKING, BLOCKS, HandlerSentRequestTracker
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
 from bothends.stores.guard import too_late

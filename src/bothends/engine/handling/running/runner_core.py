@@ -25,10 +25,10 @@ from bothends.engine.handling.running.handler_scope import (
 from bothends.engine.handling.running.middleware import wrap_in_middleware
 from bothends.engine.handling.running.missing_awaits import close_unawaited, watch_dropped
 from bothends.engine.handling.running.orm import OrmAdapter
-from bothends.engine.handling.running.permit import HandlerFencingCheck
 from bothends.engine.handling.running.runner_connections import (
     ConnectionBorrowerProtocol,
     HandlerConnectionManager,
+    HandlerFencingCheck,
     OrmAttachedConnection,
 )
 from bothends.engine.handling.running.spans import traced_call
@@ -54,7 +54,7 @@ from bothends.engine.handling.transactions.delivery import Delivery, hide_all, l
 from bothends.engine.handling.transactions.verdict import with_cause
 from bothends.errors import Permanent, StoreUnavailable
 from bothends.service import Handler
-from bothends.service.requests.run_requests import ASKING
+from bothends.service.requests.request import ASKING
 from bothends.stores.connection import AsyncConnection, Connection, DriverTransactionState, PipelineGivenUp
 from bothends.stores.faults import within
 from bothends.stores.guard import ConnectionGuardPhase, Guard

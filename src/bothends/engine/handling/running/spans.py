@@ -6,7 +6,7 @@ from collections.abc import Generator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.transactions.commands import HandlerResult, Superseded
 from bothends.engine.handling.transactions.delivery import Delivery, hide_all, problem_failure
 from bothends.stores.steps import Calls

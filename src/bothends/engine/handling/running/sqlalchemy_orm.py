@@ -13,7 +13,7 @@ from functools import cache
 from types import FrameType
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from bothends.base.config.schemes import STORES
+from bothends.base.config.urls import STORES
 from bothends.base.contexts import RUNNING
 from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter

@@ -17,9 +17,8 @@ from collections.abc import Container, Mapping, Sequence
 from itertools import dropwhile
 
 from bothends.base.events import queue_of
-from bothends.core.consuming import FailureDecision, fingerprint_of_reason
+from bothends.core.consuming import BlockedKeyState, DeliveryOutcome, FailureDecision, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
-from bothends.core.states import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.crash_suspects import Name

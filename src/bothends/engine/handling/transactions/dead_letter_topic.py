@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from bothends.base.codecs import resent
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.base.ids import uuid7
+from bothends.core.consuming import DeliveryOutcome, InboxMessageState
 from bothends.core.content_hash import content_hash
-from bothends.core.states import DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import edit

@@ -15,14 +15,13 @@ from bothends.base.codecs.outbox_rows import sequence_of, unpack_debezium_record
 from bothends.base.codecs.resent import ResentEventHeader, find, hidden
 from bothends.base.events import queue_of
 from bothends.core.begun import history_has_run, history_with_not_sent, history_with_undone_run
-from bothends.core.consuming import FailureDecision, OutcomeUnknown, fingerprint_of_reason
+from bothends.core.consuming import DeliveryOutcome, FailureDecision, OutcomeUnknown, fingerprint_of_reason
 from bothends.core.content_hash import content_hash
 from bothends.core.error_texts import describe_error, quote_error, text_of
 from bothends.core.limits import AppliedLimit
 from bothends.core.message_names import SUBTYPE_LABEL, cause_of_subtype, subtype_of
 from bothends.core.on_dead import OnDeadReport
 from bothends.core.redaction import NO_RULES, Redactor
-from bothends.core.states import DeliveryOutcome
 from bothends.errors import Undecodable
 from bothends.message import Message, Record
 from bothends.service import Handler

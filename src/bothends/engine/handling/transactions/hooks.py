@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery, needs_run, skip_run
 from bothends.stores.rows import ParkedOrDeadMessage

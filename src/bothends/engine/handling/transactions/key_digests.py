@@ -3,7 +3,7 @@ them."""
 
 from __future__ import annotations
 
-from bothends.core.key_digests import key_digest
+from bothends.core.content_hash import key_digest
 from bothends.engine.handling.transactions import dead_letter_topic
 from bothends.engine.handling.transactions.delivery import Delivery
 

@@ -12,9 +12,8 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 
-from bothends.core.consuming import FailureDecision, fingerprint_of_reason
+from bothends.core.consuming import BlockedKeyState, DeliveryOutcome, FailureDecision, InboxMessageState, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
-from bothends.core.states import BlockedKeyState, DeliveryOutcome, InboxMessageState
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.delivery import (

@@ -15,10 +15,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from bothends.core.consuming import FailureDecision, HandlerStuck, HandlerTimeout
+from bothends.core.consuming import DeliveryOutcome, FailureDecision, HandlerStuck, HandlerTimeout
 from bothends.core.error_texts import describe_error, traceback_of
 from bothends.core.on_dead import RETRIED_REASONS, OnDeadReport, find_doubt, has_committed, history_with_report
-from bothends.core.states import DeliveryOutcome
 from bothends.engine.handling.transactions.commands import Released
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery

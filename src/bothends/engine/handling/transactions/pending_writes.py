@@ -11,7 +11,7 @@ from operator import itemgetter
 import msgspec
 
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.core.states import BlockedKeyState, DeliveryOutcome
+from bothends.core.consuming import BlockedKeyState, DeliveryOutcome
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
 from bothends.engine.handling.transactions.dead_letter_topic import build_dead_letter_copy
 from bothends.engine.handling.transactions.delivery import Delivery

@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from bothends.core.consuming import fingerprint_of_reason
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome, fingerprint_of_reason
 from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import Undecodable

@@ -11,8 +11,7 @@ from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Any, ClassVar
 
-from bothends.core.consuming import SwallowedError
-from bothends.core.states import DeliveryOutcome
+from bothends.core.consuming import DeliveryOutcome, SwallowedError
 from bothends.engine.handling.transactions.blame import HandlerFailureAttributor
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig

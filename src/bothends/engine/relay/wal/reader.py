@@ -6,8 +6,7 @@ import time
 import uuid
 
 from bothends.engine.relay.pipeline import PublishPipeline, RelayFencedOff
-from bothends.stores.postgresql.wal.inserts import LogUnreadable
-from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder, WalEventPage
+from bothends.stores.postgresql.wal.pgoutput import LogUnreadable, PgOutputDecoder, WalEventPage
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.postgresql.wal.replication import ReplicationConnection
 

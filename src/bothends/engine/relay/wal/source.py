@@ -35,8 +35,7 @@ from bothends.engine.relay.wal.reader import WalReader
 from bothends.errors import ConfigError
 from bothends.stores.contract import RelaySteps
 from bothends.stores.faults import DatabaseErrorKind, fault_of
-from bothends.stores.postgresql.wal.inserts import LogUnreadable
-from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
+from bothends.stores.postgresql.wal.pgoutput import LogUnreadable, PgOutputDecoder
 from bothends.stores.postgresql.wal.relay_log import WalPositionSaveResult
 from bothends.stores.postgresql.wal.replication import ReplicationConnection, ReplicationFailed
 from bothends.stores.postgresql.wal.slots import ReplicationSlotSteps, lsn_text
