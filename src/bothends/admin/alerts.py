@@ -4,8 +4,6 @@ The monitoring process sends the webhooks itself and keeps its state in memory, 
 database or the relay is the problem. After a restart it therefore repeats the alerts that still apply, under the same ids.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -1,7 +1,5 @@
 """Lets an application continue after its broker has lost all data, or has been replaced by another broker."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from bothends.admin import resets

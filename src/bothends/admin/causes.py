@@ -4,8 +4,6 @@ A cause is a pair of a consumer and an error fingerprint. Triggers maintain its 
 fast with millions of dead letters as with ten. A cause on hold is still counted, but ``health`` and alerts ignore it.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads the status figures of consumers from a database."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Lists, pauses, resumes and forgets consumers."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Compares the events that an application declares with the contract files in its repository."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Iterator

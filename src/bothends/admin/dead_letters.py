@@ -1,7 +1,5 @@
 """Lists and shows dead letters. ``engine/repairs/dead_letters.py`` changes them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

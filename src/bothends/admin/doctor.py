@@ -1,7 +1,5 @@
 """Finds settings that put a delivery guarantee at risk, without changing any. ``health`` finds what is already wrong."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

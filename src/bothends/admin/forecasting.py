@@ -1,7 +1,5 @@
 """Keeps a short history of the status figures, to show their trends and to forecast when they will reach a limit."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from typing import NamedTuple

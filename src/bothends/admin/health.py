@@ -1,7 +1,5 @@
 """Finds the problems that need an operator now, each with its fix, in the result of ``status.read``."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self

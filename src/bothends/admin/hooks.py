@@ -5,8 +5,6 @@ Every function that reads or evaluates a whole status requires these hooks as an
 ``health`` would wrongly report success. ``wiring.status_hooks`` returns the hooks of all built-in features.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 

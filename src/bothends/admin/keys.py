@@ -1,7 +1,5 @@
 """Lists, shows, retries, skips and replaces the waiting keys of a consumer. ``outbox.py`` does that for the outbox's keys."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from bothends.admin.console import AdminSession

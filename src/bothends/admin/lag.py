@@ -1,8 +1,6 @@
 """Asks brokers how far consumers are behind, for the status, and finds workers that have stalled. Also finds task calls that
 wait in a priority topic (band) that no worker reads, for example after a rollback."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ Dead letters and parked messages might go unreported if their consumer belongs t
 live worker. Pending work, such as scheduled events and open sagas, would never be handled.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from typing import Literal

@@ -1,8 +1,6 @@
 """Turns the result of ``status.read`` into gauges. These describe databases and brokers, so relays and workers do not report
 them: they would be counted once per process, and be missing when no process is alive."""
 
-from __future__ import annotations
-
 import math
 import threading
 import time

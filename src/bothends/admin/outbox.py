@@ -4,8 +4,6 @@ Only the relay that owns a lane may change its rows. So an operator's command st
 Without a running relay the request waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Literal
 

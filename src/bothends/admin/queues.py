@@ -1,7 +1,5 @@
 """Inspects the queues from which consumers read, at brokers that have queues instead of a log with positions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 

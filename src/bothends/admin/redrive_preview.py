@@ -1,7 +1,5 @@
 """Predicts what a redrive would do with each dead letter, using the same rules as the redrive itself. Changes nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Resets a consumer's positions at the broker, and predicts the effects of a reset."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Lists the handlers, tasks and jobs that are running now."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Creates, changes and removes the tables in an application's databases, and the replication slots that belong to them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ Counts stop at a limit (see ``core/display.py``), so that ``status`` stays fast 
 letters are exact.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime
 

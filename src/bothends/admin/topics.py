@@ -1,7 +1,5 @@
 """Lists the topics that an application uses, and who adds and handles the events in them."""
 
-from __future__ import annotations
-
 import ast
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping

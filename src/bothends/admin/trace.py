@@ -3,8 +3,6 @@
 The ids of caused events are derived from the event's own id, so they can be looked up.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -1,8 +1,6 @@
 """Determines which of the problems that workers and relays have reported still apply, from their stored reports and their start
 markers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from bothends.admin.status_types import TroubleStatus

@@ -1,7 +1,5 @@
 """Finds what should be fixed although every message is still delivered. These warnings do not make ``health`` fail."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from bothends.admin.health import HealthFinding

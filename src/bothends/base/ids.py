@@ -1,7 +1,5 @@
 """Makes ids of events: time-ordered ones for new events, and derived ones that stay the same when a handler runs again."""
 
-from __future__ import annotations
-
 import os
 import random
 import threading

@@ -1,7 +1,5 @@
 """Opens brokers by URL. An adapter is imported when its URL is first opened."""
 
-from __future__ import annotations
-
 import importlib.util
 from typing import Any
 

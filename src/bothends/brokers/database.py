@@ -4,8 +4,6 @@ The URL is that of the database. ``?retention_days=7`` says how long records are
 URL (0: for ever). Groups are kept in the database of each consumer.
 """
 
-from __future__ import annotations
-
 import json
 import time
 import zlib

@@ -7,8 +7,6 @@ notifications cannot arrive, as behind a connection pooler, a cheap statement po
 role may not run that statement, the end offsets are checked at the polling rate instead.
 """
 
-from __future__ import annotations
-
 import copy
 import math
 import threading

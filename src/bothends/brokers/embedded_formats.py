@@ -1,7 +1,5 @@
 """Creates the tables of an embedded log, or upgrades a file from an earlier format, in one transaction."""
 
-from __future__ import annotations
-
 import re
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """Parses the small metadata notes that bothends stores at a broker, where other programs can overwrite them."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated, TypeVar
 

@@ -9,8 +9,6 @@ time: the timeout would close the connection, and the next poll would have even 
 one limit only once the worker is stopping, when no poll will follow.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator

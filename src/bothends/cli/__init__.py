@@ -1,7 +1,5 @@
 """The command line. ``main`` imports few modules, so that a restarted supervisor starts its first child process at once."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Reads a new body for a waiting message from a file, stdin or an editor, and checks that the consumer can decode it."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import subprocess

@@ -3,8 +3,6 @@
 ``--version`` shows the commit too, because people install from the main branch, where builds share a version number.
 """
 
-from __future__ import annotations
-
 import importlib
 import json
 import os

@@ -1,7 +1,5 @@
 """``contracts``: keeps the events' schemas in files, and finds changes that would break other services."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Annotated

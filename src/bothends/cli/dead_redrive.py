@@ -1,7 +1,5 @@
 """Carries out ``dead redrive`` for dead letters: previews the redrive, starts its job, follows it and prints how it ended."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Prints dead letters on a terminal: grouped by cause, one line each, with the commands for the next step below."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """``doctor`` finds risky settings, and ``plan`` calculates the capacity needed to recover from an outage."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from typing import Annotated

@@ -1,7 +1,5 @@
 """``init``: writes a first project with settings, one event with a handler and a case, and a test."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """``metrics``: prints or serves the gauges of databases and brokers."""
 
-from __future__ import annotations
-
 import math
 import os
 import signal

@@ -1,7 +1,5 @@
 """``relay``, ``work`` and ``run``: start a supervisor and its children."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 from types import SimpleNamespace

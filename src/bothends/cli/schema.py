@@ -1,7 +1,5 @@
 """``schema``: applies migrations, and shows their status and SQL."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

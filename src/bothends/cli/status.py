@@ -1,8 +1,6 @@
 """``status``, ``running``, ``health`` and ``config``: print numbers, the handlers that are running now, problems and
 settings."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """``trace``: prints the history of one event, or the events of one key."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any
 
 import typer

@@ -1,7 +1,5 @@
 """Keeps the deprecated ``Retry(mode=...)`` and ``Retry.mode`` working. The mode is stored, but has no effect."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any, TypeVar
 

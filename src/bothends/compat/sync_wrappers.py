@@ -3,8 +3,6 @@
 A worker chooses between a thread and the event loop before the first call, so it has to inspect the wrapper's code.
 """
 
-from __future__ import annotations
-
 import contextlib
 import dis
 import inspect

@@ -1,7 +1,5 @@
 """Computes how long to wait after failures in a row, and decides when a server that has failed may be tried again."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import NamedTuple
 

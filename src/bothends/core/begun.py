@@ -5,8 +5,6 @@ entry of the history says so for all runs. A worker of an earlier release does n
 ``stores/common/begun.py`` has the whole test, which also looks at outside calls and at runs in progress.
 """
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -4,8 +4,6 @@
 known here counts as a break.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 from collections.abc import Iterator

@@ -8,8 +8,6 @@ A loan may come without a connection, and its borrower then opens one. Connectio
 coroutines, for an ORM) share one count, so an idle one is closed to make room for another kind.
 """
 
-from __future__ import annotations
-
 import enum
 import math
 from collections import deque

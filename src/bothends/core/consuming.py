@@ -21,8 +21,6 @@ message:
     RETRYING, SCHEMA ── head dead, policy ``hold`` ──▶ HELD ── operator: retry, skip, replace ──▶ RETRYING
 """
 
-from __future__ import annotations
-
 import enum
 import hashlib
 import json

@@ -9,8 +9,6 @@ unchanged.
 so their form never changes.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

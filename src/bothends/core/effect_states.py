@@ -11,8 +11,6 @@
 is safe.
 """
 
-from __future__ import annotations
-
 import enum
 from typing import Literal
 

@@ -5,8 +5,6 @@ anything but ``hide`` gets it. ``hide`` must come first, since half a secret can
 that is longer than ``SEARCHED_MAX``, but hides it whole.
 """
 
-from __future__ import annotations
-
 import os
 import traceback
 from collections.abc import Callable, Iterator

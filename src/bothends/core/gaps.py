@@ -1,7 +1,5 @@
 """Keeps track of the numbers that are missing from a series, and writes and reads lists of numbers such as ``5-7,9``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from itertools import pairwise

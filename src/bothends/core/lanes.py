@@ -1,7 +1,5 @@
 """Assigns keys to lanes. Each of the 64 lanes of an outbox is published by one relay at a time, in order."""
 
-from __future__ import annotations
-
 import hashlib
 
 LANES = 64

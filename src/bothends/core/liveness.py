@@ -4,8 +4,6 @@ Only the watcher's own monotonic clock is used, and only time in which the datab
 clock that jumps elsewhere nor a stalled database makes a process look frozen.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

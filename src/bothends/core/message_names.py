@@ -4,8 +4,6 @@ All tasks share one type, since a worker ignores types that it does not know. Th
 subjects of other events are often ids, and are never used as a name.
 """
 
-from __future__ import annotations
-
 import hashlib
 from functools import lru_cache
 

@@ -4,8 +4,6 @@ The callback reports to others that a message has failed, so it is called only w
 failed, and nothing suggests that an effect of the message may have happened.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NamedTuple, NotRequired, TypedDict

@@ -5,8 +5,6 @@ number of partitions. So once each has given up its surplus and taken free parti
 member.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

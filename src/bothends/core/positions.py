@@ -5,8 +5,6 @@ are settled in any order, so the position must only move past records that are a
 (transaction markers, compaction, retention), so only the offsets that were handed out count.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Hashable, Iterator, Mapping
 from operator import attrgetter, lt

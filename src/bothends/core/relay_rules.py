@@ -7,8 +7,6 @@ A row that becomes visible later is either *late* (``seq <= hwm``: its transacti
 late, and the snapshot is empty.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Computes how long the inbox must keep a message's row, so that no copy of the message can arrive after the row is gone."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import Literal, NamedTuple

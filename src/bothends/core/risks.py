@@ -1,8 +1,6 @@
 """Describes a database or broker setting that can break a delivery guarantee. Each store and broker reports its own risks, and
 ``bothends doctor`` shows them."""
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 

@@ -1,7 +1,5 @@
 """Checks that a user's function can be called in the way that bothends will call it."""
 
-from __future__ import annotations
-
 import inspect
 
 from bothends.errors import ConfigError

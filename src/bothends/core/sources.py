@@ -4,8 +4,6 @@ The stored position guarantees that every event whose transaction committed befo
 of that position, another client has moved the slot.
 """
 
-from __future__ import annotations
-
 import enum
 import re
 from typing import Literal, NamedTuple

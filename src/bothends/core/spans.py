@@ -1,8 +1,6 @@
 """Remembers where the rows of large, late-committing transactions lie in the outbox, so that each page reads only its own
 rows."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate

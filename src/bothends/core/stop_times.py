@@ -1,8 +1,6 @@
 """Divides up the time of a graceful shutdown. Runs in progress get all of ``stop_timeout_s``, and the clean-up comes after
 it."""
 
-from __future__ import annotations
-
 _LEAVE_S = 1.0
 """Seconds in which a worker leaves its group and writes its last report."""
 

@@ -4,8 +4,6 @@ On free-threaded Python, and with ``-X thread_inherit_context=1``, a new thread 
 our threads are started on demand and live long, so they would keep one poll's deadline or one handler's run for ever.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextvars import Context

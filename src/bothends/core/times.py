@@ -1,7 +1,5 @@
 """Formats and parses times for people and envelopes, and rejects implausible ones."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 TIME_MAX = 10**11

@@ -4,8 +4,6 @@ Every (invoice, consumer) pair must have exactly one effect, and every charge ex
 of a key must be in the input's order. Units and revenue per product must equal the sums computed from the input.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal

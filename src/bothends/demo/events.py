@@ -1,7 +1,5 @@
 """The events of the marketplace. Topics carry the run's name, so that runs on one broker do not disturb each other."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from decimal import Decimal

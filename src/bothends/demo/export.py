@@ -1,8 +1,6 @@
 """Writes and reads the export, ``product,units,revenue``, with exact totals from the consumers' databases, sorted by code
 point."""
 
-from __future__ import annotations
-
 import csv
 import os
 from collections.abc import Mapping

@@ -6,8 +6,6 @@ It is the real relay with a changed broker: instead of passing on the first conf
 with SIGKILL. It prints how many records were confirmed.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import signal

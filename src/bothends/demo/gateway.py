@@ -7,8 +7,6 @@ is appended to a file before it is answered. For some keys, the first answer com
     python -m bothends.demo.gateway FILE        prints its URL; ends when its standard input ends
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import http.client

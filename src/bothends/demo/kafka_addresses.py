@@ -6,8 +6,6 @@ and hides APIs that it cannot parse. All other bytes pass unchanged. It does no 
 guide.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from typing import NamedTuple

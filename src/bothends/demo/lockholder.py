@@ -3,8 +3,6 @@
 python -m bothends.demo.lockholder SECONDS FILE [FILE...]        one file after another; prints each when it is locked
 """
 
-from __future__ import annotations
-
 import sqlite3
 import sys
 import time

@@ -1,7 +1,5 @@
 """Adds amounts of money exactly. An amount with more than 60 digits raises an error; none is ever rounded."""
 
-from __future__ import annotations
-
 import decimal
 import re
 from collections.abc import Iterable

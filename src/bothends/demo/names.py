@@ -1,7 +1,5 @@
 """Names of a run's schemas, topics and groups on shared servers."""
 
-from __future__ import annotations
-
 import secrets
 
 APP = "bothends.demo.app"

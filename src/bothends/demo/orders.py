@@ -6,8 +6,6 @@ is a cancellation. The key is ``CustomerID`` as written in the first line, else 
 A file is plain or gzipped CSV, and may have the variations that people and spreadsheets produce.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import gzip

@@ -1,8 +1,6 @@
 """Defines the result of a demo run and the rule that decides whether it is ok. Shows a progress bar during the run, and a table
 at its end. With ``--json`` these go to stderr."""
 
-from __future__ import annotations
-
 import json
 import sys
 from dataclasses import asdict, dataclass, field

@@ -4,8 +4,6 @@ Real workers create every dead letter. Only the times are invented: the night is
 then moved into the past.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,8 +1,6 @@
 """The Django project as an application for the command line: ``--app bothends.django.app``, with ``DJANGO_SETTINGS_MODULE``
 set."""
 
-from __future__ import annotations
-
 import os
 
 import django

@@ -1,7 +1,5 @@
 """Configures the Django app: reads the setting ``BOTHENDS``, and imports ``handlers.py`` of each installed app."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from django.apps import AppConfig

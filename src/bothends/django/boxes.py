@@ -1,7 +1,5 @@
 """The outbox, the timers and the inbox of the project's service, on Django's connection."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime, timedelta
 from typing import Any, TypeVar, Unpack

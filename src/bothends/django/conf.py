@@ -1,8 +1,6 @@
 """Reads the setting ``BOTHENDS``, makes the project's Service from it, and rewrites the commands that error messages suggest
 into the ``manage.py`` form."""
 
-from __future__ import annotations
-
 import inspect
 import shlex
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Lets the crash explorer run the project's handlers, cases and invariants with Django's ORM, on its scratch database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module

@@ -1,7 +1,5 @@
 """Translates between Django's requests and responses, and the bytes that the dashboard and the inbox use."""
 
-from __future__ import annotations
-
 from django.core.handlers.asgi import ASGIRequest
 from django.http import HttpRequest, HttpResponse
 

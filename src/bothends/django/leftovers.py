@@ -1,8 +1,6 @@
 """Prevents state that one handler run sets on Django's connection objects, such as a tenant or an execute wrapper, from leaking
 into the next run."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cache

@@ -1,8 +1,6 @@
 """Creates and removes the tables of bothends on Django's connection, with the migrations that ``bothends schema`` runs. The
 tables have no models, so they are also created and emptied here whenever Django does so with the models' tables in tests."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from django.db import connections, transaction

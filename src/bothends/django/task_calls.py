@@ -6,8 +6,6 @@ Workers import all task modules at their start. Other processes import none befo
 written for another library, and may print, exit or patch threads.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import sys

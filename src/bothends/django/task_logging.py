@@ -4,8 +4,6 @@ Django logs an error for each failed attempt. Here that line becomes a warning, 
 committed, so timeouts and crashes are reported too. All workers together log one error for each cause in an hour.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import logging

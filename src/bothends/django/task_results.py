@@ -1,7 +1,5 @@
 """Builds Django's ``TaskResult`` for a task call, and stores, reads and cancels the calls whose results are kept."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The dashboard for a project's ``urls.py``: ``path("events/", include("bothends.django.urls"))``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from django.core.exceptions import PermissionDenied

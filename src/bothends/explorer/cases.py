@@ -1,7 +1,5 @@
 """Cases: functions that give the crash explorer a start state and events."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass
 from types import ModuleType

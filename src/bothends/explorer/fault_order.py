@@ -1,8 +1,6 @@
 """Decides which faults are tried, and in which order: first all single faults, beginning with the most informative, then
 pairs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence, Set
 from typing import NamedTuple
 

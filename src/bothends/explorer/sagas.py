@@ -1,7 +1,5 @@
 """Runs the search over a saga's states under the check's guards, and turns its outcome into a report."""
 
-from __future__ import annotations
-
 import traceback
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

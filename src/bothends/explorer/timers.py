@@ -7,8 +7,6 @@ A timer that is set in consequence of a firing is one *generation* later than th
 so a timer that always sets itself again comes to an end, and to the same one whatever time a fault has taken.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import timedelta
 from typing import NamedTuple

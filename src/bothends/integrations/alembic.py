@@ -1,7 +1,5 @@
 """Alembic: keeps ``alembic revision --autogenerate`` away from the tables of bothends, which would be dropped otherwise."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from bothends.stores.schema_detection import is_own_table

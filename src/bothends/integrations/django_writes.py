@@ -1,7 +1,5 @@
 """Detects statements that a handler sends on one of Django's own connections. Those commit independently of the inbox row."""
 
-from __future__ import annotations
-
 import re
 import sys
 import warnings

@@ -5,8 +5,6 @@ unavailable topic) are logged at once, and each dead letter has its own line. Fa
 at most every ten seconds, with the number of those in between.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

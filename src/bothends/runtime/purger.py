@@ -1,7 +1,5 @@
 """Purges old rows at intervals, beside the relays and workers of a process."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Sequence

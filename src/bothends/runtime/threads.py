@@ -1,7 +1,5 @@
 """Starts, watches and stops the relays and workers of one process together. Each has a thread while it needs one."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Loads an application: imports a module by its name and finds the services that it declares."""
 
-from __future__ import annotations
-
 import importlib
 import sys
 from collections.abc import Mapping, Sequence

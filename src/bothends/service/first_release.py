@@ -1,7 +1,5 @@
 """Lets a migrated consumer decode its records as the legacy release ``deacb9c`` did."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from bothends.base.codecs.foreign import for_every_record

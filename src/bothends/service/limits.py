@@ -1,7 +1,5 @@
 """Collects a consumer's rate and concurrency limits, and refuses those that could not work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Validates a consumer's options: their ranges, and whether they are compatible with each other and with its handlers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from typing import Any, Literal, Protocol, SupportsIndex

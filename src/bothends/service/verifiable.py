@@ -1,8 +1,6 @@
 """Determines whether a consumer's inbox can show which events have arrived, and where the consumer finds their manifests (ADR
 56)."""
 
-from __future__ import annotations
-
 from bothends.base.codecs import manifests
 from bothends.service import Consumer
 

@@ -1,8 +1,6 @@
 """Opens the database that holds the outbox and inbox tables. ``contract.py`` describes what each database adapter must do. Each
 kind of database has a folder; ``common/`` has the code that they share."""
 
-from __future__ import annotations
-
 import importlib
 
 from bothends.base.config.urls import STORES

@@ -4,8 +4,6 @@ and how far the messages in its retry topics have been taken over.
 The migration writes the topics that the consumer read, as a JSON array. The consumer's first start replaces that by an object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import msgspec

@@ -1,7 +1,5 @@
 """Defines the interface of the database connections that bothends opens itself, and how many of them a database allows."""
 
-from __future__ import annotations
-
 import enum
 import math
 from typing import Any, NamedTuple, Protocol

@@ -1,8 +1,6 @@
 """Reads which consumers have run on a database, under which names, and what a starting worker must know of their past. Also
 clears the record of a consumer's starts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from functools import lru_cache

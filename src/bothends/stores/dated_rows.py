@@ -4,8 +4,6 @@ An unreadable row that is only a report is skipped, so that all other reports ar
 since it decides which events may run. ``status`` lists both kinds.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from types import GenericAlias

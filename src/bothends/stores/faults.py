@@ -1,7 +1,5 @@
 """Classifies errors of database drivers by their code (SQLSTATE, SQLite result code), never by their text."""
 
-from __future__ import annotations
-
 import enum
 import re
 import sqlite3

@@ -6,8 +6,6 @@ between two statements holds no lock that others wait for. If rows have changed 
 nothing, and the member decides again at its next heartbeat.
 """
 
-from __future__ import annotations
-
 import copy
 import enum
 import json

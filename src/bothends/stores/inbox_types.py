@@ -1,7 +1,5 @@
 """Defines what the inbox's step functions take and return, the same for all stores."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Renews all leases of one worker, by the worker's name. Its supervisor process does this while the worker cannot."""
 
-from __future__ import annotations
-
 from bothends.stores.contract import Store
 from bothends.stores.steps import Steps
 

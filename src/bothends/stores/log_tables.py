@@ -1,7 +1,5 @@
 """Describes the tables in which a database serves as a broker. ``brokers/database.py`` builds on them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple, Protocol
 

@@ -7,8 +7,6 @@ event in the outbox, whichever release has written the row.
 ``name`` is (source, id). The step functions run in the caller's transaction.
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 import msgspec

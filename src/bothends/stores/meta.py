@@ -5,8 +5,6 @@ Releases share these rows during an upgrade, so a name never changes. A *timesta
 (``dated_rows``).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Annotated, Any, Final, Literal, get_args

@@ -4,8 +4,6 @@ A row names its process until that process has sent the notification. So if the 
 take over.
 """
 
-from __future__ import annotations
-
 import json
 
 from bothends.base.system.processes import lives, this_process

@@ -4,8 +4,6 @@ The row shares that table's retention: it outlives the message's inbox row and i
 every release purges.
 """
 
-from __future__ import annotations
-
 import enum
 
 from bothends.core.on_dead import OnDeadHookSafetyFacts

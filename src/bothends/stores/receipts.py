@@ -2,8 +2,6 @@
 whether a failover of the broker has lost events. One record is enough, since a server loses only the end of what it has
 written."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Protocol, runtime_checkable
 

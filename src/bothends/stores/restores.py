@@ -1,7 +1,5 @@
 """Records which unpublished events in a restored database its original may have published long ago. Times are Unix seconds."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Defines rows of the consumer's database: parked messages and dead letters with their raw bytes, and effects."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Any, NamedTuple

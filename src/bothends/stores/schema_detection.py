@@ -10,8 +10,6 @@ that users have added is ignored.
 After adding a migration, run ``python -m tests.stores.objects`` to write these files again.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from functools import lru_cache

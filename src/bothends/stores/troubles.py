@@ -1,8 +1,6 @@
 """Stores the current problems of workers and relays in the table ``meta``, where ``status`` reads them. Also reports the
 failures of a relay, a purge or a worker's start, which all try again, to the log and to ``health``."""
 
-from __future__ import annotations
-
 import json
 import time
 import uuid

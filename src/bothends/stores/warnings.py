@@ -1,7 +1,5 @@
 """Stores warnings in the table ``meta``. They report faults that keep no message waiting, and each expires by itself."""
 
-from __future__ import annotations
-
 import json
 
 from bothends.stores import dated_rows, meta

@@ -5,8 +5,6 @@ All relays, workers and clients of a process notice the same outage, and each re
 itself, is logged as an error instead, once a minute.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

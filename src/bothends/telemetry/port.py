@@ -1,7 +1,5 @@
 """Serves ``/metrics``, ``/livez`` and ``/readyz`` on threads of this process."""
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import sys

@@ -1,7 +1,5 @@
 """Test replacements for the part of ``Service.ask`` that waits for a reply. Tests have no background worker to send one."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, NoReturn

@@ -4,8 +4,6 @@ Relays and workers only use the database's clock. So a test moves time forward b
 That works alike on every store, and the code under test is the same as in production.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from datetime import UTC, datetime

@@ -4,8 +4,6 @@ pycurl cannot read options back from a handle, so only handles created with ``py
 The guard refuses requests from all other handles, and multipart forms.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Callable, Mapping
 from typing import Any, ClassVar, Protocol

@@ -1,7 +1,5 @@
 """HTTP request and response helpers shared by the stand-ins for all HTTP clients."""
 
-from __future__ import annotations
-
 import http.client
 import re
 from collections.abc import Iterable, Iterator, Mapping

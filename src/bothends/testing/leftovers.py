@@ -1,8 +1,6 @@
 """Stops the threads and pools that handlers leave running in an exploration. Once the guard ends, nothing would keep them away
 from the user's real systems."""
 
-from __future__ import annotations
-
 import ctypes
 import sys
 import threading

@@ -1,8 +1,6 @@
 """Lists the writable files and the connections that this process has open. The crash explorer cannot see changes made
 through them."""
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import logging

@@ -1,7 +1,5 @@
 """Runs the real relay in a test's own thread until the outbox has no due events."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -1,8 +1,6 @@
 """Prepares message bodies for display: redacted, truncated, JSON with its numbers as written, other bytes as hex. Also applies
 operators' edits to them."""
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 import msgspec

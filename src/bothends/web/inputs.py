@@ -1,8 +1,6 @@
 """Declares the parameters of the dashboard's pages and actions, with a limit on each value. Forms, the JSON API and OpenAPI are
 all derived from these types."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Literal, TypeVar
 from urllib.parse import parse_qsl
 

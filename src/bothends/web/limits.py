@@ -1,7 +1,5 @@
 """Shows rate and concurrency limits in the dashboard and its API, and lets operators change them."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from msgspec import Meta

@@ -1,8 +1,6 @@
 """Lists every page and action of the dashboard. The routes, the role that each needs, and the OpenAPI document are derived from
 this table."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from functools import cache

@@ -1,7 +1,5 @@
 """Reads the data of the dashboard's saga pages from the database, without running any saga handler."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Reads the data of the dashboard's pages for timers and delayed events, and cancels or publishes such events on request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Reads the data that the dashboard's pages show. The API returns the same dicts, and its documentation is made from these
 docstrings."""
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Sequence

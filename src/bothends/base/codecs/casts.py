@@ -3,8 +3,6 @@
 The body is the oldest published version, and each newer one is a header (docs/adr/0039).
 """
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Iterator
 from contextlib import suppress

@@ -6,8 +6,6 @@ stays in ``Message.headers`` as raw bytes, and only a missing id, source or type
 that relays send are made in ``engine/relay/records.py``.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from codecs import BOM_UTF8

@@ -5,8 +5,6 @@ id (docs/adr/0040). Values pass through the JSON codec both ways, so its checks 
 put the id into a header instead.
 """
 
-from __future__ import annotations
-
 import json
 from codecs import BOM_UTF8
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Defines what ``bothends erase`` leaves in place of content. Earlier releases read each of these as a failure (ADR 74)."""
 
-from __future__ import annotations
-
 import msgspec
 
 from bothends.base.codecs.requests import failure

@@ -1,8 +1,6 @@
 """Defines manifests: lists of published events, which an outbox sends to a companion topic so that consumers can detect lost
 events (ADR 56)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from hashlib import sha256
 from typing import Annotated

@@ -4,8 +4,6 @@ It also refuses an event that is too large for the service's broker, by the limi
 Debezium cannot publish, and reads the records that Debezium's outbox router makes from outbox rows (docs/how-to/debezium.md).
 """
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable

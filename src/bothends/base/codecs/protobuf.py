@@ -1,7 +1,5 @@
 """Converts between an event's JSON and a message class that ``protoc`` has generated. Fields are matched by name."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

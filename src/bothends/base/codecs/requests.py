@@ -1,7 +1,5 @@
 """Names the headers of requests and replies, and defines how a reply is stored."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

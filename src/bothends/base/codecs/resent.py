@@ -1,7 +1,5 @@
 """Defines the header ``bothends-resent``, which tells a consumer whether an event that is sent again may run (ADR 56)."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

@@ -1,7 +1,5 @@
 """Describes an event's class as JSON Schema. Names of classes and docstrings are left out, since no message shows them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

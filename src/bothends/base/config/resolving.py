@@ -4,8 +4,6 @@ flag > ``BOTHENDS_<SERVICE>_X`` > ``BOTHENDS_X`` > code > TOML > default; each v
 happens when ``resolve`` is called (the first I/O of a process), never at import.
 """
 
-from __future__ import annotations
-
 import difflib
 import os
 import tomllib

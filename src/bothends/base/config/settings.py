@@ -6,8 +6,6 @@
 Settings, options and forms all read durations with the one grammar that is defined here.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from dataclasses import dataclass, field, fields

@@ -3,8 +3,6 @@
 Each scheme names its adapter, and what must be known before the adapter is imported.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import NamedTuple

@@ -7,8 +7,6 @@ stopped, and within that deadline. From this the child learns afterwards whether
 Without a supervisor the functions do nothing.
 """
 
-from __future__ import annotations
-
 import math
 import mmap
 import os

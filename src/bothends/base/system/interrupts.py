@@ -5,8 +5,6 @@ first. No thread can run between the last inspection and the request, because bo
 needs CPython with ``ctypes`` and the GIL; elsewhere nothing is raised.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 from collections.abc import Callable

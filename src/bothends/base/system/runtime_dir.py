@@ -1,7 +1,5 @@
 """Finds the user's runtime directory, and gives each worker process its member number by locks in it."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import re

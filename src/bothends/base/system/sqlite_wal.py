@@ -3,8 +3,6 @@
 SQLite answers BUSY to this change at once, whatever timeout is set, so it must be retried.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import time
 

@@ -1,7 +1,5 @@
 """Cleans up what belongs to a pool thread when that thread ends."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

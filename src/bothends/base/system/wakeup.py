@@ -4,8 +4,6 @@ The sender writes a datagram, without waiting, to sockets in the user's runtime 
 name is derived from its database.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 import os

@@ -4,8 +4,6 @@ Only an admin client can delete a group. If that request runs out of time and it
 process (librdkafka issue 4605). This file is also the child's program, so it imports nothing of bothends.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Derives a Kafka topic's retention and risks from its settings. Kafka-compatible servers may lack any of these settings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 
 from bothends.brokers.log.log import size_risk

@@ -1,7 +1,5 @@
 """Stores consumer groups in a database, for brokers that have none. ``memberships.py`` does the same for running members."""
 
-from __future__ import annotations
-
 import threading
 import time
 from abc import ABC, abstractmethod

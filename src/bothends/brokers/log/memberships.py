@@ -5,8 +5,6 @@ when that digest or its topics have changed. No statement waits long for a row l
 out of the shared statements and retries separately until it succeeds, so that its problem costs no other member its lease.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

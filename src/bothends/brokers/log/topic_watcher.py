@@ -5,8 +5,6 @@ The lookups have a thread of their own, so that a slow broker delays no heartbea
 heartbeats, so that its partitions go to a process that can read them.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -1,7 +1,5 @@
 """Turns records into MQTT messages and back. Headers are user properties, which take only printable text."""
 
-from __future__ import annotations
-
 import random
 import re
 import time

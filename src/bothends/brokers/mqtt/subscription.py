@@ -1,8 +1,6 @@
 """Shares a consumer's MQTT sessions among its workers. A session has one client, and a second client disconnects the first. So
 a worker connects only to the partitions that it holds in the consumer's database."""
 
-from __future__ import annotations
-
 import socket
 import threading
 import time

@@ -1,8 +1,6 @@
 """Publishes to Google Pub/Sub. A topic is a topic, the key is the ordering key, and each consumer has a subscription with
 message ordering for each of its topics. ``client.py`` describes the URL, and ``messages.py`` the layout."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from bothends.brokers.pubsub.client import PubSubClient, PubSubSettings

@@ -5,8 +5,6 @@ are short texts without order. So the attribute ``bothends`` lists the headers, 
 attributes. It is JSON, and goes on in ``bothends-1``, ``bothends-2``...
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,8 +1,6 @@
 """Manages the topics and subscriptions of one project, finds their settings by which events do not arrive or arrive changed,
 and pulls from a subscription, with one request at a time."""
 
-from __future__ import annotations
-
 import base64
 import re
 import uuid

@@ -1,7 +1,5 @@
 """Implements ``contract.Broker`` and ``contract.Queues`` for a broker that keeps queues, and no log."""
 
-from __future__ import annotations
-
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence

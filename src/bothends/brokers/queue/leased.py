@@ -4,8 +4,6 @@ Requests run on client threads. All state belongs to the poll thread, which rene
 messages of a worker that hangs go to another one.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -3,8 +3,6 @@
 They behave as FIFO queues do: while a message of a key is leased, no other message of that key is delivered.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 import time

@@ -3,8 +3,6 @@
 A key is in one request at a time, and its next records wait for the answer. So a refused entry leaves no hole in its key.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import threading

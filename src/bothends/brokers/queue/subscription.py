@@ -1,8 +1,6 @@
 """Reads queues as one of a consumer's workers, and refuses consumers that a queue cannot serve. A message is settled when the
 database has it: handled, parked or dead."""
 
-from __future__ import annotations
-
 import threading
 import time
 import uuid

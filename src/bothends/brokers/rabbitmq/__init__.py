@@ -5,8 +5,6 @@ A topic is a topic exchange of that name, to which any program can bind its own 
 consumers read. Consumer groups are kept in the consumer's own database. ``queue:NAME`` is a queue that other programs fill.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from contextlib import closing

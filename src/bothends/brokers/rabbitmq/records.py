@@ -1,7 +1,5 @@
 """Reads and writes the log of a topic in RabbitMQ, and stores the id of its vhost."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import time

@@ -3,8 +3,6 @@
 ``messages.py`` defines the layout. This module gives the same results, and leaves every unusual message to it.
 """
 
-from __future__ import annotations
-
 import struct
 import time
 from functools import lru_cache

@@ -8,8 +8,6 @@ bothends keeps its groups in the consumer's database.
 ever). The other parameters are redis-py's.
 """
 
-from __future__ import annotations
-
 from typing import Any
 from urllib.parse import parse_qsl, urlencode
 

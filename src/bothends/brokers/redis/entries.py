@@ -5,8 +5,6 @@ Offsets keep the order of ids, in three ranges: our own ids (``0-1``), ids that 
 begin with a time (``XADD ... *``). Only the first range has no gaps.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Keeps the records of topics in the streams of Redis."""
 
-from __future__ import annotations
-
 import json
 import time
 import uuid

@@ -1,7 +1,5 @@
 """Implements the broker contract for Azure Service Bus. It is a preview: it has run only against a stand-in."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from bothends.brokers.contract import Features

@@ -5,8 +5,6 @@ The service makes one change of a topic at a time, and answers others with 409 o
 exists, and a request without an answer may have succeeded. Only reading the entity shows its state.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import time

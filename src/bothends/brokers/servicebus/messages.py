@@ -3,8 +3,6 @@
 Headers are application properties with text values, since the service takes no binary ones. A prefix marks each exception.
 """
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

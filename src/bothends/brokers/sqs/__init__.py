@@ -4,8 +4,6 @@ The URL is ``sqs://?region=eu-west-1``, with boto3's own chain of credentials. `
 and an endpoint. ``docs/how-to/sqs.md`` lists the options.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from bothends.brokers.queue.broker import QueueBroker

@@ -1,7 +1,5 @@
 """Reads the URL of Amazon SQS, makes requests with boto3, each with a time limit, and turns their errors into PublishError."""
 
-from __future__ import annotations
-
 import math
 import re
 import threading

@@ -4,8 +4,6 @@ policy lets a topic send to it. If it does not, SNS confirms each event and drop
 Each part of a policy's statement applies (True), does not (False), or depends on what only AWS knows (None).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

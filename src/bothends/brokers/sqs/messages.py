@@ -4,8 +4,6 @@ A raw subscription drops a message with more than ten attributes, and tracing li
 together in the attribute ``bothends``, and four headers have a copy beside it, for filters and other programs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -1,7 +1,5 @@
 """Creates, inspects and deletes topics, queues and subscriptions. Tags of a queue name its topic and its database."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence

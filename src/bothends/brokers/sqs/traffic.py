@@ -1,7 +1,5 @@
 """Publishes to SNS, and takes messages from SQS. A batch is answered with HTTP 200 even if its entries have failed."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -1,8 +1,6 @@
 """Stores the broker's latest receipt (the position of a record that it has confirmed) in the outbox's database. This happens
 about once a second while the relay publishes, not for every batch."""
 
-from __future__ import annotations
-
 import time
 import uuid
 

@@ -1,8 +1,6 @@
 """Defines the notifications that a relay passes to its ``observe`` function. Their fields can become labels of metrics, so they
 contain no event ids, keys or error texts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

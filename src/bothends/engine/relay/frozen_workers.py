@@ -1,7 +1,5 @@
 """Ends the transactions of frozen workers. Relays do this too, because there may be no other worker to do it."""
 
-from __future__ import annotations
-
 import time
 
 from bothends.core.liveness import FrozenSessionDetector

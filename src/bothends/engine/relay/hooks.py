@@ -1,7 +1,5 @@
 """Defines the hooks through which features extend a relay. Hooks are called on the relay's thread, for a batch of rows."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 

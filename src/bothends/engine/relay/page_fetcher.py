@@ -1,7 +1,5 @@
 """Fetches pages of the outbox table, and finds events that must wait for earlier ones of their key."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from bothends.core.lanes import lane

@@ -1,8 +1,6 @@
 """Publishes the events that could not be sent with the others, in order per key: rejected events (each alone), events that
 waited behind them, events of topics that were unavailable, and delayed events."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Defines the settings of one relay, among them the policies for events that the broker refuses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Reads the outbox table page by page, without a pause while there are more rows."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 

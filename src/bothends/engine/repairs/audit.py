@@ -1,7 +1,5 @@
 """Writes the audit row in the transaction of each change."""
 
-from __future__ import annotations
-
 import getpass
 import json
 from collections.abc import Mapping

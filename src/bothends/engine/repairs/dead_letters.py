@@ -1,7 +1,5 @@
 """Selects, edits and discards dead letters. Redrive is in ``redrive.py``; ``admin/dead_letters.py`` lists and shows them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

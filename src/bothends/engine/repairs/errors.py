@@ -1,7 +1,5 @@
 """Defines the errors that operator commands raise."""
 
-from __future__ import annotations
-
 from bothends.errors import Blame, BothendsError
 
 

@@ -1,7 +1,5 @@
 """Computes how long a consumer's inbox rows must be kept, and records up to which time they may have been purged."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import cache
 

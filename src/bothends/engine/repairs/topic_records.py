@@ -1,7 +1,5 @@
 """Reads records of a topic without a consumer group."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from bothends.brokers.contract import Broker, Lag

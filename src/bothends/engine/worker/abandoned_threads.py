@@ -10,8 +10,6 @@ waits until the thread has ended or counts as stuck. A thread that is stuck insi
                                           └─ it cannot retire ─▶ dead letter
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Set
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Identifies an application by its handlers, because a copied service may share every other name with its original."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -5,8 +5,6 @@ until the marker is gone. If the other worker dies or freezes instead, or the ma
 suspects. Claims only avoid duplicate work: without them the inbox would still let only one run commit.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Chooses the records that a handler thread runs next, and whether a consumer's handlers use one thread or all of them."""
 
-from __future__ import annotations
-
 from bisect import bisect
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Defines the notifications that a worker's threads pass to its ``observe`` function."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple

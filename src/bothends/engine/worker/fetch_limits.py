@@ -1,7 +1,5 @@
 """Limits the records that a worker has fetched and not finished, and how many it takes from queues in advance."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Iterable, Iterator

@@ -1,8 +1,6 @@
 """Records the coverage *period* of each handler when a worker starts: the part of a topic whose events the consumer must have
 handled, because it had that handler at the time. A period is stored as a ``HandlerCoveragePeriod`` (``stores/coverage.py``)."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container, Mapping, Sequence
 from typing import NamedTuple
 

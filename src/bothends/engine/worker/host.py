@@ -1,8 +1,6 @@
 """The *host*: what the workers of one process share if they use the same store. It starts and ends their heartbeat thread
 (``heartbeat.py``) and their maintenance thread (``maintenance_thread.py``)."""
 
-from __future__ import annotations
-
 import time
 
 from bothends.brokers.log.shared_poller import SharedPoller

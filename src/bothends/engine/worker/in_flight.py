@@ -14,8 +14,6 @@ passed. If it is ``time_out``, the whole work item goes to a new thread, and the
     handler thread                 hand_out ─▶ name_records ─▶ begin ─▶ enter ─▶ leave ─▶ may_commit ─▶ settle
 """
 
-from __future__ import annotations
-
 import enum
 import heapq
 import math

@@ -1,7 +1,5 @@
 """Defines a host's single lock, which guards each consumer's ``InFlightTracker``, the connection loans and the idle threads."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

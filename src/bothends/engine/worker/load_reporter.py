@@ -8,8 +8,6 @@ worker runs out of work, no partition moves. The long runs continue without thei
       └──── a slot has nothing to do ──────┘  └──────── a run ends ───────┴────────────────────────────────────┘
 """
 
-from __future__ import annotations
-
 import time
 
 from bothends.brokers.log.group_membership import GroupMembership

@@ -4,8 +4,6 @@ Every second the thread *polls* all consumers: one statement reads the state of 
 all. A consumer's own round (``maintenance.py``) sends statements only if that poll, or its worker, shows a need.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Iterator, Sequence

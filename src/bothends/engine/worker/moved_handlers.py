@@ -1,7 +1,5 @@
 """Refuses a handler that has moved to another consumer, whose inbox does not know what the handler has done already."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Sequence
 

@@ -1,7 +1,5 @@
 """Counts the outcomes of messages until the maintenance thread writes the numbers to the database."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from bothends.base.events import TYPE_MAX

@@ -1,8 +1,6 @@
 """Chooses what runs next for a consumer that has one topic per priority. Each such topic is a *band*, and band 0 is the
 highest."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice

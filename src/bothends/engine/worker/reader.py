@@ -4,8 +4,6 @@ Nothing on this thread may wait for one consumer. So a worker moves to a thread 
 up partitions, handle an error or stop, and returns afterwards. Scheduled jobs use a reader that polls nothing.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable

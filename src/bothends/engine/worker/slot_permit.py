@@ -1,7 +1,5 @@
 """Connects a slot's runner to ``InFlightTracker`` and to the process's ``CrashSuspectIsolation``."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack

@@ -1,8 +1,6 @@
 """Detects a *stall*, in which a worker is alive but makes no progress, and its other problems. Stores them for ``health`` while
 they last."""
 
-from __future__ import annotations
-
 import math
 import time
 import uuid

@@ -1,7 +1,5 @@
 """Adapts what the subscriptions of logs and of queues offer beyond the broker contract, so that a worker treats all alike."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 

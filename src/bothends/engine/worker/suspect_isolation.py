@@ -1,7 +1,5 @@
 """Lets a crash suspect run exclusively in this process, like the writer of a readers-writer lock."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ each borrowed connection, and one for each handler that waits without a connecti
 wait in ``ask``.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Callable

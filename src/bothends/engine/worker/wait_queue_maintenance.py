@@ -1,7 +1,5 @@
 """Does a worker's periodic work for keys in wait queues: wakes them, and stops fetching when too many are waiting."""
 
-from __future__ import annotations
-
 import math
 import time
 

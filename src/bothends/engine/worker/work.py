@@ -1,7 +1,5 @@
 """Defines the work items that ``InFlightTracker`` hands to threads."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field

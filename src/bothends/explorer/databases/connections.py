@@ -5,8 +5,6 @@ trip (BEGIN with the first statement, the commit check with COMMIT) are two boun
 one after the other.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar

@@ -1,7 +1,5 @@
 """Redrives messages that a fault has turned into dead letters, once, as an operator would."""
 
-from __future__ import annotations
-
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.engine.repairs.redrive import redrive

@@ -1,7 +1,5 @@
 """The tables and rows of a user's database, from which an exploration starts."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sized
 from dataclasses import dataclass, field
 from typing import Any

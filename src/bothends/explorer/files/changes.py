@@ -1,7 +1,5 @@
 """Records file changes as steps of a run, and describes the changed files at its end for comparison."""
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import os

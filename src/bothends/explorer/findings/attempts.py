@@ -3,8 +3,6 @@
 A *subject* is a table or an outside call, as a difference names it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass

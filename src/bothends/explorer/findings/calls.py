@@ -1,7 +1,5 @@
 """Finds outside calls that are wrong even in the undisturbed run: those that share a key, and those that come too early."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 

@@ -5,8 +5,6 @@ that none of them shows gets a further finding. Harms that the baseline accepts 
 displace no finding.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from dataclasses import dataclass, field, replace

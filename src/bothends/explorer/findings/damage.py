@@ -5,8 +5,6 @@ run then ends neither like one call nor like two, the first attempt has left som
 that counts as a new request, hides nothing that the fault has done.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Set
 from dataclasses import dataclass, field, replace

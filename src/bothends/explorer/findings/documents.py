@@ -1,7 +1,5 @@
 """Formats reports for programs, as JSON and JUnit."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 from xml.etree import ElementTree

@@ -1,7 +1,5 @@
 """Says what an exploration could not judge, and what it has not tried."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 
 from bothends.explorer.databases import is_postgresql

@@ -1,7 +1,5 @@
 """Formats reports as one HTML page with drawn timelines. The page loads nothing from elsewhere."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from html import escape

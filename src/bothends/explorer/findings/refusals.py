@@ -1,7 +1,5 @@
 """Detects the runs in which the guard refused an action. Such a run says nothing about the code, so it gives no finding."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 

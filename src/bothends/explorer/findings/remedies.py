@@ -3,8 +3,6 @@
 A remedy is a single change to make. Its reasons and its alternatives are in docs/reference/causes.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from bothends.explorer.findings.causes import FindingCause

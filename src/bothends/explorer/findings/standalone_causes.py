@@ -1,7 +1,5 @@
 """Finds the likely cause of a difference in the user's own consumer loop or function, which no worker runs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 

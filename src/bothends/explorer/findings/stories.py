@@ -1,7 +1,5 @@
 """Describes a failing run as a timeline, its *story*: the actions of each process, the fault, and its consequences."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, pairwise

@@ -1,7 +1,5 @@
 """Finds the traits of the code and of a failing run on which the choice of a remedy depends."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Iterable
 from types import ModuleType

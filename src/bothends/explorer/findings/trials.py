@@ -1,7 +1,5 @@
 """Further runs that test a suspected cause: would a plain copy do the same harm, and does the process's memory matter?"""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Set
 from dataclasses import dataclass, field

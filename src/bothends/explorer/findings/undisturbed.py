@@ -1,7 +1,5 @@
 """Finds what is wrong without any fault: refused actions, handlers that fail, and calls that are wrong by themselves."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Set
 from dataclasses import replace

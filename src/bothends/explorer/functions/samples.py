@@ -1,7 +1,5 @@
 """Reads sample calls: arguments as in Python, or HTTP requests."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Defines boundaries (points at which a run can be disturbed) and faults, and which fault is possible at which boundary."""
 
-from __future__ import annotations
-
 import enum
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Defines what the explorer needs of a service whose tables and connections belong to a framework, as Django's do."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from types import ModuleType

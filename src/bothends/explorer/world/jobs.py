@@ -1,7 +1,5 @@
 """Makes a scheduled job due at two planned times with a midnight between them, and lets the first run be late or missed."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Sequence

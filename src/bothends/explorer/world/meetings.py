@@ -5,8 +5,6 @@ read, or has sent elsewhere, may then be out of date when it goes on or is retri
 neither order of the two messages gives the same result, that is a finding.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ and the variables in the handlers' closures. Iterators cannot be restored, so th
 are left alone.
 """
 
-from __future__ import annotations
-
 import asyncio
 import dis
 import functools

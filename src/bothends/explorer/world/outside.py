@@ -1,8 +1,6 @@
 """Records the calls that handlers make to other systems, and shortens and redacts values for reports. No crash undoes a call's
 effects."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from dataclasses import replace

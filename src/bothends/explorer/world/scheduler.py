@@ -4,8 +4,6 @@ A thread keeps the turn until it waits or ends. It may also block where nobody s
 go on beside it, and their timeouts take real time, so that none runs out sooner than it would in production.
 """
 
-from __future__ import annotations
-
 import enum
 import linecache
 import math

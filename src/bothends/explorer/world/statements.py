@@ -1,7 +1,5 @@
 """Classifies statements by their text: the kind of their boundary, and their description in a report."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

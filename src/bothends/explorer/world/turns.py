@@ -4,8 +4,6 @@ The second keeps the turn until it is done, or until the database makes it wait 
 would in production: with the statement that has waited, and with the snapshot that this statement began with.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterator

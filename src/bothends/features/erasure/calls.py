@@ -1,8 +1,6 @@
 """Searches the arguments of Django tasks for the keys to erase. A task call has no key of its own, so a match is only a
 hint."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """Reports where the content of an erased key remains, and for how long."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

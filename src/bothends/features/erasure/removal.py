@@ -1,8 +1,6 @@
 """Erases the content of keys. Rows that link message ids to a key are erased last, so that a second command finds everything
 that a killed one has left."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Adds the progress of a scheduled job to the status, with the findings that follow."""
 
-from __future__ import annotations
-
 from bothends.admin.console import AdminDatabase
 from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus, JobStatus, OptionalFields

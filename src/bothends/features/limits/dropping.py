@@ -1,7 +1,5 @@
 """Drops a consumer's parked messages that have not begun to run, one page in each transaction."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Shows rate and concurrency limits with the keys that wait for them, and lets operators override their values."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import partial

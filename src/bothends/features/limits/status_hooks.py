@@ -1,7 +1,5 @@
 """Adds the keys that wait for limits to the status, with the findings and gauges that follow."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bothends.admin.console import AdminDatabase, AdminSession

@@ -1,7 +1,5 @@
 """Lets ``doctor`` recommend keeping published events if the broker can lose them."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from bothends.admin.console import AdminSession

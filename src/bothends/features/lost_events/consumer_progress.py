@@ -5,8 +5,6 @@ Manifests are identified by their row ids, which increase in order of arrival. A
 confirmed.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Sequence

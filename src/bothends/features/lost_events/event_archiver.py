@@ -4,8 +4,6 @@ The events must be stored before anything records them as published. After a cra
 again.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple

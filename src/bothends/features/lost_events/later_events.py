@@ -1,8 +1,6 @@
 """Completes the header of a resent event as it is sent, by adding the events of its key that were published after the
 operator's command made its selection. Only the relay that owns the key's lane knows all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Sequence
 from itertools import chain
 

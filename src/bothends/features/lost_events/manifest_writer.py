@@ -4,8 +4,6 @@ numbers have no gaps.
 Numbering a manifest and adding it are two statements. After a crash in between it is added again, and consumers drop the copy.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Sequence
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Reports up to when a consumer's events are verified, which are missing, and how to resend them (ADR 56)."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Sequence
 from itertools import groupby

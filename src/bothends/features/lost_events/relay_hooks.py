@@ -1,8 +1,6 @@
 """Hooks verification into a relay: keeps confirmed events, writes their manifests, and completes the headers of resent
 events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bothends.engine.relay.hooks import RelayHooks

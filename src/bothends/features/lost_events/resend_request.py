@@ -1,7 +1,5 @@
 """Reads what an operator wants to resend, on the command line or in the dashboard, and describes what that would do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime
 from functools import partial

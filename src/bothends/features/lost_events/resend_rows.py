@@ -1,8 +1,6 @@
 """Builds the outbox rows that resend the selected events. Each row has the record as it was first published, plus the header
 ``bothends-resent``, with which a consumer decides whether the copy may run (ADR 56)."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable, Iterator
 from itertools import groupby
 from typing import Any

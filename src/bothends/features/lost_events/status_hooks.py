@@ -1,7 +1,5 @@
 """Adds to the status up to when each consumer's events are verified, with the findings and gauges that follow."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bothends.admin import troubles

@@ -1,7 +1,5 @@
 """Reports the unavailable external systems for which a consumer's handlers wait."""
 
-from __future__ import annotations
-
 from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.stores.outages.outage_rows import BLIP_S, OutageStatus

@@ -4,8 +4,6 @@ Until ``Retry.patience_s`` has passed, such a failure is *excused*: it does not 
 for all its excused runs in a row.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import replace

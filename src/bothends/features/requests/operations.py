@@ -1,7 +1,5 @@
 """Shows the requests that services have sent, and finds commands that no consumer receives."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from bothends.admin.console import AdminSession

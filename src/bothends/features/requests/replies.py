@@ -1,8 +1,6 @@
 """Answers requests. ``ctx.reply`` stores the reply in the request's inbox row, and at the end of the transaction the reply is
 added to the outbox. Each duplicate of the request gets the same reply again, from that row."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any

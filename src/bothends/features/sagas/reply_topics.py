@@ -1,8 +1,6 @@
 """Refuses to start a saga that would stop reading the topic in which its steps are answered. The steps would time out, and
 never be undone."""
 
-from __future__ import annotations
-
 from bothends.base.codecs.requests import is_reply_topic
 from bothends.core.display import amount
 from bothends.errors import ConfigError

@@ -1,7 +1,5 @@
 """Adds a saga's open and stuck instances to the status, with the findings and gauges that follow."""
 
-from __future__ import annotations
-
 from bothends.admin.console import AdminDatabase
 from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus

@@ -1,7 +1,5 @@
 """Lists what can happen next to a saga instance, based on the saga's sample messages."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 from collections.abc import Iterator

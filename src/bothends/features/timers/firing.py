@@ -3,8 +3,6 @@
 The caller is usually a relay. No relay runs for an outbox that Debezium publishes, so there the workers' process fires them.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

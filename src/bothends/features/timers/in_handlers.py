@@ -1,7 +1,5 @@
 """Implements ``ctx.timers`` for the runs of a worker."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from bothends.base.timers import SetTimerArguments

@@ -1,7 +1,5 @@
 """Lists timers and delayed events by their due time, and looks them up by id or name."""
 
-from __future__ import annotations
-
 import base64
 import zlib
 from collections.abc import Mapping, Sequence

@@ -6,8 +6,6 @@ due, publishes it, and deletes it at any later time. So an event is cancelled on
 due. The database's clock is read after the commit to prove that; if the proof fails, the event is put back.
 """
 
-from __future__ import annotations
-
 from typing import Literal, NamedTuple
 
 from bothends.admin.console import AdminDatabase

@@ -1,8 +1,6 @@
 """Builds the outbox row that sends a reply to the caller of a request. Workers use it, and so does an operator's command that
 abandons a request."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from fnmatch import fnmatchcase

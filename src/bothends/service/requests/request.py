@@ -3,8 +3,6 @@
 The requests that a handler sends with ``ask`` are recorded as outside calls of its message, like the calls of ``ctx.once``.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Handles a saga's messages: locks their instances, advances them, and stores them together with the outgoing messages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from datetime import datetime

@@ -1,8 +1,6 @@
 """Advances a saga instance by one input: an event, a reply, a deadline or an abort. It is pure, so workers, operators' commands
 and the search all run this code."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable
 from inspect import getattr_static

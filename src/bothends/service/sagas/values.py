@@ -1,7 +1,5 @@
 """Encodes the messages and the state of a saga instance for storage, and decodes them as the current classes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

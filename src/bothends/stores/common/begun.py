@@ -1,7 +1,5 @@
 """Finds the waiting messages that are *not begun*: no run of them is in progress, and none can have had an effect."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable
 from typing import NamedTuple

@@ -1,8 +1,6 @@
 """Records a handler's calls to other systems (``ctx.once``) in the table ``effects``, one row for each call of each message.
 Every step function is one statement, and so one durable commit."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from bothends.stores.dialect import SqlBuilder

@@ -1,7 +1,5 @@
 """Stores outbox events that cannot be published yet: held events, which the broker did not take, and delayed events."""
 
-from __future__ import annotations
-
 import json
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Records which messages a consumer has handled, and which consumers there are."""
 
-from __future__ import annotations
-
 import json
 from abc import abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

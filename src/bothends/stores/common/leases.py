@@ -1,7 +1,5 @@
 """Registers relays, and shares the lanes among them."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple

@@ -1,7 +1,5 @@
 """Writes and reads inbox rows in the application's own transaction, for ``service.inbox``."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Prepares rows of the outbox for SQL."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from msgspec.structs import asdict

@@ -4,8 +4,6 @@ letter of a message that was published again from a dead-letter topic.
 ``name`` is a message's (source, id). The step functions run in the caller's transaction.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, ClassVar, NamedTuple

@@ -1,7 +1,5 @@
 """Finds the handlers that are running now from their start markers, and records which message of a batch is slow."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Keeps the version of each entity that a consumer has applied, and wakes messages that wait for it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping
 from hashlib import sha256

@@ -5,8 +5,6 @@ rows: start markers, the inbox, parked messages and dead letters. So a crash, an
 nothing of this table cannot leave a wrong status behind.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple

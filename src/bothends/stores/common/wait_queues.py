@@ -1,8 +1,6 @@
 """Puts ordering keys into wait queues, in which they wait without using a retry, and wakes the first keys of a queue. The
 tables call a wait queue a ``line``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple

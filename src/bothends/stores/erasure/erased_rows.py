@@ -2,8 +2,6 @@
 transaction unless they say otherwise. All are safe to repeat, and leave rows that earlier releases neither publish nor run (ADR
 74)."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

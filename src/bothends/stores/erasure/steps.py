@@ -1,7 +1,5 @@
 """The step functions of ``bothends erase`` that differ between databases."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bothends.stores.steps import Steps

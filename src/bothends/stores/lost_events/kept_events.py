@@ -1,8 +1,6 @@
 """Stores published events in pages so that they can be resent, and numbers the manifests that list them. The step functions run
 outside a transaction unless they say otherwise."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Mapping, Sequence

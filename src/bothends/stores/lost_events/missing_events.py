@@ -1,8 +1,6 @@
 """Reads which events a consumer is missing according to its open manifests, and dismisses them. ``origins`` are ids of rows in
 ``sources``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -2,8 +2,6 @@
 those of manifests are by the producer's clock unless that is ahead. The step functions run outside a transaction unless they
 say otherwise."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from functools import partial

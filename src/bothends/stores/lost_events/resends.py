@@ -4,8 +4,6 @@ The events are sorted in a temporary file, so that memory does not grow with the
 ids and keys, and no bodies.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple

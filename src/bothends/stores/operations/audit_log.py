@@ -1,8 +1,6 @@
 """Writes and reads the table ``audit``, which records what operators have changed, and the replication slots and topics that
 relays and workers have found lost."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from typing import Any, NamedTuple, TypedDict

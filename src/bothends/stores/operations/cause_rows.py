@@ -6,8 +6,6 @@ those that died in it.
 Triggers maintain the totals in ``dead_counts``, which can be compared with the dead letters here.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple

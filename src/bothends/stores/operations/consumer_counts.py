@@ -1,8 +1,6 @@
 """Reads the state of consumers, and counts their handled and waiting messages, also those in wait queues, where they wait
 without using a retry. ``consumer`` is the id of a row in ``consumers``."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from typing import NamedTuple, TypedDict

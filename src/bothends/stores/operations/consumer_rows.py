@@ -1,8 +1,6 @@
 """Lists the table ``consumers``, changes it for operators, and counts what belongs to a consumer. That includes the work that
 is still to come and is in no topic yet: delayed events, timers, what sagas may send, and job runs."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress

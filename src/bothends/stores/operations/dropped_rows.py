@@ -1,7 +1,5 @@
 """Reads a consumer's parked messages in pages, and deletes those that an operator drops."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 

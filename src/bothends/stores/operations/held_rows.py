@@ -1,7 +1,5 @@
 """Reads the events that the broker has refused (the table ``held``), and stores the requests of operators for them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple
 

@@ -1,8 +1,6 @@
 """Reads and changes what the inbox knows of one message, for repairs: its row, and the outcomes of its external calls
 (``ctx.once``)."""
 
-from __future__ import annotations
-
 from typing import Any, Literal, NamedTuple
 
 from bothends.stores.dialect import AdminSteps

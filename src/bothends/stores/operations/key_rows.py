@@ -1,7 +1,5 @@
 """Reads and changes a consumer's blocked ordering keys (``blocked_keys``), and the messages parked behind them (``parked``)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Reads an outbox's backlog and throughput, and what serves it: relays, replication slots, or Debezium in place of a relay."""
 
-from __future__ import annotations
-
 from typing import NamedTuple, TypedDict
 
 from bothends.core.display import at_least

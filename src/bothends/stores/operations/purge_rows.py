@@ -6,8 +6,6 @@ seconds from which rows are deleted. A ``service`` or ``source`` of None means a
 Rows of ``meta`` say how long each service keeps its history.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable
 from functools import partial

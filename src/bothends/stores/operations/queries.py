@@ -1,7 +1,5 @@
 """Helpers for writing operators' queries, and the limits at which their counts stop."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

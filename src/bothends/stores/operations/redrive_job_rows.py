@@ -1,8 +1,6 @@
 """Reads and changes redrive jobs (``redrive_jobs``), and the dead letters whose outcome each job has yet to count
 (``redrive_letters``)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, NamedTuple

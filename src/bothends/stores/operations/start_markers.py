@@ -1,7 +1,5 @@
 """Reads the start markers (the table ``runs``) to find repeated crashes and busy workers."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Finds the rows of one event, or of one key, in all tables of a database."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import Any, Literal, NamedTuple
 

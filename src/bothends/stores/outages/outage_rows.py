@@ -6,8 +6,6 @@ table, so the columns keep their names: ``handler`` is the circuit's name, ``ser
 ``call`` is not empty if the circuit ``is_costly``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from hashlib import sha256
 from operator import itemgetter

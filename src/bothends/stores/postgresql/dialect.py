@@ -1,7 +1,5 @@
 """Describes how PostgreSQL differs from other databases, and writes its SQL, including the locks that a migration needs."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, ClassVar, NamedTuple

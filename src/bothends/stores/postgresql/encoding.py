@@ -4,8 +4,6 @@ Such a character is written as DEL, its number in hexadecimal, and a semicolon, 
 type has a DEL of its own, so two names never become one. The form needs no quoting in JSON or in an array.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import re

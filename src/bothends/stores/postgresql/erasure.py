@@ -1,7 +1,5 @@
 """Determines on PostgreSQL which outbox rows are published, and whether single rows can be deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from bothends.stores.erasure.steps import ErasureSteps

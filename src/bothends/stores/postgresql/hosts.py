@@ -1,8 +1,6 @@
 """The step functions of a worker process on PostgreSQL: its consumers, their groups, and its running handlers. One statement
 for each purpose serves all consumers of the process."""
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence

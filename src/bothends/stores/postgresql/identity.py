@@ -1,7 +1,5 @@
 """Identifies a database and its timeline, so that relays notice a restored backup or a failover."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from bothends.stores import meta

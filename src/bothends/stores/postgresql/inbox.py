@@ -6,8 +6,6 @@ inbox rows and looking up blocked keys are two statements, in this order (also w
 wait for another transaction, the look-up sees the keys that the other transaction has blocked.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping, Sequence
 from operator import attrgetter

@@ -7,8 +7,6 @@ A row is *native* if it was added here, and not copied. Its column ``xid`` then 
 row has the ``xmin`` of the transaction that copied it, and arrives before the cursors that have passed its number.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from bothends.core.relay_rules import EVERY_LANE, MESSAGE_SEQ, signed

@@ -3,8 +3,6 @@
 Firing is one statement, so that no process can freeze while it holds the timers' locks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Any

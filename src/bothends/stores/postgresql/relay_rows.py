@@ -4,8 +4,6 @@ A cursor is the highest row number that was read (``hwm``), and the snapshot in 
 or below ``hwm``, but its transaction committed after that snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple

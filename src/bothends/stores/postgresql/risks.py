@@ -1,8 +1,6 @@
 """Finds settings of a PostgreSQL server that can break a delivery guarantee, reads its limits on connections, and lists the
 objects of our schema. Needs no special privileges."""
 
-from __future__ import annotations
-
 import math
 
 from bothends.core.risks import ConfigurationRisk

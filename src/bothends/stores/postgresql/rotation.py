@@ -6,8 +6,6 @@ be two weeks old. Relays never delete single rows: these have no replica identit
 that.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from bothends.stores import meta

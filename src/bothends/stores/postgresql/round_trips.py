@@ -4,8 +4,6 @@ A psycopg cursor needs three times as many Python calls for a statement, and psy
 reads. Every release can cost a context switch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Sequence
 from typing import Any, NamedTuple
 

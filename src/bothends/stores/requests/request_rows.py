@@ -4,8 +4,6 @@ The requesting service's database has the table ``requests``. Only that database
 receiver stores its reply, and whether it has met the deadline. There, ``name`` is the request's (source, id).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

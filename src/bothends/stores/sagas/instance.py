@@ -9,8 +9,6 @@ These forms are stored as MessagePack. A row that has a new field or value needs
 releases leave it alone. Times are seconds since the instance's first message.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import lru_cache
 from hashlib import sha256

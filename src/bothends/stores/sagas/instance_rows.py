@@ -1,7 +1,5 @@
 """Locks and stores the instances of sagas, and finds those whose deadline is due."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -6,8 +6,6 @@ For the dashboard it also counts, samples and lists instances by phase. Each of 
 index.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 

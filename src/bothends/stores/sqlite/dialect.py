@@ -1,7 +1,5 @@
 """Describes how SQLite differs from other databases, and writes its SQL."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, ClassVar
 

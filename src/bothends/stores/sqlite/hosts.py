@@ -1,8 +1,6 @@
 """The step functions of a worker process on SQLite: its leases, its slow handler calls, and the transactions of stuck
 handlers."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -4,8 +4,6 @@ A handler transaction begins with BEGIN IMMEDIATE, so no other transaction can w
 the look-up of blocked keys, and no lock needs a timeout of its own.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from typing import Any, TypeVar

@@ -1,8 +1,6 @@
 """Changes the outbox on SQLite: adds events, fires timers, and erases content. A transaction that writes has the file's only
 write lock until it commits, so ``strict`` needs no other lock."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import sqlite3

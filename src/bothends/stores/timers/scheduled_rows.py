@@ -10,8 +10,6 @@ The outbox row is then not sent, and the row in ``delayed`` makes a second copy 
 no longer has the event.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, Literal, NamedTuple

@@ -1,7 +1,5 @@
 """Finds overdue timers that no process fires, and timers whose events the outbox refuses."""
 
-from __future__ import annotations
-
 from bothends.core.display import amount
 from bothends.stores.timers.scheduled_rows import TimerCounts
 from bothends.stores.troubles import HealthProblem

@@ -1,7 +1,5 @@
 """Sets, cancels and fires named timers (ADR 73)."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from datetime import UTC, datetime
 from typing import ClassVar, NamedTuple

@@ -1,7 +1,5 @@
 """Tests that ``ctx.once`` calls another system once. Part of ``StoreConformance``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import pytest

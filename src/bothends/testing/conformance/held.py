@@ -1,7 +1,5 @@
 """Tests of events that cannot be published yet. Part of ``StoreConformance``."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Tests of the wait queues and counters behind rate and concurrency limits. Part of ``StoreConformance``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from bothends.base.system.processes import this_process

@@ -1,8 +1,6 @@
 """Tests that a store can show operators what waits and what failed, and can carry out their commands. Part of
 ``StoreConformance``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import timedelta
 

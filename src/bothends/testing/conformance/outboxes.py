@@ -1,8 +1,6 @@
 """Tests of adding events, of finding and erasing single rows of the outbox, and of named timers. Part of
 ``StoreConformance``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Tests that a store hands out each committed event, and lets only one relay at a time publish a key. Part of
 ``StoreConformance``."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from datetime import timedelta

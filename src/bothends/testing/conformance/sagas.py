@@ -1,7 +1,5 @@
 """Tests of the instances of sagas. Part of ``StoreConformance``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from bothends.stores.operations import purge_rows

@@ -4,8 +4,6 @@ it.
 The filter applies to all threads and future children, and cannot be removed. It needs Linux 5.7, and no privileges.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -9,8 +9,6 @@ The guarded process sends rules on standard input, always before the calls that 
 standard output. SIGURG then makes the refused thread write its stack into the same pipe.
 """
 
-from __future__ import annotations
-
 import contextlib
 import ctypes
 import errno

@@ -1,7 +1,5 @@
 """``manage.py bothends ...``: the command line of bothends, for this project."""
 
-from __future__ import annotations
-
 import os
 import sys
 from argparse import REMAINDER

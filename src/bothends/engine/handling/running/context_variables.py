@@ -1,7 +1,5 @@
 """Gives each run its own context variables, and reports runs that ended as dead letters to Sentry."""
 
-from __future__ import annotations
-
 import decimal
 from collections.abc import Sequence
 from contextvars import Context, copy_context

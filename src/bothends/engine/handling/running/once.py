@@ -5,8 +5,6 @@ stored result and makes no call. If the process dies in between, the outcome is 
 do. ``core/effect_states.py`` makes that decision.
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import shlex

@@ -6,8 +6,6 @@ connection_class ─▶ attach ─▶ BEGIN ─▶ enter ─▶ handler ─▶ f
                  or borrow               └──────── for each handler ────────┘
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeAlias
 

@@ -4,8 +4,6 @@ A transaction holds its locks (on SQLite the whole file) until its last message 
 messages must run again.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Container, Iterable, Sequence

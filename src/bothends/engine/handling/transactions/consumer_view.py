@@ -1,8 +1,6 @@
 """Declares the part of ``ConsumerConfig`` that gates and hooks read. They cannot import that class, because it refers to
 them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

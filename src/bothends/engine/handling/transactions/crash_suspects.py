@@ -9,8 +9,6 @@ concurrently, as if each had lapsed. After ``LAPSES_MAX`` crashes, only a part o
 leaves that part as a smaller crowd, and so on until few enough are left to run exclusively.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterable, Sequence

@@ -3,8 +3,6 @@
 Features that make messages wait use ``gates.py`` instead. ``features/wiring.py`` chooses policy, hooks and gates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 

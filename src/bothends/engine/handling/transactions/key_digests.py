@@ -1,8 +1,6 @@
 """Computes the key digest that is stored with a message's results, errors and reply, so that ``bothends erase`` can find
 them."""
 
-from __future__ import annotations
-
 from bothends.core.content_hash import key_digest
 from bothends.engine.handling.transactions import dead_letter_topic
 from bothends.engine.handling.transactions.delivery import Delivery

@@ -4,8 +4,6 @@ It runs only if the event is within the consumer's coverage and missing from its
 arrived. Otherwise it becomes a dead letter, and a person decides.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from bothends.base.codecs.resent import RECOVERY, RESTORE, ResentEventHeader

@@ -1,8 +1,6 @@
 """Collects and writes what a transaction stores besides its handlers' own rows: parked messages, dead letters, versions,
 emitted events and replies."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from itertools import groupby

@@ -4,8 +4,6 @@ The entity's row stays locked from ``find_out_of_sequence`` to COMMIT. So a mess
 another worker applies that version and finds no message to wake.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

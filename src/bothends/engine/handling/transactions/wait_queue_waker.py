@@ -1,8 +1,6 @@
 """Wakes the first keys of a consumer's wait queues, as far as their gates have capacity. That is only a hint: the gates decide
 again when a key runs."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from bothends.engine.handling.transactions.consumer_config import ConsumerConfig

@@ -1,7 +1,5 @@
 """Reads pages of the write-ahead log, and stores the position up to which their events are published. See ADR 13."""
 
-from __future__ import annotations
-
 import time
 import uuid
 

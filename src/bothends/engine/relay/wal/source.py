@@ -5,8 +5,6 @@ Runs in the relay's thread, and only blocks to open or close a connection. One r
 recorded in the table ``relay_log``. The others stand by while it has a replication slot.
 """
 
-from __future__ import annotations
-
 import enum
 import time
 from collections.abc import Callable, Sequence

@@ -5,8 +5,6 @@ Cloning the database takes 70 ms, truncating all tables 40 ms, deleting and inse
 inserted, with triggers and foreign keys off, and only in tables that differ. All tables are truncated once one has grown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

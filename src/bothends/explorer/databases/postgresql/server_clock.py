@@ -4,8 +4,6 @@ A server's own clock cannot be stopped. So the scratch database gets functions t
 rollback changes. In each statement, their names replace those of the server's functions.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 

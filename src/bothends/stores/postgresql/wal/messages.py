@@ -5,8 +5,6 @@ a store gives to a relay. The events of one ``add_many`` share messages: a messa
 one with a single event.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Literal
 

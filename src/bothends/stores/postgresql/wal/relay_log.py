@@ -1,7 +1,5 @@
 """Records which relay reads the write-ahead log and how far it has published, and stores rows that cannot be published yet."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Opens replication connections, on psycopg's low-level connection. Only opening and closing them blocks."""
 
-from __future__ import annotations
-
 import selectors
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """Creates, finds and drops the replication slots and publications of an outbox."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Sequence
