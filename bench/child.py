@@ -25,7 +25,7 @@ from bothends.brokers.contract import BatchReport, Broker, Outgoing, Partition, 
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.delivery import read
 from bothends.engine.relay import Relay
-from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.events import RecordsPublished, RelayLaneOwnershipNotice, RelaySourceSwitchNotice
 from bothends.engine.relay.settings import RelaySettings
 from bothends.engine.worker.events import BatchHandled
 from bothends.errors import BothendsError
@@ -137,9 +137,9 @@ def relay(task: dict[str, Any], state: State, stop: threading.Event) -> None:
     def observe(event: object) -> None:
         if isinstance(event, RecordsPublished):
             state.count(event.records)
-        elif isinstance(event, RelayLanesChanged):
+        elif isinstance(event, RelayLaneOwnershipNotice):
             state.assigned = event.lanes
-        elif isinstance(event, RelaySourceChanged):
+        elif isinstance(event, RelaySourceSwitchNotice):
             state.source = event.source
 
     noted: dict[str, list[tuple[float, float]]] = {}

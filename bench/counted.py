@@ -16,7 +16,7 @@ from bench import places
 from bench.child import consumer_of
 from bench.enqueue import transactions
 from bench.shop import backlog, records, sales, stock
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, RelayCheckpoint
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor, RelayCheckpoint
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.delivery import read
@@ -141,7 +141,7 @@ def _pages(url: str, watching: psycopg.Connection[Any], turns: int) -> dict[str,
     connection = store.connect(factory=steps.connection_factory)
     executor = steps.executor(connection)
     me = run(steps.leases.register(name="bench", pid=0, host="bench", lease_s=600.0, former=None), executor)
-    streams = run(steps.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=10_000), executor).streams
+    streams = run(steps.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=10_000), executor).streams
     used = 1_000_000
 
     def wait(rows: int) -> None:

@@ -16,7 +16,7 @@ from bench.children import Child, child, until
 from bench.figures import figure, goal, percentile, ratios, report
 from bench.latency import LANES, PRODUCERS, produce
 from bench.timing import CLAIM, LEASE, SETTLE, cpu_s
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor
 from bothends.stores import open_store
 from bothends.stores.steps import run
 
@@ -193,7 +193,7 @@ def probe(url: str, noted: list[tuple[float, float]], over: threading.Event) -> 
     connection = store.connect(factory=steps.connection_factory)
     executor = steps.executor(connection)
     row = connection.driver.execute("select pg_current_snapshot()::text").fetchone()
-    streams = [LaneGroupCursor(EVERY_LANE, 1, str(row[0]))]
+    streams = [OutboxLaneGroupCursor(EVERY_LANE, 1, str(row[0]))]
     try:
         while not over.wait(PROBE_S):
             began = time.monotonic()

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.features import wiring
 
 HAS_VERIFICATION = (Path(wiring.__file__).parent / "lost_events" / "__init__.py").exists()
 
 if not HAS_VERIFICATION:
-    wiring.relay_hooks = lambda store, pipeline: RelayHooks()
+    wiring.relay_hooks = lambda store, pipeline: RelayFeatureHooks()
 
 relay_hooks = wiring.relay_hooks
 

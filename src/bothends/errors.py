@@ -34,7 +34,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable
 
-from bothends.compat.blame import DeprecatedMembersEnumMeta
+from bothends.compat.blame import DeprecatingEnumMeta
 
 __all__ = [
     "AddError",
@@ -88,7 +88,7 @@ def hint(text: str) -> str:
     return _reword(text)
 
 
-class Blame(enum.Enum, metaclass=DeprecatedMembersEnumMeta):
+class Blame(enum.Enum, metaclass=DeprecatingEnumMeta):
     """Says who has to act. A relay counts a failed attempt only for ``MESSAGE``."""
 
     CALLER = "caller"

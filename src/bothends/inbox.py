@@ -20,7 +20,7 @@ from bothends.errors import ConfigError, HandlerEndedTransaction, InvalidEvent, 
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import (
     Dialect,
-    NonSuppressingContextManager,
+    NonSuppressingWrapper,
     check_begin,
     check_commits,
     handle_of,
@@ -220,7 +220,7 @@ class Inbox:
 
         def plain(*arguments: Any, **named: Any) -> Any:
             key, add = plan(arguments, named)
-            with NonSuppressingContextManager(manager := begin()) as tx:
+            with NonSuppressingWrapper(manager := begin()) as tx:
                 check_commits(manager)
                 if not self._join(tx, add):
                     return self._join(tx, functools.partial(_reading, key, returned(), optional=True))
@@ -230,7 +230,7 @@ class Inbox:
 
         async def awaited(*arguments: Any, **named: Any) -> Any:
             key, add = plan(arguments, named)
-            async with NonSuppressingContextManager(manager := begin()) as tx:
+            async with NonSuppressingWrapper(manager := begin()) as tx:
                 check_commits(manager)
                 if not await self._join_async(tx, add):
                     return await self._join_async(tx, functools.partial(_reading, key, returned(), optional=True))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypedDict, TypeVar
 from bothends.base.codecs.outbox_rows import (
     REPLY_BYTES,
     SMALL,
-    BrokerSizeLimitChecker,
+    BrokerSizeChecker,
     OutboxRow,
     check_for_debezium,
     outbox_row,
@@ -44,17 +44,17 @@ __all__ = ["AddOptions", "AsyncTransaction", "Outbox", "SyncTransaction", "join_
 T = TypeVar("T")
 
 
-class _Psycopg2Connection(Protocol):
+class _Psycopg2Protocol(Protocol):
     def get_dsn_parameters(self) -> object: ...
 
 
-class _DjangoConnection(Protocol):
+class _DjangoConnectionProtocol(Protocol):
     def validate_no_broken_transaction(self) -> None: ...
 
 
 # Two aliases each: type checkers accept a type in one string literal, not in several joined ones.
-_DriverConnection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Connection"
-SyncTransaction: TypeAlias = "Session | SAConnection | _DriverConnection | _DjangoConnection | Context[Any]"
+_DriverConnection: TypeAlias = "psycopg.Connection[Any] | sqlite3.Connection | _Psycopg2Protocol"
+SyncTransaction: TypeAlias = "Session | SAConnection | _DriverConnection | _DjangoConnectionProtocol | Context[Any]"
 """What ``add`` takes: a session or connection of SQLAlchemy, a connection of psycopg, psycopg2, Django or sqlite3, or
 a handler's context."""
 AsyncpgHandle: TypeAlias = "asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]"
@@ -115,7 +115,7 @@ class Outbox:
         self._by_message: bool | None = None
         """Whether ``relay_source`` is ``message``. None: the setting has not been read yet."""
         self._debezium = debezium
-        self._limit = BrokerSizeLimitChecker(broker_url)
+        self._limit = BrokerSizeChecker(broker_url)
         self._kept = 0
         self._groups: dict[Dialect, OutboxSteps] = {}
 
@@ -333,7 +333,7 @@ class Outbox:
     def tell(self, relay_source: Source, broker_url: str | None = None) -> None:
         """Sets ``relay_source`` and ``broker_url``, for a process that has read them with its command-line flags."""
         if broker_url is not None:
-            self._limit = BrokerSizeLimitChecker(lambda: broker_url)
+            self._limit = BrokerSizeChecker(lambda: broker_url)
         self._by_message = relay_source == "message"
         # The cached steps were chosen for the previous source. If they stayed, events would still be written there.
         self._groups = {}

@@ -3,10 +3,10 @@
 import psycopg
 import pytest
 
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase, verdict_at_end
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide, verdict_at_end
 from tests.acceptance.soak import count_frozen_runs
 
-FROZEN = str(verdict_at_end(psycopg.errors.AdminShutdown(), UnresponsiveWorkerOrDatabase.PROCESS).error)
+FROZEN = str(verdict_at_end(psycopg.errors.AdminShutdown(), StalledConnectionSide.PROCESS).error)
 """The error that a worker logs for a run whose session was ended while its process was frozen."""
 
 

@@ -10,7 +10,7 @@ from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.features.outages.status_hooks import describe_outage
 from bothends.features.wiring import status_hooks
 from bothends.service.application import of
@@ -37,7 +37,7 @@ def test_health_names_the_wait_and_warns_before_the_retention_ends_it(shelf, tmp
     shelf.sql("update {s}.consumers set started_at = {ago:day_s}, seen_at = {in:day_s}", day_s=86_400)
     service = Service("inventory", database=shelf.store.url, broker=url)
     with closing(open_broker(url)) as broker, closing(AdminSession(of(service))) as console:
-        monkeypatch.setattr(type(broker), "window", lambda broker, topic: TopicRetentionWindow(topic, 86_400))
+        monkeypatch.setattr(type(broker), "window", lambda broker, topic: TopicRetention(topic, 86_400))
         broker.create_topic("orders.events", 1)
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])

@@ -12,7 +12,7 @@ from bothends.admin.console import AdminSession
 from bothends.admin.health import findings
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing, QueueState
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.features.wiring import status_hooks
 from bothends.message import RecordPosition
 from bothends.service.application import of
@@ -34,7 +34,7 @@ def test_any_lag_is_reported_at_half_of_the_retention(shelf, tmp_path, monkeypat
     url = f"embedded:///{tmp_path}/log.db"
     service = Service("inventory", database=shelf.store.url, broker=url)
     with closing(open_broker(url)) as broker, closing(AdminSession(of(service))) as console:
-        monkeypatch.setattr(type(broker), "window", lambda broker, topic: TopicRetentionWindow(topic, 86_400))
+        monkeypatch.setattr(type(broker), "window", lambda broker, topic: TopicRetention(topic, 86_400))
         broker.create_topic("orders.events", 1)
         publisher = broker.publisher("test")
         publisher.send(1, [Outgoing("orders.events", b"k", b"{}", [])])

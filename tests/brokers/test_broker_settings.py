@@ -13,7 +13,7 @@ from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.rabbitmq.reading import RabbitStreamReader
 from bothends.brokers.time_limit import poll_limit
 from bothends.errors import Blame, ConfigError, PublishError
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
+from bothends.testing.conformance.members import CollectingTestConsumer, publish, reports_of
 from bothends.testing.conformance.queue_brokers import Taker
 from tests.brokers.test_queue_taking import quorum_queue
 from tests.brokers.test_redis import Server
@@ -49,14 +49,14 @@ def test_batches_shrink_to_the_max_message_bytes_of_a_topic(kafka_url, topic_pre
 
 def test_a_session_timeout_out_of_the_servers_bounds_stops_the_worker(kafka_url, topic):
     with closing(open_broker(f"{kafka_url}?session.timeout.ms=2000&heartbeat.interval.ms=500")) as kafka:
-        reader = RecordingGroupMember(kafka, f"{topic}-g", topic)
+        reader = CollectingTestConsumer(kafka, f"{topic}-g", topic)
         with closing(reader), pytest.raises(ConfigError, match=r"session.timeout.ms=2000.*group.min.session.timeout.ms"):
             reader.read(1)
 
 
 def test_a_note_above_offset_metadata_max_bytes_stops_the_worker(kafka, topic, monkeypatch):
     monkeypatch.setattr("bothends.brokers.kafka.positions.METADATA_BYTES_MAX", 10_000)
-    reader = RecordingGroupMember(kafka, f"{topic}-g", topic, database=DatabaseId("1", "x" * 5_000))
+    reader = CollectingTestConsumer(kafka, f"{topic}-g", topic, database=DatabaseId("1", "x" * 5_000))
     with closing(reader), pytest.raises(ConfigError, match=r"offset.metadata.max.bytes"):
         reader.read(1)
 
@@ -69,7 +69,7 @@ def test_a_group_that_has_group_max_size_members_is_an_outage_that_names_the_set
             return Message(error=KafkaError(KafkaError.GROUP_MAX_SIZE_REACHED))
 
     monkeypatch.setattr("bothends.brokers.kafka.subscription.Consumer", Refused)
-    with closing(RecordingGroupMember(kafka, f"{topic}-g", topic)) as reader, pytest.raises(PublishError) as raised:
+    with closing(CollectingTestConsumer(kafka, f"{topic}-g", topic)) as reader, pytest.raises(PublishError) as raised:
         reader.subscription.poll(1, 0.0)
     assert (raised.value.blame, "raise the server's group.max.size" in str(raised.value)) == (Blame.BROKER, True)
 
@@ -124,7 +124,7 @@ def test_the_last_messages_of_an_idle_stream_are_acknowledged(rabbitmq, stream, 
     monkeypatch.setattr(RabbitStreamReader, "_acknowledge", lambda _, tags, **__: acknowledged.extend(tags))
     monkeypatch.setattr("bothends.brokers.rabbitmq.reading._OWED_S", 0.0)
     publish(rabbitmq, [Outgoing(stream, b"k", b"1", [])])
-    with closing(RecordingGroupMember(rabbitmq, f"{stream}-g", stream)) as reader:
+    with closing(CollectingTestConsumer(rabbitmq, f"{stream}-g", stream)) as reader:
         reader.read(1)
     rabbitmq.forget(f"{stream}-g")
     assert acknowledged == [1]

@@ -21,7 +21,7 @@ from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.log.log import LEASE_S
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
+from bothends.testing.conformance.members import CollectingTestConsumer, publish, reports_of
 from tests.brokers.patience import LONG_S, returned, running
 from tests.waiting import HANG_S, until
 
@@ -117,7 +117,7 @@ def test_a_log_of_format_2_keeps_its_records_and_positions(broker: EmbeddedBroke
     identity = holder.execute("select value from meta where name = 'id'").fetchone()[0]
     assert [lag.position for lag in broker.lag("g", ["t"])] == [7, 9]
     assert broker.cluster_id() == identity
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.read(24)
     reader.ack()
     reader.close()
@@ -204,7 +204,7 @@ def test_members_read_on_while_somebody_writes(
 ) -> None:
     monkeypatch.setattr("bothends.brokers.embedded._OPEN_TIMEOUT_S", 0.05)
     publish(broker, numbered(0, 20))
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     until(lambda: reader.poll(5))
     holder.execute("begin immediate")
     reader.ack()
@@ -258,7 +258,7 @@ MEMBER = """
 
 
 def test_writers_of_several_processes_keep_their_own_order(broker: EmbeddedBroker) -> None:
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     with ExitStack() as stack:
         writers = [stack.enter_context(run(WRITER, broker.url, f"w{n}")) for n in range(3)]
         reader.read(3000)
@@ -280,7 +280,7 @@ def test_a_killed_member_is_replaced_within_its_lease(broker: EmbeddedBroker, ho
     with run(MEMBER, broker.url, "none", str(LONG_S)) as process:
         assert returned(process.stdout.readline)
     assert process.returncode == -signal.SIGKILL
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     assert reader.poll() == []
     end_lease(holder)
     reader.read(40)
@@ -299,7 +299,7 @@ def test_a_frozen_member_neither_blocks_nor_moves_anything_when_it_thaws(
         os.waitpid(process.pid, os.WUNTRACED)
         end_lease(holder)
         holder.commit()
-        reader = RecordingGroupMember(broker, "g", "t")
+        reader = CollectingTestConsumer(broker, "g", "t")
         reader.ready(2)
         held = {lag.partition: lag.position for lag in broker.lag("g", ["t"])}
         process.send_signal(signal.SIGCONT)
@@ -315,12 +315,12 @@ def test_a_member_that_thaws_sets_no_position_back(
 ) -> None:
     """It is alone in its group again when it thaws, so its partitions are its own once more: by name only."""
     publish(broker, numbered(0, 40))
-    frozen = RecordingGroupMember(broker, "g", "t")
+    frozen = CollectingTestConsumer(broker, "g", "t")
     frozen.read(40)
     frozen.ack(frozen.records[:10])
     now = boot_clock() + LONG_S + 1
     monkeypatch.setattr("bothends.stores.sqlite.dialect.boot_clock", lambda: now)  # for the other member alone
-    other = RecordingGroupMember(broker, "g", "t")
+    other = CollectingTestConsumer(broker, "g", "t")
     other.read(40)
     other.ack()
     other.close()
@@ -333,9 +333,9 @@ def test_a_member_that_thaws_sets_no_position_back(
 
 def test_a_name_that_is_taken_over_fences_the_old_member(broker: EmbeddedBroker) -> None:
     publish(broker, numbered(0, 40))
-    first = RecordingGroupMember(broker, "g", "t", member="one")
+    first = CollectingTestConsumer(broker, "g", "t", member="one")
     first.read(40)
-    second = RecordingGroupMember(broker, "g", "t", member="one")
+    second = CollectingTestConsumer(broker, "g", "t", member="one")
     second.ready(2)
     first.ack()
     with pytest.raises(PublishError) as refusal:
@@ -364,7 +364,7 @@ def test_a_member_is_alive_only_while_its_heartbeat_is_within_the_lease(
     broker: EmbeddedBroker, holder: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch, age_s: float, alive: bool
 ) -> None:
     """A heartbeat in the future is one from before a restart of the machine."""
-    reader = RecordingGroupMember(broker, "g", "t", member="one")
+    reader = CollectingTestConsumer(broker, "g", "t", member="one")
     reader.ready(2)
     holder.execute("update bothends_group_members set seen = ?", [1000.0 - age_s])
     monkeypatch.setattr("bothends.stores.sqlite.dialect.boot_clock", lambda: 1000.0)
@@ -373,7 +373,7 @@ def test_a_member_is_alive_only_while_its_heartbeat_is_within_the_lease(
 
 
 def test_the_time_of_day_ends_no_lease(broker: EmbeddedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
-    reader = RecordingGroupMember(broker, "g", "t", member="one")
+    reader = CollectingTestConsumer(broker, "g", "t", member="one")
     reader.ready(2)
     monkeypatch.setattr(time, "time", lambda: 4_000_000_000.0)
     monkeypatch.setattr(time, "time_ns", lambda: 4_000_000_000_000_000_000)
@@ -398,7 +398,7 @@ def test_set_position_waits_for_a_dead_members_lease(
 
 def test_set_position_refuses_while_somebody_reads(broker: EmbeddedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.log.broker.LEASE_S", -1.0)
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.ready(2)
     with pytest.raises(ConfigError, match="live members"):
         broker.set_position("g", RecordPosition("t", 0, 1))
@@ -475,7 +475,7 @@ def test_records_are_kept_for_ever_where_that_is_said(path: Path, holder: sqlite
 
 def test_a_topic_made_anew_is_another_topic(broker: EmbeddedBroker) -> None:
     publish(broker, numbered(0, 10))
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.read(10)
     reader.ack()
     broker.delete_topic("t")
@@ -493,7 +493,7 @@ def test_a_topic_made_anew_is_another_topic(broker: EmbeddedBroker) -> None:
 
 def test_a_waiting_member_hears_of_records_at_once(broker: EmbeddedBroker, monkeypatch: pytest.MonkeyPatch) -> None:
     """However long it has waited, it sleeps only for moments, and not once more after a record has come."""
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.ready(2)
     reader.subscription._beat_at = math.inf
     pauses_s: list[float] = []

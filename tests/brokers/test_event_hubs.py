@@ -16,11 +16,11 @@ from bothends.brokers.kafka.event_hubs import COMMIT_EVERY_S, DEFAULTS
 from bothends.brokers.log.subscription import STORE_EVERY_S
 from bothends.core.retention import inbox_keep_s
 from bothends.core.risks import ConfigurationRisk
-from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, PublishingPausedNotice
+from bothends.engine.relay.events import OutboxEventDeadLettered, PublishingPausedNotice, PublishRejectedNotice
 from bothends.errors import Blame, ConfigError
 from bothends.stores import open_store
 from bothends.stores.schema import apply
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, reports_of, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, reports_of, values
 from tests.brokers.event_hubs import EventHubs
 from tests.brokers.patience import LONG_S
 from tests.cli.conftest import Cli, bothends, project  # noqa: F401
@@ -63,7 +63,7 @@ def test_what_it_cannot_take_is_refused_or_flagged(nowhere: str) -> None:
     with pytest.raises(ConfigError, match="write event_hubs=true"):
         KafkaBroker(f"{url}ish")
     with pytest.raises(ConfigError, match="257 characters"):
-        RecordingGroupMember(KafkaBroker(url), "g" * 257, "t")
+        CollectingTestConsumer(KafkaBroker(url), "g" * 257, "t")
     assert KafkaBroker(f"{url}&compression.type=gzip").risks() == []
     risky = KafkaBroker(f"{url}&message.max.bytes=2000000&session.timeout.ms=6000&compression.type=zstd")
     assert [risk.rule for risk in risky.risks()] == ["message-size", "short-timeout", "compression"]
@@ -98,7 +98,7 @@ def test_a_throttled_relay_waits_and_spends_no_attempt(
             check(kafka, {key.encode(): 20 for key in "abcde"})
     assert azure.throttle == 0
     assert "throttled" in {event.reason for event in seen if isinstance(event, PublishingPausedNotice)}
-    assert not [event for event in seen if isinstance(event, EventRejectedByBroker | OutboxEventDeadLettered)]
+    assert not [event for event in seen if isinstance(event, PublishRejectedNotice | OutboxEventDeadLettered)]
 
 
 def test_no_request_is_so_large_that_the_connection_is_closed(azure: EventHubs, hub: KafkaBroker, topic: str) -> None:
@@ -115,7 +115,7 @@ def test_a_group_goes_on_from_notes_that_fit(hub: KafkaBroker, topic: str) -> No
     publish(hub, numbered(topic, 0, 4, keys=1))
     for expected in ([b"0", b"1"], [b"2", b"3"]):
         hub.claim(group, database)
-        with closing(RecordingGroupMember(hub, group, topic, database=database)) as reader:
+        with closing(CollectingTestConsumer(hub, group, topic, database=database)) as reader:
             reader.ack(records := reader.read(2)[:2])
         assert values(records) == expected
         assert all(700 < len(position.metadata) <= 1024 for position in hub._committed(group) if position.offset > 0)
@@ -134,7 +134,7 @@ def test_a_group_keeps_its_position_when_topics_gain_or_lose_their_ids(
         for broker, expected in zip(
             (with_ids, hub) if ids_at_first else (hub, with_ids), ([b"0", b"1"], [b"2", b"3"]), strict=True
         ):
-            with closing(RecordingGroupMember(broker, f"{topic}.g", topic)) as reader:
+            with closing(CollectingTestConsumer(broker, f"{topic}.g", topic)) as reader:
                 reader.ack(records := reader.read(2)[:2])
             assert values(records) == expected
 
@@ -148,7 +148,7 @@ def test_at_most_once_pauses_between_commits(
     assert 1 / COMMIT_EVERY_S + 1 / STORE_EVERY_S <= 4  # the second kind passes the markers of transactions
     monkeypatch.setattr("bothends.brokers.kafka.event_hubs.COMMIT_EVERY_S", LONG_S)
     publish(hub, numbered(topic, 0, 3, keys=1))
-    with closing(RecordingGroupMember(hub, f"{topic}.g", topic, at_most_once=True)) as reader:
+    with closing(CollectingTestConsumer(hub, f"{topic}.g", topic, at_most_once=True)) as reader:
         for delivered in (1, 2):
             until(lambda: reader.poll(1))
             reader.quiet(0.2)

@@ -9,7 +9,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.records import raw_headers
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import CollectingTestConsumer, publish
 from tests.brokers.foreign import produce
 from tests.brokers.patience import returned
 from tests.waiting import HANG_S, until
@@ -24,7 +24,7 @@ def numbered(topic: str, start: int, stop: int) -> list[Outgoing]:
 def test_asking_for_a_topic_does_not_make_it(kafka: KafkaBroker, topic_prefix: str) -> None:
     """Nothing creates topics implicitly: neither asking, nor publishing, nor subscribing."""
     name = topic_prefix + "nobody"
-    reader = RecordingGroupMember(kafka, name + "-g", name)
+    reader = CollectingTestConsumer(kafka, name + "-g", name)
     publisher = kafka.publisher("p")
     publisher.send(0, numbered(name, 0, 1))
     reader.quiet(0.5)
@@ -77,7 +77,7 @@ def test_lag_over_several_topics_and_groups(kafka: KafkaBroker, topic: str, topi
 
 def test_reading_does_not_touch_any_group(kafka: KafkaBroker, topic: str) -> None:
     publish(kafka, numbered(topic, 0, 40))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(40)
     reader.ack(reader.records[:1])
     for number in (0, 1):
@@ -141,7 +141,7 @@ def test_a_record_whose_headers_cannot_be_read_now_comes_later(
         return raw_headers(origin, settings)
 
     monkeypatch.setattr("bothends.brokers.kafka.records.raw_headers", fails)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(10)
     assert [r.value for r in reader.records] == [b"%d" % n for n in range(10)]
     assert list(reader.records[4].headers) == [("\udcff", b"1")]

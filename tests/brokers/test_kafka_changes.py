@@ -14,7 +14,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.client import publish_error
 from bothends.errors import Blame, PositionLost
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, values
 from tests.brokers.test_kafka_shared import remove, transact
 from tests.waiting import HANG_S, until
 
@@ -76,7 +76,7 @@ def test_a_refused_timestamp_is_not_the_fault_of_the_event() -> None:
 
 def test_a_topic_that_comes_back_with_fewer_partitions_is_read(kafka: KafkaBroker, topic: str) -> None:
     write(kafka, topic, b"old")
-    with closing(RecordingGroupMember(kafka, topic + "-g", topic)) as reader:
+    with closing(CollectingTestConsumer(kafka, topic + "-g", topic)) as reader:
         reader.ready(2)
         reader.ack(reader.read(1))
         make_anew(kafka, topic, 1)
@@ -86,7 +86,7 @@ def test_a_topic_that_comes_back_with_fewer_partitions_is_read(kafka: KafkaBroke
 
 def test_a_topic_made_anew_just_before_an_assignment_is_read_from_its_start(kafka: KafkaBroker, topic: str) -> None:
     write(kafka, topic, b"old")
-    with closing(RecordingGroupMember(kafka, topic + "-g", topic)) as reader:
+    with closing(CollectingTestConsumer(kafka, topic + "-g", topic)) as reader:
         reader.ready(2)
         reader.ack(reader.read(1))
         make_anew(kafka, topic, 3)
@@ -117,7 +117,7 @@ def test_a_loss_that_may_be_only_markers_says_so(kafka: KafkaBroker, topic: str)
     kafka.set_position(group, RecordPosition(topic, 0, 3))
     remove(kafka, topic, 0)
     with (
-        closing(RecordingGroupMember(kafka, group, topic)) as reader,
+        closing(CollectingTestConsumer(kafka, group, topic)) as reader,
         pytest.raises(PositionLost, match=r"3 to 6 .* markers") as raised,
     ):
         until(reader.poll)

@@ -21,7 +21,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.positions import KafkaGroupOffsetClient
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import CollectingTestConsumer, publish
 from tests.brokers.nodes import KafkaNode, Node
 from tests.waiting import HANG_S
 
@@ -122,7 +122,7 @@ def test_a_lost_position_is_reported_with_what_a_new_leader_has(
     client = refusing("get_watermark_offsets", KafkaError.NOT_LEADER_FOR_PARTITION, 2)
     monkeypatch.setattr("bothends.brokers.kafka.subscription.Consumer", client)
     monkeypatch.setattr("bothends.brokers.time_limit.POLL_S", HANG_S)
-    with closing(RecordingGroupMember(kafka, topic + "-g", topic)) as reader, pytest.raises(PositionLost) as lost:
+    with closing(CollectingTestConsumer(kafka, topic + "-g", topic)) as reader, pytest.raises(PositionLost) as lost:
         reader.read(1)
     assert (lost.value.position, lost.value.high) == (7, 0)
 

@@ -23,7 +23,7 @@ from bothends.demo.deployment import address_of
 from bothends.demo.proxies import ProxyProcessController
 from bothends.errors import ConfigError, PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import CollectingTestConsumer, publish
 from tests.waiting import HANG_S, until
 
 pytestmark = pytest.mark.usefixtures("patient")
@@ -62,7 +62,7 @@ def test_every_commit_names_the_topics_id(kafka: KafkaBroker, topic: str, at_mos
 
     note = OffsetCommitMetadata(kafka.topic_ids([topic])[topic])
     assert note.log
-    reader = RecordingGroupMember(kafka, group, topic, at_most_once=at_most_once)
+    reader = CollectingTestConsumer(kafka, group, topic, at_most_once=at_most_once)
     reader.ready(2)
     assert stored() == [(0, note), (0, note)]
     publish(kafka, [Outgoing(topic, b"%d" % n, b"", []) for n in range(20)])
@@ -87,7 +87,7 @@ def test_a_position_in_a_topic_of_the_same_name_before_is_none(kafka: KafkaBroke
         asynchronous=False,
     )
     late.close()
-    reader = RecordingGroupMember(kafka, group, topic, start=StartAt("latest"))
+    reader = CollectingTestConsumer(kafka, group, topic, start=StartAt("latest"))
     reader.read(93)
     assert {number: min(r.origin.offset for r in reader.records if r.origin.partition == number) for number in (0, 1)} == {
         0: 0,
@@ -144,7 +144,7 @@ def test_a_commit_ends_if_the_broker_falls_silent_just_before_it(
 def test_a_refused_commit_fails_although_another_member_has_stored_the_same_offset(kafka: KafkaBroker, topic: str) -> None:
     """Else two members would both deliver a record that must be handled at most once."""
     group = topic + "-g"
-    reader = RecordingGroupMember(kafka, group, topic)
+    reader = CollectingTestConsumer(kafka, group, topic)
     reader.ready(2)
     with kafka._client_of(group) as outsider, pytest.raises(KafkaException):
         KafkaGroupOffsetClient(outsider, kafka.topic_ids([topic]), group, None).commit({Partition(topic, 0): 0}, wait=True)

@@ -16,7 +16,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.engine.repairs.topic_records import newest
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, values
 from tests.brokers.nodes import KafkaNode
 from tests.cli.conftest import Cli, bothends, project  # noqa: F401
 from tests.cli.every_command import run_every_command
@@ -98,7 +98,7 @@ def test_the_documented_rights_are_enough(login: Login) -> None:
     assert relay.topic(topic).state == "ok"
     publish(relay, numbered(topic, 0, 3))
     work.claim(group, shop)
-    with closing(RecordingGroupMember(work, group, topic, database=shop)) as reader:
+    with closing(CollectingTestConsumer(work, group, topic, database=shop)) as reader:
         reader.ack(reader.read(3))
     for broker in (work, status):
         assert broker.window(topic).keep_s is None
@@ -151,7 +151,7 @@ def test_each_refusal_names_the_missing_right(login: Login) -> None:
         raise failure
 
     def work(user: str, group: str) -> None:
-        with closing(RecordingGroupMember(login(user), group, topic)) as reader:
+        with closing(CollectingTestConsumer(login(user), group, topic)) as reader:
             until(reader.poll)
 
     def refusal(act: Callable[[], object]) -> str | None:

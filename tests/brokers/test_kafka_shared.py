@@ -12,7 +12,7 @@ from confluent_kafka import Producer, TopicPartition
 
 from bothends.brokers.contract import Broker
 from bothends.brokers.kafka import KafkaBroker
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, values
 from bothends.testing.conformance.neighbours import NeighbourConformance
 from tests.waiting import HANG_S, until
 
@@ -56,12 +56,12 @@ class TestKafka(NeighbourConformance):
 def test_markers_and_aborted_records_are_neither_lag_nor_loss(kafka: KafkaBroker, topic: str, at_most_once: bool) -> None:
     group = topic + "-g"
     transact(kafka, topic, [b"0", b"1", b"2"])
-    with closing(RecordingGroupMember(kafka, group, topic, at_most_once=at_most_once)) as reader:
+    with closing(CollectingTestConsumer(kafka, group, topic, at_most_once=at_most_once)) as reader:
         reader.ack(reader.read(3))
         until(lambda: kafka.lag(group, [topic])[0].position == 7, meanwhile=reader.poll)
     remove(kafka, topic, 0)
     publish(kafka, numbered(topic, 3, 9))
-    with closing(RecordingGroupMember(kafka, group, topic)) as reader:
+    with closing(CollectingTestConsumer(kafka, group, topic)) as reader:
         assert set(values(reader.read(6))) == {b"%d" % n for n in range(3, 9)}
 
 
@@ -69,7 +69,7 @@ def test_markers_and_aborted_records_are_neither_lag_nor_loss(kafka: KafkaBroker
 def test_the_position_passes_no_record_on_its_way_over_markers(kafka: KafkaBroker, topic: str, held_back: str) -> None:
     group = topic + "-g"
     transact(kafka, topic, [b"0", b"1", b"2"])
-    with closing(RecordingGroupMember(kafka, group, topic)) as reader:
+    with closing(CollectingTestConsumer(kafka, group, topic)) as reader:
         until(lambda: reader.poll(1) and len(reader.records) == (2 if held_back == "undelivered" else 3))
         reader.ack(reader.records[:2])
         reader.subscription.pause(list(reader.held))

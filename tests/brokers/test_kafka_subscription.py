@@ -20,7 +20,7 @@ from bothends.brokers.kafka.positions import KafkaGroupOffsetClient
 from bothends.errors import PublishError
 from bothends.message import RecordPosition
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
+from bothends.testing.conformance.members import CollectingTestConsumer, publish, reports_of
 from tests.brokers.foreign import produce
 from tests.brokers.patience import LONG_S, returned, running
 from tests.waiting import HANG_S, until
@@ -47,14 +47,14 @@ def test_header_names_that_are_not_utf8_stop_nobody(kafka: KafkaBroker, topic: s
     """header-bytes-not-utf8: the names and values of all headers arrive, and so does the next record."""
     # An interpreter that has called a method often calls it in another way: the names must not be read by luck.
     publish(kafka, [Outgoing(topic, b"\x83", b"", [("id", b"%d" % n)]) for n in range(100)])
-    warm = RecordingGroupMember(kafka, topic + "-warm", topic)
+    warm = CollectingTestConsumer(kafka, topic + "-warm", topic)
     warm.read(100)
     warm.close()
     kafka.delete_topic(topic)
     kafka.create_topic(topic, 2)
     produce(servers(kafka), topic, b"\x83", b"{}", [(b"id", b"m1"), (b"n\xff\xfe", b"\xc3\x28"), (b"name", "ø".encode())])
     produce(servers(kafka), topic, b"\x83", b"{}", [(b"id", b"m2")])
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(2)
     assert [list(record.headers) for record in reader.records] == [
         [("id", b"m1"), ("n\udcff\udcfe", b"\xc3\x28"), ("name", "ø".encode())],
@@ -71,7 +71,7 @@ def test_a_header_without_a_value_is_empty(kafka: KafkaBroker, topic: str) -> No
     producer = Producer({"bootstrap.servers": servers(kafka), "log_level": 0})
     producer.produce(topic, None, b"k", headers=[("none", None), ("empty", b"")])
     producer.flush(HANG_S)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     assert list(reader.read(1)[0].headers) == [("none", b""), ("empty", b"")]
     assert reader.records[0].value is None
     reader.close()
@@ -94,7 +94,7 @@ def test_aborted_and_committed_transactions_leave_gaps(kafka: KafkaBroker, topic
             producer.produce(topic, b"%d-%d" % (n, i), b"k", partition=0)
         producer.flush(HANG_S)
         (producer.commit_transaction if commit else producer.abort_transaction)(HANG_S)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(6)
     assert [r.value for r in reader.records] == [b"%d-%d" % (n, i) for n in (0, 2) for i in range(3)]
     assert [r.origin.offset for r in reader.records] == [0, 1, 2, 8, 9, 10]
@@ -102,7 +102,7 @@ def test_aborted_and_committed_transactions_leave_gaps(kafka: KafkaBroker, topic
     reader.ack(reader.records[:1])
     reader.close()
     assert kafka.lag(topic + "-g", [topic])[0].position == 11
-    again = RecordingGroupMember(kafka, topic + "-g", topic)
+    again = CollectingTestConsumer(kafka, topic + "-g", topic)
     again.ready(2)
     again.quiet(0.3)
     again.close()
@@ -110,14 +110,14 @@ def test_aborted_and_committed_transactions_leave_gaps(kafka: KafkaBroker, topic
 
 def test_new_partitions_begin_at_their_first_record(kafka: KafkaBroker, topic: str) -> None:
     """Also for a group that began at the latest: its records were published while it existed."""
-    reader = RecordingGroupMember(kafka, topic + "-g", topic, start=StartAt("latest"))
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic, start=StartAt("latest"))
     reader.ready(2)
     reader.close()
     admin = AdminClient({"bootstrap.servers": servers(kafka), "log_level": 0})
     admin.create_partitions([NewPartitions(topic, 4)])[topic].result(HANG_S)
     until(lambda: kafka.topic(topic) and kafka.topic(topic).partitions == 4)
     publish(kafka, numbered(topic, 0, 40))
-    again = RecordingGroupMember(kafka, topic + "-g", topic, start=StartAt("latest"))
+    again = CollectingTestConsumer(kafka, topic + "-g", topic, start=StartAt("latest"))
     again.read(40)
     assert {r.origin.partition for r in again.records} == {0, 1, 2, 3}
     again.close()
@@ -126,7 +126,7 @@ def test_new_partitions_begin_at_their_first_record(kafka: KafkaBroker, topic: s
 def test_latest_is_recorded_for_all_partitions_at_once(kafka: KafkaBroker, topic: str) -> None:
     """Two members of a new group: whoever comes second must not take its partition for a new one."""
     publish(kafka, numbered(topic, 0, 20))
-    members = [RecordingGroupMember(kafka, topic + "-g", topic, start=StartAt("latest")) for _ in range(2)]
+    members = [CollectingTestConsumer(kafka, topic + "-g", topic, start=StartAt("latest")) for _ in range(2)]
     until(lambda: [m.poll() for m in members] and all(len(m.held) == 1 for m in members))
     publish(kafka, numbered(topic, 20, 40))
     until(lambda: [m.poll() for m in members] and sum(len(m.records) for m in members) >= 20)
@@ -138,7 +138,7 @@ def test_latest_is_recorded_for_all_partitions_at_once(kafka: KafkaBroker, topic
 def test_a_topic_that_comes_later_is_read(kafka_url: str, topic_prefix: str) -> None:
     kafka = KafkaBroker(f"{kafka_url}/?topic.metadata.refresh.interval.ms=500")
     name = topic_prefix + "late"
-    reader = RecordingGroupMember(kafka, name + "-g", name)
+    reader = CollectingTestConsumer(kafka, name + "-g", name)
     reader.quiet(0.2)
     kafka.create_topic(name, 1)
     publish(kafka, numbered(name, 0, 3))
@@ -156,7 +156,7 @@ def test_records_stay_with_the_client_while_all_partitions_are_briefly_paused(
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_RECORDS_MAX", 2000)
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 3600)
     publish(kafka, numbered(topic, 0, 8000))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(1)
     subscription: Any = reader.subscription
     subscription.pause(sorted(reader.held))
@@ -179,7 +179,7 @@ def test_a_soft_pause_becomes_a_hard_one_and_loses_nothing(
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_RECORDS_MAX", 2000)
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
     publish(kafka, numbered(topic, 0, 5000))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(1)
     for _ in range(20):
         reader.subscription.pause(sorted(reader.held))
@@ -203,13 +203,13 @@ def test_a_partition_that_left_with_a_full_buffer_is_read_when_it_comes_back(
 ) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._BUFFER_BYTES_MAX", 1)
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.ready(2)
     subscription: Any = reader.subscription
     subscription.pause(sorted(reader.held))
     publish(kafka, numbered(topic, 0, 40))
     until(lambda: [reader.poll()] and len(subscription._stopped) == 2)
-    other = RecordingGroupMember(kafka, topic + "-g", topic)
+    other = CollectingTestConsumer(kafka, topic + "-g", topic)
     until(lambda: [reader.poll(), other.poll()] and len(other.held) == 1)
     other.close()
     until(lambda: [reader.poll()] and len(reader.held) == 2)
@@ -222,7 +222,7 @@ def test_a_partition_that_left_with_a_full_buffer_is_read_when_it_comes_back(
 def test_headers_count_towards_a_full_buffer(kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.kafka.subscription._LEAVE_S", 0)
     publish(kafka, [Outgoing(topic, b"k", b"", [("large", bytes(50_000))])] * 200)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     subscription: Any = reader.subscription
     until(lambda: subscription.poll(1, 0.05))
     subscription.pause(sorted(reader.held))
@@ -232,7 +232,7 @@ def test_headers_count_towards_a_full_buffer(kafka: KafkaBroker, topic: str, mon
 
 def test_rewinding_a_paused_partition(kafka: KafkaBroker, topic: str) -> None:
     publish(kafka, [Outgoing(topic, b"k", b"%d" % n, []) for n in range(2000)])
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(10)
     partition = Partition(topic, reader.records[0].origin.partition)
     reader.subscription.pause([partition])
@@ -248,7 +248,7 @@ def test_rewinding_a_paused_partition(kafka: KafkaBroker, topic: str) -> None:
 
 def test_an_error_in_a_callback_is_raised_and_costs_no_record(kafka: KafkaBroker, topic: str) -> None:
     publish(kafka, numbered(topic, 0, 50))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     calls: list[Sequence[Partition]] = []
 
     def fails(partitions: Sequence[Partition]) -> None:
@@ -265,9 +265,9 @@ def test_an_error_in_a_callback_is_raised_and_costs_no_record(kafka: KafkaBroker
 
 
 def test_a_name_that_is_taken_over_fences_the_old_member(kafka: KafkaBroker, topic: str) -> None:
-    first = RecordingGroupMember(kafka, topic + "-g", topic, member="one")
+    first = CollectingTestConsumer(kafka, topic + "-g", topic, member="one")
     first.ready(2)
-    second = RecordingGroupMember(kafka, topic + "-g", topic, member="one")
+    second = CollectingTestConsumer(kafka, topic + "-g", topic, member="one")
     second.ready(2)
     with pytest.raises(PublishError) as refusal:
         until(lambda: second.poll() is first.poll())
@@ -308,7 +308,7 @@ def test_killed_with_the_oldest_still_in_hand(kafka: KafkaBroker, topic_prefix: 
             assert returned(process.stdout.readline)
     assert process.returncode == -signal.SIGKILL
     assert kafka.lag(topic + "-g", [topic])[0].position == 0
-    again = RecordingGroupMember(kafka, topic + "-g", topic, member="one")
+    again = CollectingTestConsumer(kafka, topic + "-g", topic, member="one")
     assert [r.origin.offset for r in again.read(10)] == list(range(10))
     again.close()
     kafka.delete_topic(topic)
@@ -318,7 +318,7 @@ def test_a_topic_made_anew_is_noticed_before_a_record_is_handed_out(kafka: Kafka
     """The client that fetches nothing until the new topic is longer than the old one was: it would go on in the middle."""
     partitions = [TopicPartition(topic, number) for number in (0, 1)]
     publish(kafka, numbered(topic, 0, 20))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(20)
     client = reader.subscription._client  # type: ignore[attr-defined]
     client.pause(partitions)
@@ -337,7 +337,7 @@ def test_set_position_refuses_while_somebody_reads(kafka: KafkaBroker, topic: st
     from bothends.errors import ConfigError
 
     monkeypatch.setattr("bothends.brokers.kafka._GROUP_EMPTY_S", 0.3)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.ready(2)
     with pytest.raises(ConfigError, match="live members"):
         kafka.set_position(topic + "-g", RecordPosition(topic, 0, 0))
@@ -359,7 +359,7 @@ def test_starting_positions_are_asked_for_until_they_come(
         return real(*arguments)
 
     monkeypatch.setattr(KafkaGroupOffsetClient, "starting", fails)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic, start=StartAt("latest"))
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic, start=StartAt("latest"))
     until(lambda: reader.poll() == [] and len(calls) >= 4)
     publish(kafka, numbered(topic, 20, 30))
     assert sorted(int(r.value or b"") for r in reader.read(10)) == list(range(20, 30))
@@ -369,7 +369,7 @@ def test_starting_positions_are_asked_for_until_they_come(
 def test_at_most_once_hands_out_nothing_that_is_not_stored(
     kafka: KafkaBroker, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    reader = RecordingGroupMember(kafka, topic + "-g", topic, at_most_once=True)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic, at_most_once=True)
     reader.ready(2)  # the group's first positions are committed
     publish(kafka, numbered(topic, 0, 20))
     real, failures = KafkaGroupOffsetClient.commit, []
@@ -395,7 +395,7 @@ def test_at_most_once_hands_out_nothing_that_is_not_stored(
 def test_a_group_without_a_broker_waits(nowhere: str, topic_prefix: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its member ends although the client has not left the group yet."""
     monkeypatch.setattr("bothends.brokers.kafka.subscription._CLOSE_S", 0.1)
-    reader = RecordingGroupMember(KafkaBroker(f"kafka://{nowhere}"), topic_prefix + "g", topic_prefix + "t")
+    reader = CollectingTestConsumer(KafkaBroker(f"kafka://{nowhere}"), topic_prefix + "g", topic_prefix + "t")
     reader.quiet(0.3)
     member: Any = reader.subscription
     leave, closed, left = member._leave, threading.Event(), threading.Event()
@@ -411,7 +411,7 @@ def test_throughput_of_a_group_is_not_one_by_one(kafka: KafkaBroker, topic: str)
         publisher.send(batch, numbered(topic, batch * 1000, batch * 1000 + 1000))
     reports_of(publisher, 10)
     publisher.close(HANG_S)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     polls: list[bool] = []
     until(lambda: len(reader.records) >= 10_000, meanwhile=lambda: polls.append(bool(reader.poll(1000, 1.0))))
     assert sum(polls) < 200
@@ -433,7 +433,7 @@ def test_waiting_does_not_spin(kafka: KafkaBroker, topic: str) -> None:
             return getattr(self.client, name)
 
     publish(kafka, numbered(topic, 0, 1))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     reader.read(1)
     member: Any = reader.subscription
     counting = member._client = Counting(member._client)
@@ -450,13 +450,13 @@ def test_a_member_that_comes_back_with_other_topics_gets_them(kafka: KafkaBroker
     kafka.create_topic(other, 2)
     publish(kafka, numbered(other, 0, 10))
     # The group waits for the end of this session, on the broker's clock. The broker allows no shorter one.
-    before = RecordingGroupMember(
+    before = CollectingTestConsumer(
         brief := KafkaBroker(f"{kafka.url}/?session.timeout.ms=6000"), topic + "-g", topic, member="one"
     )
     before.ready(2)
     before.close()
     brief.close()
-    after = RecordingGroupMember(kafka, topic + "-g", other, member="one")
+    after = CollectingTestConsumer(kafka, topic + "-g", other, member="one")
     after.read(10)
     assert {record.origin.topic for record in after.records} == {other}
     assert {partition.topic for partition in after.held} == {other}
@@ -470,7 +470,7 @@ def test_a_missing_topic_is_one_warning_that_says_what_to_do(
     """The client says it again and again until the topic is there."""
     caplog.set_level("INFO", "bothends")
     kafka.delete_topic(topic)
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     until(lambda: reader.poll() == [] and bool(caplog.records))
     kafka.create_topic(topic, 1)
     publish(kafka, numbered(topic, 0, 1))
@@ -491,7 +491,7 @@ def test_records_that_wait_for_the_id_of_their_topic_are_an_outage(
     failed.set_exception(KafkaException(KafkaError(KafkaError._TIMED_OUT)))
     monkeypatch.setattr(outages, "lost", lambda *_, **__: said.append("lost"))
     monkeypatch.setattr(outages, "back", lambda *_: said.append("back"))
-    reader = RecordingGroupMember(kafka, topic + "-g", topic)
+    reader = CollectingTestConsumer(kafka, topic + "-g", topic)
     publish(kafka, numbered(topic, 0, 1))
     reader.read(1)
     with monkeypatch.context() as dead:

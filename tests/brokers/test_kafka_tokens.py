@@ -13,7 +13,7 @@ from bothends.brokers.kafka import KafkaBroker
 from bothends.brokers.kafka.client import OAuthTokenProvider
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, reports_of, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, reports_of, values
 from tests.brokers.foreign import produce
 from tests.brokers.nodes import KafkaNode
 from tests.waiting import HANG_S, until
@@ -126,7 +126,11 @@ def test_a_token_travels_over_tls_unless_the_url_says_otherwise(nowhere: str, is
 def test_without_a_first_token_the_broker_is_away(nowhere: str, issuer: Issuer) -> None:
     issuer.away = True
     with closing(KafkaBroker(f"kafka://{nowhere}?{FROM}")) as broker:
-        for act in (lambda: broker.ping(HANG_S), lambda: broker.publisher("p"), lambda: RecordingGroupMember(broker, "g", "t")):
+        for act in (
+            lambda: broker.ping(HANG_S),
+            lambda: broker.publisher("p"),
+            lambda: CollectingTestConsumer(broker, "g", "t"),
+        ):
             with pytest.raises(PublishError, match=r":token raised ConnectionError \(the issuer is away\)") as failed:
                 act()
             assert (failed.value.blame, failed.value.reason) == (Blame.BROKER, "no_password")
@@ -168,7 +172,7 @@ def test_on_a_node_events_flow_while_the_function_hangs(
 ) -> None:
     with closing(KafkaBroker(node.guarded_url)) as broker:
         broker.create_topic("hang", 1)
-        with closing(RecordingGroupMember(broker, "i", "hang")) as reader:
+        with closing(CollectingTestConsumer(broker, "i", "hang")) as reader:
             publisher = broker.publisher("p")
             publisher.send(0, numbered("hang", 0, 1))
             reader.read(1)
@@ -188,7 +192,7 @@ def test_on_a_node_every_kind_of_client_logs_in(node: TokenNode) -> None:
         assert broker.create_topic("all", 1)
         publish(broker, numbered("all", 0, 1))
         produce(node.url.removeprefix("kafka://"), "all", b"k", b"odd", [(b"\xff", b"1")])  # is fetched by a client of its own
-        with closing(RecordingGroupMember(broker, "g", "all")) as reader:
+        with closing(CollectingTestConsumer(broker, "g", "all")) as reader:
             reader.ack(reader.read(2))
         assert list(reader.records[1].headers) == [("\udcff", b"1")]
         assert values(broker.read("all", partition=0, offset=0, max_records=1)) == [b"0"]
@@ -217,7 +221,7 @@ def test_on_a_node_clients_outlive_their_tokens_and_an_outage_of_the_issuer(
     with closing(KafkaBroker(node.url)) as plain, closing(KafkaBroker(node.guarded_url)) as broker:
         plain.create_topic("short", 1)
         publisher = broker.publisher("p")
-        with closing(RecordingGroupMember(broker, "h", "short")) as reader:
+        with closing(CollectingTestConsumer(broker, "h", "short")) as reader:
             publisher.send(0, numbered("short", 0, 1))
             reader.read(1)
             issuer.away = True

@@ -9,7 +9,7 @@ from bothends.brokers.contract import Outgoing, Partition
 from bothends.brokers.memory import MemoryLog
 from bothends.errors import Blame, PublishError
 from bothends.message import Record
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import CollectingTestConsumer, publish
 
 pytestmark = pytest.mark.usefixtures("patient")
 
@@ -24,7 +24,7 @@ def test_a_missing_topic_is_one_warning_that_says_what_to_do(
     monkeypatch.setattr("bothends.brokers.memory.MemoryLog.beat_s", 0.0)
     broker = open_broker(f"memory://{topic_prefix}" if kind == "memory" else f"embedded:///{tmp_path}/events.log")
     broker.create_topic("there", 1)
-    reader = RecordingGroupMember(broker, "g", "there", "later")
+    reader = CollectingTestConsumer(broker, "g", "there", "later")
     reader.ready(1)
     for _ in range(3):
         reader.poll(timeout_s=0)
@@ -50,7 +50,7 @@ def test_a_topic_that_cannot_be_read_keeps_no_other_from_being_read(topic_prefix
     for topic in ("denied", "free"):
         broker.create_topic(topic, 1)
         publish(broker, [Outgoing(topic, b"k", b"%d" % number, []) for number in range(3)])
-    reader = RecordingGroupMember(broker, "g", "denied", "free")
+    reader = CollectingTestConsumer(broker, "g", "denied", "free")
     assert [record.value for record in reader.read(3)] == [b"0", b"1", b"2"]
     reader.close()
     broker.close()

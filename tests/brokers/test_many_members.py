@@ -25,7 +25,7 @@ from bothends.stores.groups import GroupRows
 from bothends.stores.postgresql import log_tables
 from bothends.stores.postgresql.connection import PostgresqlConnection
 from bothends.stores.postgresql.log_tables import BrokerDatabaseConnection
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, values
 from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import sql, tables_of
 from tests.conftest import fresh_database
@@ -46,16 +46,16 @@ class Process(ExitStack):
         super().__init__()
         self.url, self.sent, self.prefix = direct, sent, f"n{uuid.uuid4().hex}"
         self.broker: Any = self.enter_context(closing(open_broker(url))).grouped(open_store(url))
-        self.readers: list[RecordingGroupMember] = []
+        self.readers: list[CollectingTestConsumer] = []
 
     def topic(self, partitions: int = 1) -> str:
         self.broker.create_topic(name := f"t{uuid.uuid4().hex}", partitions)
         return name
 
-    def reader(self, topic: str, group: str | None = None) -> RecordingGroupMember:
+    def reader(self, topic: str, group: str | None = None) -> CollectingTestConsumer:
         group = group or f"{self.prefix}-{len(self.readers)}"
         self.readers.append(
-            reader := self.enter_context(closing(RecordingGroupMember(self.broker, group, topic, database=MINE)))
+            reader := self.enter_context(closing(CollectingTestConsumer(self.broker, group, topic, database=MINE)))
         )
         return reader
 
@@ -84,7 +84,7 @@ class Process(ExitStack):
             query,
         )[0][0]
 
-    def seen(self, reader: RecordingGroupMember) -> float:
+    def seen(self, reader: CollectingTestConsumer) -> float:
         return sql(self.url, "select seen from bothends.group_members where token = %s", member_of(reader).token)[0][0]
 
 
@@ -172,7 +172,7 @@ def test_a_record_whose_notification_is_lost_is_read(process: Process, monkeypat
 
 def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
-    topic, read = process.topic(), log_tables.PostgresqlBrokerTables.read
+    topic, read = process.topic(), log_tables.PostgresqlBrokerClient.read
     records = process.enter_context(closing(process.broker.open_records()))
     records.quiet = quiet = records._listener.add()
     assert quiet.news.wait(HANG_S)
@@ -186,7 +186,7 @@ def test_a_notification_during_a_read_is_not_missed(process: Process, monkeypatc
     asked = (Partition(topic, 0), 0, 10, records.topic(topic).id)
     records.version()
     with monkeypatch.context() as patch:
-        patch.setattr(log_tables.PostgresqlBrokerTables, "read", overtaken)
+        patch.setattr(log_tables.PostgresqlBrokerClient, "read", overtaken)
         assert records.read(*asked) == []
     assert values(records.read(*asked)) == [b"0"]
 
@@ -352,7 +352,8 @@ def test_in_an_outage_one_thread_tries_for_all(url: str, nowhere: str, monkeypat
     )
     with closing(open_broker(f"postgresql://shop@{nowhere}/shop")) as broker, ExitStack() as stack:
         readers = [
-            stack.enter_context(closing(RecordingGroupMember(broker.grouped(open_store(url)), f"g{n}", "t"))) for n in range(30)
+            stack.enter_context(closing(CollectingTestConsumer(broker.grouped(open_store(url)), f"g{n}", "t")))
+            for n in range(30)
         ]
         until(lambda: [reader.poll(timeout_s=0.0) for reader in readers] and trying.count("bothends-listener") > 3)
         assert set(trying) <= {"bothends-listener", "bothends-topics"}

@@ -7,7 +7,7 @@ import pytest
 from bothends.brokers.contract import Outgoing
 from bothends.brokers.memory import MemoryBroker
 from bothends.errors import Blame, PublishError
-from bothends.testing.conformance.members import RecordingGroupMember, publish, reports_of
+from bothends.testing.conformance.members import CollectingTestConsumer, publish, reports_of
 from tests.brokers.patience import LONG_S, returned
 from tests.waiting import HANG_S, until
 
@@ -54,7 +54,7 @@ def test_deleting_a_topic_makes_room(broker: MemoryBroker, monkeypatch: pytest.M
 
 
 def test_a_waiting_member_is_woken(broker: MemoryBroker) -> None:
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.ready(2)
     reader.subscription._groups.beat_s = LONG_S  # nothing but a record ends its wait
     reader.subscription._beat_at = 0.0
@@ -68,9 +68,9 @@ def test_a_waiting_member_is_woken(broker: MemoryBroker) -> None:
 
 def test_a_name_that_is_taken_over_fences_the_old_member(broker: MemoryBroker) -> None:
     publish(broker, numbered(0, 10))
-    first = RecordingGroupMember(broker, "g", "t", member="one")
+    first = CollectingTestConsumer(broker, "g", "t", member="one")
     first.read(10)
-    second = RecordingGroupMember(broker, "g", "t", member="one")
+    second = CollectingTestConsumer(broker, "g", "t", member="one")
     second.read(10)
     first.ack()
     with pytest.raises(PublishError) as refusal:
@@ -84,10 +84,10 @@ def test_a_name_that_is_taken_over_fences_the_old_member(broker: MemoryBroker) -
 
 
 def test_threads_share_a_group(broker: MemoryBroker) -> None:
-    readers = [RecordingGroupMember(broker, "g", "t") for _ in range(2)]
+    readers = [CollectingTestConsumer(broker, "g", "t") for _ in range(2)]
     enough = threading.Event()
 
-    def work(reader: RecordingGroupMember) -> None:
+    def work(reader: CollectingTestConsumer) -> None:
         while not enough.is_set():
             reader.poll(10, 0.01)
         reader.ack()

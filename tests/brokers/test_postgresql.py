@@ -20,8 +20,8 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store, open_store
-from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
+from bothends.stores.postgresql.log_tables import PostgresqlBrokerClient
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered, publish, values
 from tests.brokers.patience import LONG_S, returned
 from tests.brokers.test_postgresql_conformance import of, sql, tables_of
 from tests.conftest import fresh_database
@@ -92,7 +92,7 @@ def test_services_with_databases_of_their_own_share_it(broker: Any, topic: str, 
     publish(broker, numbered(topic, 0, 3))
     for name, store in (("shop", groups_store), ("billing", open_store(prepared(f"sqlite:///{tmp_path}/billing.db")))):
         with closing(
-            RecordingGroupMember(broker.grouped(store), f"{name}.{topic}", topic, database=DatabaseId(name, name))
+            CollectingTestConsumer(broker.grouped(store), f"{name}.{topic}", topic, database=DatabaseId(name, name))
         ) as reader:
             assert values(reader.read(3)) == [b"0", b"1", b"2"]
     with pytest.raises(ConfigError, match="belongs to the database billing"):
@@ -261,11 +261,11 @@ def test_what_is_appended_while_the_connection_is_lost_is_read(
     broker: Any, url: str, topic: str, listening: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The listener has looked at the ends since the loss, and the record comes before it listens again."""
-    place, log, listen = Partition(topic, 0), listening.topic(topic).id, PostgresqlBrokerTables.listen
+    place, log, listen = Partition(topic, 0), listening.topic(topic).id, PostgresqlBrokerClient.listen
     listening.version()
     assert listening.read(place, 0, 10, log) == []
     monkeypatch.setattr("bothends.brokers.database_listener._POLL_S", 0.0)
-    monkeypatch.setattr(PostgresqlBrokerTables, "listen", lambda one: publish(broker, numbered(topic, 0, 1)) or listen(one))
+    monkeypatch.setattr(PostgresqlBrokerClient, "listen", lambda one: publish(broker, numbered(topic, 0, 1)) or listen(one))
     sql(
         url,
         "select pg_terminate_backend(pid, 60000) from pg_stat_activity "
@@ -369,7 +369,7 @@ def test_a_server_that_does_not_answer_is_given_up(url: str, topic: str, records
 
 def test_usage_on_the_schema_is_the_only_right(url: str, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bothends.brokers.database_listener._LOOK_ALL_S", LONG_S)
-    monkeypatch.setattr(PostgresqlBrokerTables, "listen", lambda _: False)  # as behind a pooler
+    monkeypatch.setattr(PostgresqlBrokerClient, "listen", lambda _: False)  # as behind a pooler
     role = f"role_{uuid.uuid4().hex}"
     sql(url, f"create role {role} login")
     try:

@@ -28,7 +28,7 @@ from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.stores.steps import run
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered, publish, values
 from tests.acceptance.servers import Server, servers
 from tests.brokers.patience import LONG_S, returned, running
 from tests.brokers.test_postgresql_conformance import sql
@@ -123,8 +123,8 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
         stack.callback(stop.set)
         add(pg_database, 0, 3)  # the standby is not running, and never gets these
         with (
-            closing(RecordingGroupMember(broker, "ahead", "t")) as ahead,
-            closing(RecordingGroupMember(broker, "level", "whole")) as level,
+            closing(CollectingTestConsumer(broker, "ahead", "t")) as ahead,
+            closing(CollectingTestConsumer(broker, "level", "whole")) as level,
         ):
             ahead.ack(ahead.read(8))
             level.ack(level.read(5))
@@ -139,15 +139,15 @@ def test_a_failover_that_loses_the_tail_is_loud_also_after_the_log_has_grown_aga
         until(lambda: ended)
         assert "has lost confirmed records of 1 partitions (t[0])" in str(ended[0])
         publish(broker, numbered("whole", 5, 6))
-        with closing(RecordingGroupMember(broker, "level", "whole")) as level:
+        with closing(CollectingTestConsumer(broker, "level", "whole")) as level:
             assert values(level.read(1)) == [b"5"], "a consumer that has lost nothing goes on"
         with (
-            closing(RecordingGroupMember(broker, "ahead", "t")) as ahead,
+            closing(CollectingTestConsumer(broker, "ahead", "t")) as ahead,
             pytest.raises(PositionLost, match=r"failover .* --to 5$"),
         ):
             ahead.read(1)
         broker.set_position("ahead", RecordPosition("t", 0, 5))
-        with closing(RecordingGroupMember(broker, "ahead", "t")) as ahead:
+        with closing(CollectingTestConsumer(broker, "ahead", "t")) as ahead:
             assert values(ahead.read(20))[:20] == [b"%d" % n for n in range(10, 30)]
 
 
@@ -235,7 +235,7 @@ def test_a_member_that_reads_the_shorter_log_before_it_hears_of_the_failover_goe
         url = f"postgresql://postgres@{hosts}/postgres"
         broker = stack.enter_context(closing(open_broker(url))).grouped(open_store(url))
         publish(broker, numbered("t", 2, 5))  # the standby is not running, and never gets these
-        reader = stack.enter_context(closing(RecordingGroupMember(broker, "g", "t")))
+        reader = stack.enter_context(closing(CollectingTestConsumer(broker, "g", "t")))
         stack.callback(may_renew.set)
         reader.ack(reader.read(5))
         may_renew.clear()

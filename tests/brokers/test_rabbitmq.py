@@ -21,13 +21,13 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Records
 from bothends.brokers.rabbitmq.connection import RabbitConnection
-from bothends.brokers.rabbitmq.reading import RabbitMessageArrivalWaiter, RabbitStreamReader, ends_of
+from bothends.brokers.rabbitmq.reading import RabbitMessageWaiter, RabbitStreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import RabbitMetadataStore, refusal_of
 from bothends.brokers.time_limit import poll_limit
 from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, reports_of, values
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered, publish, reports_of, values
 from tests.brokers.patience import returned
 from tests.waiting import HANG_S, until
 
@@ -92,7 +92,7 @@ def test_a_plain_consumer_binds_a_queue_of_its_own(rabbitmq: Broker, topic: str,
 
 
 def test_messages_of_a_plain_producer_are_handled(rabbitmq: Broker, topic: str, plain: Connection, topic_prefix: str) -> None:
-    reader = RecordingGroupMember(rabbitmq, f"{topic_prefix}stock", topic)
+    reader = CollectingTestConsumer(rabbitmq, f"{topic_prefix}stock", topic)
     channel = plain.channel()
     for number in range(20):
         properties = pika.BasicProperties(message_id=f"m{number}", app_id="legacy", content_type="application/json")
@@ -315,7 +315,7 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
     name = f"{topic_prefix}short"
     short = open_broker(amqp_url, retention_days=1 / 86_400, segment_mb=0.02)
     assert short.create_topic(name, 1)
-    reader = RecordingGroupMember(rabbitmq, f"{topic_prefix}slow", name)
+    reader = CollectingTestConsumer(rabbitmq, f"{topic_prefix}slow", name)
     publish(rabbitmq, numbered(name, 0, 3))
     reader.ack(reader.read(3)[:1])
     reader.close()
@@ -335,7 +335,7 @@ def test_what_retention_removes_before_it_is_read_is_reported(amqp_url: str, rab
 
     until(cut)
     [left] = log_of(rabbitmq, name)
-    again = RecordingGroupMember(rabbitmq, f"{topic_prefix}slow", name)
+    again = CollectingTestConsumer(rabbitmq, f"{topic_prefix}slow", name)
     with pytest.raises(PositionLost) as loss:
         until(lambda: again.poll() != [])
     assert (loss.value.position, loss.value.low) == (1, left.origin.offset)
@@ -349,11 +349,11 @@ def test_the_border_of_two_segments_is_no_loss(amqp_url: str, rabbitmq: Broker, 
     name, bodies = f"{topic_prefix}segments", [b"%d" % n * 12_000 for n in range(7)]
     with closing(open_broker(amqp_url, segment_mb=0.02)) as small:
         assert small.create_topic(name, 1)
-    with closing(RecordingGroupMember(rabbitmq, f"{topic_prefix}running", name)) as running:
+    with closing(CollectingTestConsumer(rabbitmq, f"{topic_prefix}running", name)) as running:
         for count, body in enumerate(bodies, 1):
             publish(rabbitmq, [Outgoing(name, b"k", body, [])])
             running.read(count)
-            with closing(RecordingGroupMember(rabbitmq, f"{topic_prefix}restarted", name)) as restarted:
+            with closing(CollectingTestConsumer(rabbitmq, f"{topic_prefix}restarted", name)) as restarted:
                 assert values(restarted.read(1)) == [body]
                 restarted.ack()
     assert values(running.records) == values(log_of(rabbitmq, name)) == bodies
@@ -365,7 +365,7 @@ def test_a_message_that_is_read_while_it_arrives_breaks_no_connection(amqp_url: 
     """The connection's thread is held at the point where it has handed over the message."""
     was_read = threading.Event()
 
-    class Held(RabbitMessageArrivalWaiter):
+    class Held(RabbitMessageWaiter):
         def add(self) -> None:
             super().add()
             was_read.wait(HANG_S)
@@ -504,7 +504,7 @@ def test_a_network_that_swallows_everything_hangs_nobody(
         host, port = proxies.addresses["broker"]
         far = open_broker(there._replace(netloc=f"{there.username}:{there.password}@{host}:{port}").geturl())
         reader, publisher = (
-            RecordingGroupMember(far.grouped(groups_store), f"{topic_prefix}stock", topic),
+            CollectingTestConsumer(far.grouped(groups_store), f"{topic_prefix}stock", topic),
             far.publisher("test"),
         )
         publisher.send(0, numbered(topic, 0, 20))

@@ -21,13 +21,13 @@ from bothends.brokers.log.log import Records, since
 from bothends.brokers.rabbitmq.connection import unavailable
 from bothends.brokers.rabbitmq.messages import message_of, record_of
 from bothends.brokers.rabbitmq.publishing import PublisherConfirmChannel
-from bothends.brokers.rabbitmq.topics import RabbitStreamRetentionSettings, refusal_of
+from bothends.brokers.rabbitmq.topics import RabbitStreamRetention, refusal_of
 from bothends.brokers.rabbitmq.wire import frames_of
 from bothends.core.retention import inbox_keep_s
 from bothends.core.retry import Retry
 from bothends.errors import ConfigError, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered, publish, values
 from bothends.testing.conformance.neighbours import NeighbourConformance
 from tests.waiting import HANG_S, until
 
@@ -164,7 +164,7 @@ def test_no_event_is_lost_to_a_stream_that_is_declared_anew(
     declare_anew(plain, topic)
     assert records.append(numbered(topic, 0, 3), HANG_S) == {}
     channel.queue_delete(f"{topic}-0")
-    channel.queue_declare(f"{topic}-0", durable=True, arguments=RabbitStreamRetentionSettings(7 * 86_400, 100).arguments())
+    channel.queue_declare(f"{topic}-0", durable=True, arguments=RabbitStreamRetention(7 * 86_400, 100).arguments())
     assert [error.reason for error in records.append(numbered(topic, 3, 5), HANG_S).values()] == ["unknown_topic"] * 2
     assert records.create(topic, 1)
     assert records.append(numbered(topic, 3, 5), HANG_S) == {}
@@ -194,7 +194,7 @@ def test_a_topic_that_is_made_anew_after_the_server_closed_its_watcher_has_a_new
 
 
 def test_a_stream_is_not_read_as_a_queue(rabbitmq: Broker, topic: str, topic_prefix: str) -> None:
-    reader = RecordingGroupMember(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")
+    reader = CollectingTestConsumer(rabbitmq, f"{topic_prefix}mails", f"queue:{topic}-0")
     with closing(reader), pytest.raises(ConfigError, match=r"is a stream.*quorum queue"):
         until(reader.poll)
 
@@ -383,7 +383,7 @@ def test_a_message_whose_headers_nest_deeply_arrives(
         channel.basic_publish(topic, "order.placed", b"deep", properties)
         channel.basic_publish(topic, "order.placed", b"next")
         with closing(
-            RecordingGroupMember(rabbitmq, f"{topic_prefix}mails", topic if source == "topic" else f"queue:{queue}")
+            CollectingTestConsumer(rabbitmq, f"{topic_prefix}mails", topic if source == "topic" else f"queue:{queue}")
         ) as reader:
             until(lambda: reader.poll() and reader.records[-1].value == b"next")
     finally:

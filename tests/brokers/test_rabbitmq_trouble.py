@@ -14,7 +14,7 @@ from bothends.brokers import open_broker
 from bothends.brokers.contract import Broker, Outgoing
 from bothends.errors import Blame, PublishError
 from bothends.stores import Store
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered
 from tests.brokers.nodes import Node, RabbitMQNode
 from tests.waiting import HANG_S, until
 
@@ -53,7 +53,7 @@ def test_what_was_confirmed_survives_a_kill_and_everybody_goes_on(node: Node, br
     node.up()
     topic, keys = f"{topic_prefix}killed", 11
     broker.create_topic(topic, 3)
-    reader, publisher = RecordingGroupMember(broker, f"{topic_prefix}stock", topic), broker.publisher("test")
+    reader, publisher = CollectingTestConsumer(broker, f"{topic_prefix}stock", topic), broker.publisher("test")
     confirmed: set[int] = set()
     sent = 0
 
@@ -107,7 +107,7 @@ def test_a_server_that_neither_accepts_nor_refuses(node: Node, broker: Broker, t
 
         until(lambda: "takes no messages now" in refusal(lambda: records.append(batch, 0.1)))
         until(lambda: "takes no messages now" in refusal(lambda: relays.ping(1.0)))
-        reader = RecordingGroupMember(broker, f"{topic_prefix}stock", topic)
+        reader = CollectingTestConsumer(broker, f"{topic_prefix}stock", topic)
         reader.read(10)
         reader.ack()
         reader.close()

@@ -22,7 +22,7 @@ from bothends.brokers.contract import Broker, Outgoing, Partition
 from bothends.brokers.log.log import refusals
 from bothends.brokers.rabbitmq import reading, wire
 from bothends.brokers.rabbitmq import records as rabbit_records
-from bothends.brokers.rabbitmq.connection import FastDeliveryPikaConnection
+from bothends.brokers.rabbitmq.connection import FastPikaConnection
 from bothends.brokers.rabbitmq.messages import message_of, record_of
 from bothends.errors import Blame, PublishError
 from bothends.testing.conformance.members import log_of, publish
@@ -203,8 +203,8 @@ def test_deliveries_keep_their_order_wherever_the_network_cuts_them(sizes: list[
         elif isinstance(one, frame.Body):
             got[-1] = got[-1][0], got[-1][1] + one.fragment
 
-    with patch.object(FastDeliveryPikaConnection, "_adapter_connect_stream"):
-        connection: Any = FastDeliveryPikaConnection(pika.ConnectionParameters("127.0.0.1"))
+    with patch.object(FastPikaConnection, "_adapter_connect_stream"):
+        connection: Any = FastPikaConnection(pika.ConnectionParameters("127.0.0.1"))
     with closing(connection.ioloop):
         connection._process_frame, connection._frame_max_tuned = process, True
         connection.add_shortcut(SimpleNamespace(channel_number=1, is_open=True, add_on_close_callback=lambda _: None), take)

@@ -26,7 +26,7 @@ from bothends.brokers.redis.client import ANSWER_S
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, reports_of, values
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered, publish, reports_of, values
 from tests.brokers.patience import LONG_S, returned
 from tests.ports import reserved_port
 from tests.waiting import HANG_S, until
@@ -95,7 +95,7 @@ def test_what_was_confirmed_survives_a_kill_and_idle_members_go_on(
     server: Server, broker: Broker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """pull-request-lost-with-the-server: a member was waiting for the next record when the server died."""
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.ready(1)
     for batch in range(3):
         publish(broker, numbered("t", batch * 10, batch * 10 + 10))
@@ -122,7 +122,7 @@ def test_a_poll_asks_once_for_all_quiet_partitions_also_if_it_does_not_wait(
 ) -> None:
     monkeypatch.setattr("bothends.brokers.redis.records._LOOK_ALL_S", LONG_S)
     broker.create_topic("wide", 4)
-    with closing(RecordingGroupMember(broker, "g", "wide")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "wide")) as reader:
         reader.ready(4)
         until(lambda: reader.poll() == [] and len(reader.subscription._records._quiet) == 4)
         with monkeypatch.context() as patch:
@@ -137,7 +137,7 @@ def test_a_server_that_freezes_keeps_nobody_waiting_and_gets_everything_later(
 ) -> None:
     """broker-that-neither-accepts-nor-refuses."""
     publish(broker, numbered("t", 0, 5))
-    reader, publisher = RecordingGroupMember(broker, "g", "t"), broker.publisher("p")
+    reader, publisher = CollectingTestConsumer(broker, "g", "t"), broker.publisher("p")
     reader.read(5)
     os.kill(server.process.pid, signal.SIGSTOP)
     os.waitpid(server.process.pid, os.WUNTRACED)
@@ -160,7 +160,7 @@ def test_a_server_that_freezes_keeps_nobody_waiting_and_gets_everything_later(
 
 def test_a_stream_that_was_deleted_is_made_anew_and_read_from_its_start(server: Server, broker: Broker) -> None:
     """group-gone-with-the-stream: offsets begin again, so without a new id the next records would be taken for old ones."""
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     publish(broker, numbered("t", 0, 3))
     reader.read(3)
     reader.ack()
@@ -216,14 +216,14 @@ def test_entries_of_other_clients_are_read_and_ours_go_on_behind_them(server: Se
     before_ms = time.time_ns() // 1_000_000
     server.client.xadd("t:0", {"key": "k", "body": "theirs", "ce_id": "7"})
     publish(broker, numbered("t", 2, 4))
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     assert values(reader.read(5)) == [b"0", b"1", b"theirs", b"2", b"3"]
     theirs = reader.records[2]
     assert (theirs.key, list(theirs.headers)) == (b"k", [("ce_id", b"7")])
     assert before_ms <= theirs.timestamp_ms <= time.time() * 1000
     reader.ack()
     reader.close()
-    again = RecordingGroupMember(broker, "g", "t")
+    again = CollectingTestConsumer(broker, "g", "t")
     publish(broker, numbered("t", 4, 5))
     assert values(again.read(1)) == [b"4"]
     again.close()
@@ -233,13 +233,13 @@ def test_a_position_beyond_the_end_is_reported_by_the_poll_that_finds_it(broker:
     """New entries hide the loss from whoever gets the partition next, so a stop or a rebalance must not come between."""
     publish(broker, numbered("t", 0, 3))
     broker.set_position("g", RecordPosition("t", 0, 5))
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader, pytest.raises(PositionLost, match="beyond the log's end"):
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader, pytest.raises(PositionLost, match="beyond the log's end"):
         until(lambda: reader.poll(timeout_s=0.0) or reader.held)
 
 
 def test_gaps_before_entries_of_other_clients_are_no_loss(server: Server, broker: Broker) -> None:
     """Neither at the begin of the stream, nor where everything before was read and then removed for its age."""
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.ready(1)
     server.client.xadd("t:0", {"body": "1"})
     assert values(reader.read(1)) == [b"1"]
@@ -250,7 +250,7 @@ def test_gaps_before_entries_of_other_clients_are_no_loss(server: Server, broker
     reader.close()
     broker.trim("t", partition=0, before=reader.records[1].origin.offset + 1)  # type: ignore[attr-defined]
     server.client.xadd("t:0", {"body": "3"})
-    again = RecordingGroupMember(broker, "g", "t")
+    again = CollectingTestConsumer(broker, "g", "t")
     with pytest.raises(PositionLost):
         until(lambda: again.poll() != [])
     again.close()
@@ -273,7 +273,7 @@ def test_records_are_removed_after_their_time_and_who_was_too_slow_is_told(serve
     for n in range(4):
         server.client.execute_command("XADD", "t:0", "0-*", "body", str(n), "none", "", "at", old)
     publish(open_broker(server.url), numbered("t", 4, 6))
-    again = RecordingGroupMember(broker, "g", "t")
+    again = CollectingTestConsumer(broker, "g", "t")
     with pytest.raises(PositionLost, match="1 to 3"):
         until(lambda: again.poll() != [])
     again.close()
@@ -295,7 +295,7 @@ def test_a_url_that_is_shared_with_the_application_may_ask_for_another_form_of_a
         ungrouped.create_topic("t", 1)
         broker = ungrouped.grouped(open_store(f"sqlite:///{tmp_path}/shop.db"))
         publish(broker, numbered("t", 0, 3))
-        with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+        with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
             assert values(reader.read(3)) == [b"0", b"1", b"2"]
 
 

@@ -17,7 +17,7 @@ from bothends.errors import PositionLost, PublishError
 from bothends.message import RecordPosition
 from bothends.stores import open_store
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, log_of, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, log_of, numbered, publish, values
 from bothends.testing.conformance.neighbours import NeighbourConformance
 from tests.brokers.test_redis import DAY_MS, Server, broker, server  # noqa: F401
 from tests.ports import reserved_port
@@ -55,14 +55,14 @@ def add(server: Server, *bodies: int, **options: object) -> list[bytes]:
     return [server.client.xadd("t:0", {"body": body}, approximate=False, **options) for body in bodies]
 
 
-def lost(reader: RecordingGroupMember) -> PositionLost:
+def lost(reader: CollectingTestConsumer) -> PositionLost:
     with pytest.raises(PositionLost) as raised:
         until(lambda: reader.poll() != [])
     return raised.value
 
 
 def test_maxlen_is_a_loss_only_if_it_takes_unread_entries(server: Server, broker: Broker) -> None:
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         reader.ready(1)
         for body in range(3):
             add(server, body, maxlen=1)
@@ -70,7 +70,7 @@ def test_maxlen_is_a_loss_only_if_it_takes_unread_entries(server: Server, broker
         server.client.xtrim("t:0", maxlen=0, approximate=False)
         until(lambda: reader.poll() == [] and server.client.hget("bothends:trimmed", "t:0 counted").endswith(b" 3"))
     add(server, 3)
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         assert values(reader.read(1)) == [b"3"]
         add(server, *range(4, 25), maxlen=11)
         assert lost(reader).low == broker.lag("g", ["t"])[0].low
@@ -85,10 +85,10 @@ def test_maxlen_is_noticed_after_records_have_expired(server: Server, broker: Br
     if by == "an earlier release":
         server.client.hdel("bothends:trimmed", "t:0 counted")
     broker.set_position("g", RecordPosition("t", 0, behind))
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         assert values(reader.read(1)) == [b"2"]
     add(server, 3, maxlen=1)
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         assert lost(reader).position == behind
 
 
@@ -96,12 +96,12 @@ def test_maxlen_is_noticed_after_records_have_expired(server: Server, broker: Br
 def test_a_deleted_entry_is_reported_with_the_way_past_it(server: Server, broker: Broker, id: str) -> None:
     server.client.xdel("t:0", add(server, 0, 1, 2, 3, id=id)[2])
     assert values(log_of(broker, "t")) == [b"0", b"1", b"3"]
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         assert values(reader.read(2)) == [b"0", b"1"]
         error = lost(reader)
     assert str(error).endswith(f"--topic t --partition 0 --to {error.low}")
     broker.set_position("g", RecordPosition("t", 0, error.low))
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         assert values(reader.read(1)) == [b"3"]
 
 
@@ -110,7 +110,7 @@ def test_a_stream_that_another_program_made_again_is_reported(server: Server, br
     broker.set_position("g", RecordPosition("t", 0, 3))
     server.client.delete("t:0")
     add(server, 5)
-    with closing(RecordingGroupMember(broker, "g", "t")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t")) as reader:
         assert lost(reader).position == 3
 
 
@@ -124,7 +124,7 @@ def test_an_id_without_an_offset_is_named_and_stops_only_its_partition(
     add(server, 1, id=id)
     with pytest.raises(PublishError, match=f"entry {id} on"):
         log_of(broker, "t")
-    with closing(RecordingGroupMember(broker, "g", "t", "u")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t", "u")) as reader:
         reader.read(1)
         publish(broker, numbered("u", 2, 3))
         assert values(reader.read(2)) == [b"0", b"2"]
@@ -135,7 +135,7 @@ def test_an_id_without_an_offset_is_named_and_stops_only_its_partition(
 
 def test_a_busy_partition_does_not_put_off_the_loss_in_another(server: Server, broker: Broker) -> None:
     broker.create_topic("u", 1)
-    with closing(RecordingGroupMember(broker, "g", "t", "u")) as reader:
+    with closing(CollectingTestConsumer(broker, "g", "t", "u")) as reader:
         reader.ready(2)
         add(server, 0, 1, maxlen=1)
         reader.subscription._turns = deque(sorted(reader.held, reverse=True))  # the busy one is read first
@@ -197,7 +197,7 @@ def test_the_documented_rights_are_enough(server: Server, tmp_path: Path, change
         with closing(open_broker(broker.url)) as relays:
             relays.ping(HANG_S)
         assert broker.cluster_id()
-        with closing(RecordingGroupMember(broker, "g", topic, database=SHOP)) as reader:
+        with closing(CollectingTestConsumer(broker, "g", topic, database=SHOP)) as reader:
             reader.ready(1)
             reader.quiet(0.1)
             publish(broker, numbered(topic, 0, 3))
@@ -238,7 +238,7 @@ def test_a_member_that_is_refused_names_the_right(server: Server, tmp_path: Path
     with documented_user(server, tmp_path, f"-{command}") as broker:
         broker.create_topic("shop.events", 1)
         with (
-            closing(RecordingGroupMember(broker, "g", "shop.events", database=SHOP)) as reader,
+            closing(CollectingTestConsumer(broker, "g", "shop.events", database=SHOP)) as reader,
             pytest.raises(PublishError, match=rf"denied .*: \+{command}$"),
         ):
             until(reader.poll)

@@ -18,7 +18,7 @@ from bothends.brokers.redis import RedisRecordLog
 from bothends.errors import Blame, PositionLost, PublishError
 from bothends.stores import open_store
 from bothends.telemetry import outages
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, values
 from tests.brokers.patience import LONG_S, be_patient, returned
 from tests.brokers.test_redis import server  # noqa: F401
 from tests.waiting import HANG_S, until
@@ -50,7 +50,7 @@ def topic(broker: Any, kind: str, topic_prefix: str) -> Iterator[str]:
 
 @pytest.fixture
 def reader(broker: Any, topic: str) -> Iterator[Any]:
-    with closing(RecordingGroupMember(broker, "g", topic)) as made:
+    with closing(CollectingTestConsumer(broker, "g", topic)) as made:
         made.ready(2)
         if isinstance(membership := made.subscription._groups, GroupMembership):  # type: ignore[attr-defined]
             until(lambda: is_confirmed(membership))
@@ -111,7 +111,7 @@ def test_a_record_between_the_poll_and_the_rest_is_not_slept_over(broker: Any, t
 
 @pytest.mark.parametrize("kind", [REDIS, AMQP])
 def test_another_member_ends_a_rest(broker: Any, topic: str, reader: Any) -> None:
-    with resting(reader) as (ended, _), closing(RecordingGroupMember(broker, "g", topic)) as other:
+    with resting(reader) as (ended, _), closing(CollectingTestConsumer(broker, "g", topic)) as other:
         other.poll()
         assert ended.result(HANG_S)
 
@@ -139,7 +139,7 @@ class TestEmbedded:
 
     def test_a_rest_ends_for_the_next_heartbeat(self, broker: Any, topic: str, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(SqliteRecordLog, "beat_s", 0.05)
-        with closing(RecordingGroupMember(broker, "g", topic)) as reader:
+        with closing(CollectingTestConsumer(broker, "g", topic)) as reader:
             reader.ready(2)
             returned(lambda: until(lambda: reader.poll() == [] and reader.subscription.rest(LONG_S, bool)))  # type: ignore[attr-defined]
 

@@ -13,7 +13,7 @@ from bothends.brokers.contract import Outgoing, Partition
 from bothends.errors import PositionLost
 from bothends.stores.groups import GroupRows
 from bothends.stores.postgresql.log_tables import BrokerDatabaseConnection
-from bothends.testing.conformance.members import RecordingGroupMember, numbered, publish, values
+from bothends.testing.conformance.members import CollectingTestConsumer, numbered, publish, values
 from tests.brokers.patience import LONG_S
 from tests.brokers.test_many_members import Process, member_of, process, sent, url  # noqa: F401
 from tests.brokers.test_postgresql_conformance import sql, tables_of
@@ -85,7 +85,7 @@ def test_a_lost_notification_and_a_new_member_are_noticed(process: Process, monk
     publish(process.broker, numbered(topic, 0, 1))
     watched.wait()
     assert watched.poll() == [1]
-    with closing(RecordingGroupMember(process.broker, member_of(reader).group, topic)) as other:
+    with closing(CollectingTestConsumer(process.broker, member_of(reader).group, topic)) as other:
         other.poll()
         until(lambda: watched.readers[0].subscription.poller() is None)
         assert reader.taken == [], "only its own poll revokes"

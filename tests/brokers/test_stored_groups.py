@@ -25,7 +25,7 @@ from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.stores import Store, open_store
 from bothends.stores.groups import GroupPartitionOffset
 from bothends.stores.steps import Sql, run
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import CollectingTestConsumer, publish
 from tests.brokers.patience import LONG_S, returned, running
 from tests.stores.conftest import pg15_url, sqlite_url  # noqa: F401
 from tests.waiting import HANG_S, until
@@ -83,9 +83,9 @@ def process(redis_url: str, store: Store, topic: str) -> Iterator[subprocess.Pop
         yield process
 
 
-def replacement(broker: Broker, store: Store, topic: str) -> RecordingGroupMember:
+def replacement(broker: Broker, store: Store, topic: str) -> CollectingTestConsumer:
     """Ends the lease of the other member, and returns a member that has its partitions."""
-    reader = RecordingGroupMember(broker, topic, topic)
+    reader = CollectingTestConsumer(broker, topic, topic)
     with closing(store.connect_groups()) as connection:
 
         def lease_ends() -> None:
@@ -221,7 +221,7 @@ def test_polls_do_not_wait_for_a_database_that_does_not_answer(
     monkeypatch.setattr(
         GroupDatabaseConnection, "run", lambda *given: asking.add(threading.current_thread().name) or ask(*given)
     )
-    reader = RecordingGroupMember(broker, topic, topic)
+    reader = CollectingTestConsumer(broker, topic, topic)
     reader.read(40)
     holder = store.connect_groups()
     holder.begin()
@@ -266,7 +266,7 @@ def test_members_are_alive_while_a_handler_holds_the_database(
     broker.create_topic(topic_prefix, 1)
     holder = store.connect()
     holder.begin()
-    reader = RecordingGroupMember(broker, topic_prefix, topic_prefix)
+    reader = CollectingTestConsumer(broker, topic_prefix, topic_prefix)
     reader.ready(1)
     publish(broker, [Outgoing(topic_prefix, b"k", b"", [])])
     reader.read(1)

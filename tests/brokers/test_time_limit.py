@@ -37,7 +37,7 @@ from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.errors import Blame, PublishError
 from bothends.message import Record, RecordPosition
 from bothends.runtime.supervisor import SILENCE_S
-from bothends.testing.conformance.members import RecordingGroupMember, publish
+from bothends.testing.conformance.members import CollectingTestConsumer, publish
 from tests.brokers.patience import LONG_S, returned
 
 
@@ -98,7 +98,7 @@ def test_slow_answers_do_not_add_up_in_one_poll(
     broker = open_broker(f"memory://{topic_prefix}")
     broker.create_topic("t", partitions)
     publish(broker, [Outgoing("t", b"k%d" % n, b"", []) for n in range(500)])
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     assert longest(clock, reader.poll, lambda: len(reader.records) == 500) < SILENCE_S
 
 
@@ -120,7 +120,7 @@ def test_a_connection_that_is_lost_in_a_poll_is_not_waited_for_twice(
     monkeypatch.setattr(MemoryBroker, "open_records", lambda _: log)
     broker = open_broker(f"memory://{topic_prefix}")
     broker.create_topic("t", 3)
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     assert longest(clock, reader.poll, lambda: next(log.reads) > 5) < SILENCE_S
 
 
@@ -161,7 +161,7 @@ def test_a_position_is_stored_within_a_second(clock: Clock, topic_prefix: str) -
     broker = open_broker(f"memory://{topic_prefix}")
     broker.create_topic("t", 1)
     publish(broker, [Outgoing("t", b"k", b"", [])] * 10)
-    reader = RecordingGroupMember(broker, "g", "t")
+    reader = CollectingTestConsumer(broker, "g", "t")
     reader.ack(reader.read(10)[:7])
     clock.sleep(1.0)
     reader.poll(timeout_s=0)
@@ -225,7 +225,7 @@ def test_a_stream_that_sends_slowly_delivers_what_has_arrived(monkeypatch: pytes
     """Closing it would drop these messages, and the next reader would get no further."""
     monkeypatch.setattr(reading, "ANSWER_S", 0.0)
     monkeypatch.setattr(reading, "ends_of", lambda *_: [(0, 100)])
-    reader = reading.RabbitStreamReader(Mock(), Partition("t", 0), 0, "log", reading.RabbitMessageArrivalWaiter())
+    reader = reading.RabbitStreamReader(Mock(), Partition("t", 0), 0, "log", reading.RabbitMessageWaiter())
     reader._add(1, record := Record(RecordPosition("t", 0, 0), b"k", b"v", [], 0))
     assert reader.read(50) == [record]
     with pytest.raises(PublishError, match="sent nothing"):

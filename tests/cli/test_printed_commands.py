@@ -8,7 +8,7 @@ import pytest
 from bothends import ConfigError, ReplyTimeout, Service, command
 from bothends.cli.commands import build
 from bothends.cli.output import copyable
-from bothends.core.command_texts import MentionedCliCommand, code_apart, rewritten, what_and_fix
+from bothends.core.command_texts import SuggestedCliCommand, code_apart, rewritten, what_and_fix
 from bothends.engine.repairs.redrive import decision
 from bothends.testing import Harness
 from bothends.web.formats import sentence
@@ -25,7 +25,7 @@ class Quote:
 def test_each_verb_is_known_in_a_text():
     cli = build()
     verbs = {one.callback.__name__ for one in cli.registered_commands} | {one.name for one in cli.registered_groups}
-    unknown = {verb for verb in verbs if rewritten(f"`bothends {verb}`", lambda _: MentionedCliCommand("found", ())) != "found"}
+    unknown = {verb for verb in verbs if rewritten(f"`bothends {verb}`", lambda _: SuggestedCliCommand("found", ())) != "found"}
     assert unknown == {"init", "demo"}, "these make projects of their own; add any other to _VERBS in core/command_texts.py"
 
 

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 
 from bothends.core.capacity import drain_s, rate_per_s
-from bothends.core.retention import CHECK_S, TopicRetentionWindow, inbox_keep_s, retry_horizon_s
+from bothends.core.retention import CHECK_S, TopicRetention, inbox_keep_s, retry_horizon_s
 from bothends.core.retry import DELAY_MAX_S, Retry
 from bothends.errors import ConfigError
 
@@ -42,19 +42,19 @@ def test_a_rate_is_counted_over_the_part_of_the_window_that_was_seen() -> None:
 
 def test_computed_retention_outlasts_topic_segment_check_and_retries() -> None:
     retry = Retry(attempts=3, first_s=10, factor=2)
-    windows = [TopicRetentionWindow("a", 7 * DAY_S, 3600), TopicRetentionWindow("b", DAY_S, 7 * DAY_S)]
+    windows = [TopicRetention("a", 7 * DAY_S, 3600), TopicRetention("b", DAY_S, 7 * DAY_S)]
     assert inbox_keep_s("c", None, windows, retry) == 8 * DAY_S + CHECK_S + 30
-    assert inbox_keep_s("c", None, [*windows, TopicRetentionWindow("compacted", None)], retry) is None
+    assert inbox_keep_s("c", None, [*windows, TopicRetention("compacted", None)], retry) is None
     assert inbox_keep_s("c", None, [], retry) is None
     assert inbox_keep_s("c", "forever", windows, retry) is None
 
 
 def test_a_declared_retention_that_is_too_short_is_refused() -> None:
     with pytest.raises(ConfigError, match="consumer c: inbox_keep=1 day"):
-        inbox_keep_s("c", timedelta(days=1), [TopicRetentionWindow("a", 7 * DAY_S)], Retry())
-    assert inbox_keep_s("c", timedelta(days=9), [TopicRetentionWindow("a", 7 * DAY_S)], Retry(attempts=1)) == 9 * DAY_S
+        inbox_keep_s("c", timedelta(days=1), [TopicRetention("a", 7 * DAY_S)], Retry())
+    assert inbox_keep_s("c", timedelta(days=9), [TopicRetention("a", 7 * DAY_S)], Retry(attempts=1)) == 9 * DAY_S
     # Topics without an end: the declared time is the replay horizon.
-    assert inbox_keep_s("c", timedelta(days=9), [TopicRetentionWindow("a", None)], Retry(attempts=1)) == 9 * DAY_S
+    assert inbox_keep_s("c", timedelta(days=9), [TopicRetention("a", None)], Retry(attempts=1)) == 9 * DAY_S
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ def test_a_clock_that_steps_back_does_not_step_the_ids_back(monkeypatch: pytest.
 
 
 def test_a_full_counter_borrows_the_next_millisecond(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ids, "_clock", ids._Uuid7GeneratorState())
+    monkeypatch.setattr(ids, "_clock", ids._Uuid7State())
     monkeypatch.setattr(time, "time_ns", lambda: 5_000_000)
     first = uuid.UUID(ids.uuid7())
     ids._clock.counter = 2**ids._COUNTER_BITS - 1
@@ -57,7 +57,7 @@ def test_threads_never_make_the_same_id() -> None:
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_a_forked_child_makes_ids_of_its_own_even_when_the_lock_was_held(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(time, "time_ns", lambda: 10**18)
-    monkeypatch.setattr(ids, "_clock", ids._Uuid7GeneratorState())
+    monkeypatch.setattr(ids, "_clock", ids._Uuid7State())
     ids.uuid7()
     reading, writing = os.pipe()
     with ids._clock.lock:  # as if another thread were making an id right now

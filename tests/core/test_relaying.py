@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from bothends.core.relay_rules import (
     EVERY_LANE,
     PAGE_BYTES,
-    LaneGroupCursor,
+    OutboxLaneGroupCursor,
     advance,
     fair_share,
     is_full,
@@ -26,30 +26,30 @@ def rows(*seqs: int) -> list[tuple[int, int]]:
 
 
 def step(
-    stream: LaneGroupCursor, late: list[tuple[int, int]], new: list[tuple[int, int]], last: int = 100
-) -> tuple[LaneGroupCursor, bool]:
+    stream: OutboxLaneGroupCursor, late: list[tuple[int, int]], new: list[tuple[int, int]], last: int = 100
+) -> tuple[OutboxLaneGroupCursor, bool]:
     return advance(stream, late, new, late_full=len(late) >= 3, new_full=len(new) >= 3, now="20:20:", last=last, seq=1)
 
 
 def test_a_page_that_is_not_full_moves_on_to_the_last_value_of_the_sequence() -> None:
-    assert step(LaneGroupCursor(1, 5, "10:10:"), [], rows(6, 9)) == (LaneGroupCursor(1, 100, "20:20:"), True)
-    assert step(LaneGroupCursor(1, 5, "10:10:"), [], []) == (LaneGroupCursor(1, 100, "20:20:"), True)
+    assert step(OutboxLaneGroupCursor(1, 5, "10:10:"), [], rows(6, 9)) == (OutboxLaneGroupCursor(1, 100, "20:20:"), True)
+    assert step(OutboxLaneGroupCursor(1, 5, "10:10:"), [], []) == (OutboxLaneGroupCursor(1, 100, "20:20:"), True)
 
 
 def test_a_full_page_ends_at_its_last_row() -> None:
-    assert step(LaneGroupCursor(1, 5, "10:10:"), [], rows(6, 7, 9)) == (LaneGroupCursor(1, 9, "20:20:"), True)
+    assert step(OutboxLaneGroupCursor(1, 5, "10:10:"), [], rows(6, 7, 9)) == (OutboxLaneGroupCursor(1, 9, "20:20:"), True)
 
 
 def test_the_cursor_never_goes_back() -> None:
-    assert step(LaneGroupCursor(1, 200, "10:10:"), [], [], last=100)[0].hwm == 200
+    assert step(OutboxLaneGroupCursor(1, 200, "10:10:"), [], [], last=100)[0].hwm == 200
 
 
 def test_a_page_full_of_late_rows_freezes_the_target_and_leaves_the_new_rows() -> None:
-    stream, with_new = step(LaneGroupCursor(1, 50, "10:10:"), rows(2, 3, 7), rows(51))
-    assert (stream, with_new) == (LaneGroupCursor(1, 50, "10:10:", "20:20:", 7), False)
+    stream, with_new = step(OutboxLaneGroupCursor(1, 50, "10:10:"), rows(2, 3, 7), rows(51))
+    assert (stream, with_new) == (OutboxLaneGroupCursor(1, 50, "10:10:", "20:20:", 7), False)
     again, with_new = advance(stream, rows(8), rows(51), late_full=False, new_full=False, now="30:30:", last=100, seq=1)
     assert with_new
-    assert again == LaneGroupCursor(1, 51, "20:20:"), "the rows after the frozen target are not seen yet"
+    assert again == OutboxLaneGroupCursor(1, 51, "20:20:"), "the rows after the frozen target are not seen yet"
 
 
 @given(st.lists(st.tuples(masks, st.integers(0, 2), st.sampled_from(["", "a"])), max_size=20))
@@ -57,7 +57,7 @@ def test_merging_keeps_every_lane_at_its_place(parts: list[tuple[int, int, str]]
     taken = 0
     streams = []
     for mask, hwm, snapshot in parts:
-        streams.append(LaneGroupCursor(mask & ~taken, hwm, snapshot))
+        streams.append(OutboxLaneGroupCursor(mask & ~taken, hwm, snapshot))
         taken |= mask
     merged = merge(streams)
     assert len({(s.hwm, s.snapshot) for s in merged}) == len(merged)

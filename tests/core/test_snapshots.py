@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor
 from bothends.core.snapshots import PostgresqlSnapshot, covers
 
 XIDS = range(1, 12)
@@ -55,7 +55,7 @@ def test_a_later_snapshot_includes_an_earlier_one(early: PostgresqlSnapshot, mor
 
 def test_a_row_is_covered_by_the_stream_of_its_lane_alone() -> None:
     mine = 1 << lane(b"k")
-    done = covers([LaneGroupCursor(mine, 10, "5:8:6"), LaneGroupCursor(EVERY_LANE & ~mine, 3, "2:2:")])
+    done = covers([OutboxLaneGroupCursor(mine, 10, "5:8:6"), OutboxLaneGroupCursor(EVERY_LANE & ~mine, 3, "2:2:")])
     assert done(10, 4, b"k")
     assert done(10, 7, b"k")
     assert not done(10, 6, b"k")  # was running

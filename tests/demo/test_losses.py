@@ -12,7 +12,7 @@ from bothends.demo.fault_injector import LOST_RUN, lost_positions
 from bothends.demo.losses import naming_errors
 from bothends.demo.lossy_relay import DemoDroppedRecords, read_dropped
 from bothends.demo.orders import make_orders
-from bothends.demo.report import DemoLossCounts, DemoProgressDisplay, DemoResult
+from bothends.demo.report import DemoLossDetectionCounts, DemoProgressDisplay, DemoResult
 
 DROPPED = DemoDroppedRecords({"a", "b", "c"}, {1: ["a", "z"]})
 
@@ -58,12 +58,14 @@ def test_exactly_what_was_dropped_must_be_named(
 @pytest.mark.parametrize(
     ("loss", "ok"),
     [
-        (DemoLossCounts(dropped=3, late=2), True),
-        (DemoLossCounts(named_wrongly=1), False),
-        (DemoLossCounts(not_named=1), False),
+        (DemoLossDetectionCounts(dropped=3, late=2), True),
+        (DemoLossDetectionCounts(named_wrongly=1), False),
+        (DemoLossDetectionCounts(not_named=1), False),
     ],
 )
-def test_late_events_are_ok_and_wrong_names_are_not(loss: DemoLossCounts, ok: bool, capsys: pytest.CaptureFixture[str]) -> None:
+def test_late_events_are_ok_and_wrong_names_are_not(
+    loss: DemoLossDetectionCounts, ok: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
     result = DemoResult(loss=loss)
     result.judge(settled=True)
     with DemoProgressDisplay(as_json=True) as report:

@@ -16,7 +16,7 @@ from bothends.demo.orders import make_orders
 from bothends.demo.producer import place_all
 from bothends.demo.run import DemoBacklogCounts, behind, count_pending
 from bothends.engine.relay import Relay
-from bothends.engine.relay.events import RelaySourceChanged
+from bothends.engine.relay.events import RelaySourceSwitchNotice
 from bothends.engine.relay.settings import RelaySettings
 from tests.waiting import HANG_S, until
 from tests.wired import relay_hooks
@@ -120,7 +120,7 @@ def test_a_relay_that_reads_the_log_is_seen_to_be_done(
     broker = open_broker(deployment.broker_url)
 
     def observe(record: object) -> None:
-        if isinstance(record, RelaySourceChanged) and record.source == source:
+        if isinstance(record, RelaySourceSwitchNotice) and record.source == source:
             reads.set()
 
     relay = Relay(

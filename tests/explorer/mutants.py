@@ -24,10 +24,10 @@ from bothends.engine.handling.running import once as effects
 from bothends.engine.handling.running.handler_scope import HandlerScope
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
-from bothends.engine.handling.transactions.blame import HandlerFailureAttributor
+from bothends.engine.handling.transactions.blame import FailingMessageIsolator
 from bothends.engine.handling.transactions.commands import ControlCommand
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
-from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
+from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.stores.common.effects import ExternalCallSteps
 from bothends.stores.inbox_types import InboxAdmission
@@ -208,7 +208,7 @@ def _all_taken(plain: Any) -> Any:
 
 
 def _swallowing_commit(plain: Any) -> Any:
-    def commit(self: TransactionalWorkItem, transaction: str, *, last: bool) -> Any:
+    def commit(self: MessageProcessorBase, transaction: str, *, last: bool) -> Any:
         try:
             yield from plain(self, transaction, last=last)
         except Exception:
@@ -219,7 +219,7 @@ def _swallowing_commit(plain: Any) -> Any:
 
 
 def _rolling_back(plain: Any) -> Any:
-    def commit(self: TransactionalWorkItem, transaction: str, *, last: bool) -> Any:
+    def commit(self: MessageProcessorBase, transaction: str, *, last: bool) -> Any:
         yield ControlCommand.ROLLBACK
 
     return commit
@@ -367,19 +367,19 @@ MUTANTS = [
     Mutant("a dead letter is not written", SqliteInbox, "dead_letter", answers(None)),
     Mutant("no key is ever due", SqliteInbox, "lease_due", answers([])),
     Mutant("a leased key shows no message", SqliteInbox, "heads", answers([])),
-    Mutant("the key retry takes the newest first", ParkedKeyRetryTransaction, "_select_next_messages", _next_of_the_tail),
+    Mutant("the key retry takes the newest first", ParkedKeyRetrier, "_select_next_messages", _next_of_the_tail),
     Mutant("the key retry does not look whether it is done", SqliteInbox, "take", _all_taken),
     Mutant("a drained message stays parked", SqliteInbox, "remove", answers(None)),
-    Mutant("a drained message is not taken out", ParkedKeyRetryTransaction, "_record_success", _not_taken_back),
+    Mutant("a drained message is not taken out", ParkedKeyRetrier, "_record_success", _not_taken_back),
     Mutant("draining is committed before the handlers", SqliteInbox, "take", committed_after),
     Mutant("the key is never freed", SqliteInbox, "free", answers(False)),
     Mutant("a failed head is not counted", SqliteInbox, "postpone", answers(None)),
     Mutant("a failed head keeps its lease", SqliteInbox, "reset", answers(None)),
-    Mutant("the key retry goes on behind a failure", ParkedKeyRetryTransaction, "_record_failure", _goes_on_behind_a_failure),
-    Mutant("a failed COMMIT passes", TransactionalWorkItem, "_check_and_commit", _swallowing_commit),
+    Mutant("the key retry goes on behind a failure", ParkedKeyRetrier, "_record_failure", _goes_on_behind_a_failure),
+    Mutant("a failed COMMIT passes", MessageProcessorBase, "_check_and_commit", _swallowing_commit),
     Mutant("an outage ends a batch as done", FetchedBatchProcessor, "commands", _outage_is_done),
-    Mutant("COMMIT rolls back", TransactionalWorkItem, "_check_and_commit", _rolling_back),
-    Mutant("a failed run is not charged", HandlerFailureAttributor, "_count_failed_attempt", nothing),
+    Mutant("COMMIT rolls back", MessageProcessorBase, "_check_and_commit", _rolling_back),
+    Mutant("a failed run is not charged", FailingMessageIsolator, "_count_failed_attempt", nothing),
     Mutant("a failed run is not rolled back", SqliteConnection, "rollback", _without_rollback),
     Mutant("emitted events are not written", SqliteOutbox, "add", answers(None)),
     Mutant("emitted events are committed apart", SqliteOutbox, "add", committed_after),

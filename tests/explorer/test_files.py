@@ -20,10 +20,10 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import explore
-from bothends.explorer.files.functions import SimulatedFileSystem, _pausing_collector
+from bothends.explorer.files.functions import FileOverlayPatcher, _pausing_collector
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
-from bothends.testing.guard import SideEffectGuard
+from bothends.testing.guard import SideEffectGuardForTests
 from tests.explorer.planted.events import ONE, Paid
 from tests.explorer.replaying import CRASH_AFTER_CALL, replay
 
@@ -130,8 +130,8 @@ def outcome(change):
 
 @contextmanager
 def overlaid():
-    stand_in = SimulatedFileSystem()
-    guard = SideEffectGuard(strict=True)
+    stand_in = FileOverlayPatcher()
+    guard = SideEffectGuardForTests(strict=True)
     with guard.up(), stand_in.installed():
         stand_in.start(FaultInjectingRunRecorder({}), guard, (), set())
         guard.begin()
@@ -376,9 +376,9 @@ class Littering:
 
 @pytest.mark.parametrize("moment", ["within an operation", "between two runs"])
 def test_no_object_is_collected_while_files_have_no_stand_in(moment, home):
-    before, stand_in = files(), SimulatedFileSystem()
+    before, stand_in = files(), FileOverlayPatcher()
     with stand_in.installed():
-        stand_in.start(FaultInjectingRunRecorder({}), SideEffectGuard([]), (), set())
+        stand_in.start(FaultInjectingRunRecorder({}), SideEffectGuardForTests([]), (), set())
         Path("invoice").write_text("2.50")
         if moment == "between two runs":
             stand_in.stop()

@@ -39,16 +39,16 @@ def test_an_engine_s_first_connection_hides_no_race_and_is_in_no_story(folder):
 def is_waiting(monkeypatch):
     """Ends the second call's turn when this event is set, instead of after some seconds."""
     event = threading.Event()
-    go_on = turns.CheckerRacingMessageThread.go_on
+    go_on = turns.RacingMessageThread.go_on
 
     def until_it_waits(beside, *, to_the_end):
         event.clear()
         with monkeypatch.context() as patch:
-            patch.setattr(turns.CheckerRacingMessageThread, "is_blocked", lambda _: event.is_set())
+            patch.setattr(turns.RacingMessageThread, "is_blocked", lambda _: event.is_set())
             go_on(beside, to_the_end=False)
         return beside.is_done
 
-    monkeypatch.setattr(turns.CheckerRacingMessageThread, "go_on", until_it_waits)
+    monkeypatch.setattr(turns.RacingMessageThread, "go_on", until_it_waits)
     return event
 
 

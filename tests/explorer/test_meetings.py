@@ -182,7 +182,7 @@ def test_the_one_that_comes_first_may_be_the_one_that_is_met() -> None:
 
 
 def test_a_lock_of_the_process_keeps_them_apart(monkeypatch: pytest.MonkeyPatch) -> None:
-    close = turns.CheckerRacingMessageThread.end
+    close = turns.RacingMessageThread.end
 
     def close_patiently(run: Any) -> None:
         with monkeypatch.context() as patch:
@@ -190,7 +190,7 @@ def test_a_lock_of_the_process_keeps_them_apart(monkeypatch: pytest.MonkeyPatch)
             close(run)
 
     monkeypatch.setattr(turns, "MEETING_S", 0.5)  # the second handler waits for the lock, so this must run out
-    monkeypatch.setattr(turns.CheckerRacingMessageThread, "end", close_patiently)
+    monkeypatch.setattr(turns.RacingMessageThread, "end", close_patiently)
     service = Service("locked")
     lock = threading.Lock()
 

@@ -15,7 +15,7 @@ import pytest
 
 from bothends import Service
 from bothends.explorer import recorded
-from bothends.explorer.world.memory import UserModuleStateSnapshot, modules_of
+from bothends.explorer.world.memory import UserGlobalsSnapshot, modules_of
 from tests.explorer.planted import marks
 from tests.explorer.planted.events import Paid
 
@@ -154,7 +154,7 @@ def disturb(m: Any) -> None:
 def test_a_death_forgets_everything_in_place(module: Any) -> None:
     kept = {name: vars(module)[name] for name in ("names", "seen", "table", "totals", "queue", "raw", "shelf")}
     first = random.Random(3).random()
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     disturb(module)
     memory.forget()
     assert all(vars(module)[name] is value for name, value in kept.items())
@@ -177,7 +177,7 @@ def test_a_death_forgets_everything_in_place(module: Any) -> None:
 
 
 def test_memory_can_be_forgotten_again_and_again(module: Any) -> None:
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     for _ in range(3):
         disturb(module)
         memory.forget()
@@ -186,7 +186,7 @@ def test_memory_can_be_forgotten_again_and_again(module: Any) -> None:
 
 
 def test_what_has_changed_has_a_name(module: Any) -> None:
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     assert memory.changed() == []
     module.seen.add("y")
     module.shelf.units = 3
@@ -198,7 +198,7 @@ def test_what_has_changed_has_a_name(module: Any) -> None:
 
 
 def test_a_generator_that_was_far_when_it_was_met_goes_on_and_is_named(module: Any) -> None:
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     next(module.far)
     memory.forget()
     assert next(module.far) == "2032-4"
@@ -209,7 +209,7 @@ def test_what_a_port_holds_is_not_the_process_s(module: Any) -> None:
     letters: list[str] = []
     module.letters = letters
     module.port = recorded(letters)
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     assert memory.ports == [module.port]
     letters.append("sent")
     memory.forget()
@@ -233,7 +233,7 @@ def test_handlers_that_are_closures_are_found() -> None:
     def handle(paid: Paid) -> None:
         done.append(paid.order)
 
-    memory = UserModuleStateSnapshot([], [service])
+    memory = UserGlobalsSnapshot([], [service])
     handle(Paid("1"))
     assert done == ["1"]
     memory.forget()
@@ -243,7 +243,7 @@ def test_handlers_that_are_closures_are_found() -> None:
 def test_a_ring_of_objects_ends(module: Any) -> None:
     module.ring = [[]]
     module.ring[0].append(module.ring)
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     module.ring.append(1)
     memory.forget()
     assert len(module.ring) == 1
@@ -253,7 +253,7 @@ def test_what_the_user_did_not_write_is_left_alone(module: Any) -> None:
     module.library = sys
     module.counter = itertools.count()
     marker = object()
-    memory = UserModuleStateSnapshot([module], [])
+    memory = UserGlobalsSnapshot([module], [])
     sys.explored_marker = marker  # type: ignore[attr-defined]
     memory.forget()
     assert vars(sys).pop("explored_marker") is marker

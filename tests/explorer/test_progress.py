@@ -8,14 +8,14 @@ from unittest import mock
 
 from bothends import Service
 from bothends.explorer import explore, progress
-from bothends.explorer.progress import CheckerProfilerSample, CheckProgressDisplay, call_in, shown_on
+from bothends.explorer.progress import CheckProgressDisplay, ProfilerSample, call_in, shown_on
 from bothends.testing.guard import SourceLocation
 from tests.explorer.planted import script
 from tests.explorer.planted.events import ONE, STOCK, Paid
 from tests.explorer.progress import without_progress
 from tests.waiting import HANG_S
 
-HASHING = CheckerProfilerSample(
+HASHING = ProfilerSample(
     SourceLocation("views.py", 12, "log_in"), ("django.utils.crypto", "django.contrib.auth.hashers"), "pbkdf2"
 )
 

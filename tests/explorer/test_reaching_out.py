@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bothends.explorer.findings.causes import FindingCause
-from bothends.testing.guard import OutsideRefused, SideEffectGuard
+from bothends.testing.guard import OutsideRefused, SideEffectGuardForTests
 from tests.explorer.replaying import NO_FAULT, replay
 
 
@@ -82,7 +82,7 @@ def test_the_working_directory_that_a_late_import_sets_lasts_like_its_module(lit
 
 
 def test_the_group_that_the_check_leads_gets_no_signal():
-    with SideEffectGuard(strict=True).up(), pytest.raises(OutsideRefused):
+    with SideEffectGuardForTests(strict=True).up(), pytest.raises(OutsideRefused):
         sys.audit("os.killpg", os.getpid(), 15)
 
 

@@ -20,7 +20,7 @@ from bothends import ConfigError, Context, Retry, Service
 from bothends.errors import StoreUnavailable
 from bothends.explorer import explore
 from bothends.explorer.databases import ScratchDatabase, own_url
-from bothends.explorer.databases.postgresql.scratch import PREFIX, ScratchDatabaseManager, in_database
+from bothends.explorer.databases.postgresql.scratch import PREFIX, ScratchDbManager, in_database
 from bothends.explorer.databases.postgresql.server_clock import with_simulated_clock
 from bothends.explorer.simulations import CheckerSimulation
 from bothends.explorer.world.boundaries import Fault, FaultPointKind
@@ -126,8 +126,8 @@ def test_an_interrupted_exploration_leaves_nothing(postgresql_url: str, server: 
 
 _KILLED = """
 import os, signal, sys
-from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
-scratch = ScratchDatabaseManager(sys.argv[1], sys.argv[2])
+from bothends.explorer.databases.postgresql.scratch import ScratchDbManager
+scratch = ScratchDbManager(sys.argv[1], sys.argv[2])
 scratch.keep_start()
 print("made", flush=True)
 signal.pause()
@@ -142,14 +142,14 @@ def test_what_a_killed_exploration_left_is_swept(postgresql_url: str, server: ps
         assert process.stdout is not None
         assert process.stdout.readline() == "made\n"
         left = {f"{PREFIX}{token}", f"{PREFIX}{token}_start"}
-        with_sweep = ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16])
+        with_sweep = ScratchDbManager(postgresql_url, uuid.uuid4().hex[:16])
         assert left <= databases(server)  # it lives
         process.send_signal(signal.SIGKILL)
         process.wait(HANG_S)
     asked = "select 1 from pg_stat_activity where application_name = %s"
     until(lambda: not server.execute(asked, [f"{PREFIX}{token}"]).fetchone())
     with_sweep.close()
-    ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16]).close()
+    ScratchDbManager(postgresql_url, uuid.uuid4().hex[:16]).close()
     assert not left & databases(server)
 
 
@@ -157,24 +157,24 @@ def test_an_exploration_that_begins_during_a_sweep_is_not_swept(
     postgresql_url: str, server: psycopg.Connection[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A sweep asks two questions, and the other exploration makes its database between them."""
-    begun: list[ScratchDatabaseManager] = []
-    order = ScratchDatabaseManager._order
+    begun: list[ScratchDbManager] = []
+    order = ScratchDbManager._order
 
-    def begin_another(scratch: ScratchDatabaseManager, text: str, *names: str) -> list[str]:
-        monkeypatch.setattr(ScratchDatabaseManager, "_order", order)
+    def begin_another(scratch: ScratchDbManager, text: str, *names: str) -> list[str]:
+        monkeypatch.setattr(ScratchDbManager, "_order", order)
         answer = order(scratch, text, *names)
-        begun.append(ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16]))
+        begun.append(ScratchDbManager(postgresql_url, uuid.uuid4().hex[:16]))
         return answer
 
-    monkeypatch.setattr(ScratchDatabaseManager, "_order", begin_another)
-    ScratchDatabaseManager(postgresql_url, uuid.uuid4().hex[:16]).close()
+    monkeypatch.setattr(ScratchDbManager, "_order", begin_another)
+    ScratchDbManager(postgresql_url, uuid.uuid4().hex[:16]).close()
     with closing(begun[0]) as other:
         assert other.name in databases(server)
 
 
 def test_a_role_that_may_not_make_databases_is_told(postgresql_url: str, server: psycopg.Connection[Any]) -> None:
     with role(server, "") as name, pytest.raises(ConfigError, match="createdb"):
-        ScratchDatabaseManager(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
+        ScratchDbManager(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
 
 
 def test_a_role_without_superpowers_gets_clones(postgresql_url: str, server: psycopg.Connection[Any]) -> None:
@@ -198,17 +198,17 @@ def test_a_role_without_superpowers_drops_a_database_that_autovacuum_visits(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Another role's session stands in for autovacuum: FORCE may not end it, and it yields to a plain DROP."""
-    order = ScratchDatabaseManager._order
+    order = ScratchDbManager._order
 
-    def yielding(scratch: ScratchDatabaseManager, text: str, *names: str) -> list[str]:
+    def yielding(scratch: ScratchDbManager, text: str, *names: str) -> list[str]:
         if text.startswith("drop") and "force" not in text:
             visitor.close()
         return order(scratch, text, *names)
 
     with role(server, "createdb") as name:
-        scratch = ScratchDatabaseManager(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
+        scratch = ScratchDbManager(as_role(postgresql_url, name), uuid.uuid4().hex[:16])
         with closing(psycopg.connect(scratch.url)), psycopg.connect(in_database(postgresql_url, scratch.name)) as visitor:
-            monkeypatch.setattr(ScratchDatabaseManager, "_order", yielding)
+            monkeypatch.setattr(ScratchDbManager, "_order", yielding)
             scratch.close()
     assert scratch.name not in databases(server)
 
@@ -314,4 +314,4 @@ def test_what_a_statement_asks_of_time(said: str, lent_as: str) -> None:
 
 def test_a_server_that_only_reads_is_named(own: str) -> None:
     with pytest.raises(StoreUnavailable, match=r"read-only transaction; .* takes writes"):
-        ScratchDatabaseManager(f"{own}?options=-cdefault_transaction_read_only%3Don", uuid.uuid4().hex[:16])
+        ScratchDbManager(f"{own}?options=-cdefault_transaction_read_only%3Don", uuid.uuid4().hex[:16])

@@ -41,8 +41,8 @@ def test_counts_are_what_came_since_the_last_line(caplog: pytest.LogCaptureFixtu
 
 def test_what_a_relay_reads_is_said_with_the_reason(caplog: pytest.LogCaptureFixture) -> None:
     counters = MessageCountLogger(60)
-    counters.observe(events.RelaySourceChanged(7, "wal", ""))
-    counters.observe(events.RelaySourceChanged(7, "poll", "the slot was dropped"))
+    counters.observe(events.RelaySourceSwitchNotice(7, "wal", ""))
+    counters.observe(events.RelaySourceSwitchNotice(7, "poll", "the slot was dropped"))
     assert said(caplog, "source", "reason", "relay") == [
         ("relay_source", "wal", None, None),
         ("relay_source", "poll", "the slot was dropped", None),

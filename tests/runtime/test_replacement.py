@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from bothends.base.config.settings import Settings
-from bothends.runtime.replacement import ProcessReplacementLimits
+from bothends.runtime.replacement import ProcessRecycleLimits
 from tests.cli.test_processes import Project, Running, project  # noqa: F401
 from tests.runtime.computing import Holding
 from tests.runtime.leaking import LEAK_MB
@@ -53,19 +53,19 @@ def runs_by_process(shop: Shop) -> list[int]:
 
 
 def test_the_lowest_limits_of_the_services_count_and_none_is_the_default() -> None:
-    assert ProcessReplacementLimits.of([Settings(), Settings()]) == ProcessReplacementLimits()
-    assert ProcessReplacementLimits.of([Settings(replace_after_runs=9), Settings(replace_after_runs=7), Settings()]) == (
+    assert ProcessRecycleLimits.of([Settings(), Settings()]) == ProcessRecycleLimits()
+    assert ProcessRecycleLimits.of([Settings(replace_after_runs=9), Settings(replace_after_runs=7), Settings()]) == (
         7,
         math.inf,
     )
-    assert ProcessReplacementLimits.of([Settings(replace_at_mb=500), Settings(replace_after_runs=7)]) == (7, 500)
+    assert ProcessRecycleLimits.of([Settings(replace_at_mb=500), Settings(replace_after_runs=7)]) == (7, 500)
 
 
 def test_each_process_lowers_its_limits_by_up_to_a_tenth() -> None:
-    assert ProcessReplacementLimits(1000, 600).drawn(100, 0.0) == (1000, 600)
-    assert ProcessReplacementLimits(1000, 600).drawn(100, 1.0) == (900, 550)
-    assert ProcessReplacementLimits().drawn(100, 0.5) == ProcessReplacementLimits()
-    assert ProcessReplacementLimits(memory_mb=50).drawn(100, 0.0).memory_mb == 200
+    assert ProcessRecycleLimits(1000, 600).drawn(100, 0.0) == (1000, 600)
+    assert ProcessRecycleLimits(1000, 600).drawn(100, 1.0) == (900, 550)
+    assert ProcessRecycleLimits().drawn(100, 0.5) == ProcessRecycleLimits()
+    assert ProcessRecycleLimits(memory_mb=50).drawn(100, 0.0).memory_mb == 200
 
 
 @pytest.mark.parametrize("broker", ["postgresql", pytest.param("kafka", marks=pytest.mark.needs("kafka"))])

@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 import pytest
 
 from bothends.stores import Store, open_store
-from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartitionOffset, MemberPartitionAssignment
+from bothends.stores.groups import BrokerTopicInfo, GroupMemberLoad, GroupPartitionOffset, MemberPartitions
 from bothends.stores.steps import Sql, Steps, run
 from tests.waiting import HANG_S
 
@@ -30,7 +30,7 @@ class Member:
     def do(self, steps: Steps[T]) -> T:
         return run(steps, self.connection)
 
-    def beating(self) -> Steps[MemberPartitionAssignment | None]:
+    def beating(self) -> Steps[MemberPartitions | None]:
         return self.rows.beat(self.group, self.name, self.token, [LOG], ["orders"], lease_s=LEASE_S, load=self.load)
 
     def begin(self, steps: Steps[Any], statements: int) -> Sql:

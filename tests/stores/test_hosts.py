@@ -12,7 +12,7 @@ from bothends.admin.purge import with_old_rows
 from bothends.stores import Store
 from bothends.stores.common.hosts import HostSteps
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
-from bothends.stores.rows import ExternalCallKey, OrderingKey
+from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
 from bothends.stores.steps import Steps, drive
 from tests.engine.worker.conftest import Desk, pg_store, sqlite_store, store  # noqa: F401
 from tests.waiting import HANG_S
@@ -64,7 +64,9 @@ def test_only_leases_that_are_still_the_same_are_renewed(desk: Desk, hosts: Host
 
 def test_many_calls_are_renewed_with_one_statement(desk: Desk, hosts: HostSteps) -> None:
     own = hosts is desk.store.hosts
-    calls = [ExternalCallKey(desk.config.number, "shop", f'm"{number}', "charge") for number in range(CALLS if own else 5)]
+    calls = [
+        ExternalCallPrimaryKey(desk.config.number, "shop", f'm"{number}', "charge") for number in range(CALLS if own else 5)
+    ]
     desk.connection.begin()
     for call in calls:
         desk.run(desk.store.effects.start(call, key="", worker="another" if call is calls[0] else "me", lease_s=1.0))

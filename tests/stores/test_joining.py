@@ -18,7 +18,7 @@ from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, async_scoped_sessi
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column, scoped_session, sessionmaker
 
 from bothends import ConfigError, EventNotAwaited, NoTransaction, Service, UnsafeSavepoint
-from bothends.base.system.wakeup import RelayWakeUpListener, database_of
+from bothends.base.system.wakeup import RelayWakeUpSocket, database_of
 from bothends.integrations.sqlalchemy import explicit_begin
 from tests.ports import reserved_port
 from tests.stores.conftest import Look
@@ -334,7 +334,7 @@ def runtime_dir(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
 async def test_a_session_wakes_the_relay_after_the_commit(
     engine: Engine, async_engine: AsyncEngine, which: tuple[str, str], service: Service, runtime_dir: str
 ) -> None:
-    wake_up, other = (RelayWakeUpListener(name, runtime_dir) for name in (database_of(which[1]), database_of(f"{which[1]}x")))
+    wake_up, other = (RelayWakeUpSocket(name, runtime_dir) for name in (database_of(which[1]), database_of(f"{which[1]}x")))
     explicit_begin(engine)
     with Session(engine) as session:
         service.outbox.add(session, {}, type="t")
@@ -421,7 +421,7 @@ def test_a_session_with_several_hosts_wakes_the_relay(pg15_url: str, service: Se
     parts = urlsplit(pg15_url)
     with reserved_port() as down:
         several = f"postgresql://{parts.username}@127.0.0.1:{down},{parts.hostname}:{parts.port}{parts.path}"
-        wake_up = RelayWakeUpListener(database_of(several), runtime_dir)
+        wake_up = RelayWakeUpSocket(database_of(several), runtime_dir)
         engine = create_engine(f"postgresql+psycopg://{parts.username}@{parts.path}?{hosts.format(parts, down)}")
         with Session(engine) as session:
             service.outbox.add(session, {}, type="t")

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bothends.core.relay_rules import DELAYED, EVERY_LANE, UNREADABLE, LaneGroupCursor, OutboxCursor
+from bothends.core.relay_rules import DELAYED, EVERY_LANE, UNREADABLE, OutboxCursor, OutboxLaneGroupCursor
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.pgoutput import (
     COLUMNS,
@@ -104,7 +104,7 @@ class Both:
 
     def polled(self, above: int) -> list[tuple[Any, ...]]:
         executor = self.steps.executor(self.connection)
-        stream = LaneGroupCursor(
+        stream = OutboxLaneGroupCursor(
             EVERY_LANE, above, self.connection.execute(Sql("select pg_current_snapshot()::text")).rows[0][0]
         )
         return list(run(self.steps.rows.fetch([stream], limit=1000), executor).rows)

@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, OutboxCursor
+from bothends.core.relay_rules import EVERY_LANE, OutboxCursor, OutboxLaneGroupCursor
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql import relay_rows
@@ -54,7 +54,7 @@ def ask(store: Store, connection: Connection) -> tuple[Any, Any]:
     """The executor, and the page that is on its way."""
     steps: Any = store.relay
     executor = steps.executor(connection)
-    stream = LaneGroupCursor(EVERY_LANE, *OutboxCursor(0, "1:1:"))
+    stream = OutboxLaneGroupCursor(EVERY_LANE, *OutboxCursor(0, "1:1:"))
     return executor, begin(steps.rows.fetch([stream], limit=ROWS), executor)
 
 
@@ -70,7 +70,7 @@ def test_a_prefetched_page_is_whole_after_other_statements(store: Store, connect
 def test_a_prefetched_page_that_nobody_wants_is_dropped(store: Store, connection: Connection) -> None:
     executor, _ = ask(store, connection)
     steps: Any = store.relay
-    stream = LaneGroupCursor(EVERY_LANE, *OutboxCursor(0, "1:1:"))
+    stream = OutboxLaneGroupCursor(EVERY_LANE, *OutboxCursor(0, "1:1:"))
     again = begin(steps.rows.fetch([stream], limit=3), executor)
     assert len(again().rows) == 3
 

@@ -9,7 +9,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, OutboxCursor, RelayCheckpoint, merge
+from bothends.core.relay_rules import EVERY_LANE, OutboxCursor, OutboxLaneGroupCursor, RelayCheckpoint, merge
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.schema import apply
@@ -43,7 +43,7 @@ class Reader:
         self.steps: Any = store.relay
         self.connection: Connection = store.connect(name="reader", factory=self.steps.connection_factory)
         self.connection.driver.execute("truncate bothends.outbox, bothends.relay_progress")
-        self.streams = [LaneGroupCursor(lanes, *OutboxCursor(0, "1:1:"))]
+        self.streams = [OutboxLaneGroupCursor(lanes, *OutboxCursor(0, "1:1:"))]
         self.seen: list[tuple[int, bytes, bytes]] = []
         """(seq, key, body) in the order they were handed out."""
 
@@ -196,7 +196,7 @@ def test_streams_at_different_positions_are_read_in_one_snapshot_and_merge(
         writer.execute(INSERT, [f"{n}", b"k%d" % n, b"%d" % n])
     writer.commit()
     half = (1 << 32) - 1
-    reader.streams = [LaneGroupCursor(half, 0, "1:1:"), LaneGroupCursor(EVERY_LANE & ~half, 0, "1:1:")]
+    reader.streams = [OutboxLaneGroupCursor(half, 0, "1:1:"), OutboxLaneGroupCursor(EVERY_LANE & ~half, 0, "1:1:")]
     reader.page(40)
     assert len(reader.streams) == 2
     reader.all()
@@ -232,7 +232,7 @@ def test_plans_use_the_indexes_on_a_table_that_was_never_analysed(store: Store, 
         connection.execute("alter table bothends.outbox_0 reset (autovacuum_enabled)")
     assert hwm is not None
     assert now is not None
-    reader.streams = [LaneGroupCursor((1 << 32) - 1, hwm[0], now[0])]
+    reader.streams = [OutboxLaneGroupCursor((1 << 32) - 1, hwm[0], now[0])]
     reader.page(10)  # warms the catalogue caches
     with reader.connection.driver.transaction():
         before = _blocks(reader)
@@ -268,7 +268,7 @@ def test_a_look_starts_no_parallel_workers_and_compiles_nothing(store: Store, re
         ("client_min_messages", "log"),
     ):
         driver.execute("select set_config(%s, %s, false)", [setting, value])
-    reader.streams = [LaneGroupCursor(EVERY_LANE, *found)]
+    reader.streams = [OutboxLaneGroupCursor(EVERY_LANE, *found)]
     said.clear()
     reader.page(50)
     inner = [text for text in said if "outbox_late(" not in text]
@@ -279,7 +279,7 @@ def test_a_look_starts_no_parallel_workers_and_compiles_nothing(store: Store, re
 
 def test_a_page_is_planned_as_cheap_however_many_wait(store: Store, reader: Reader) -> None:
     """From 100,000 on (``jit_above_cost``) the server compiles a statement, each time."""
-    asked = next(reader.steps.rows.fetch([LaneGroupCursor(EVERY_LANE, 5, "9:9:")], limit=2000))
+    asked = next(reader.steps.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, 5, "9:9:")], limit=2000))
     text = pyformat(asked.text)
     with psycopg.connect(store.url) as connection:
         connection.execute(

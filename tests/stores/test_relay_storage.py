@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, RelayCheckpoint
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor, RelayCheckpoint
 from bothends.stores import open_store
 from bothends.stores.postgresql.rotation import CHILD_ROWS, _is_done
 from bothends.stores.schema import apply
@@ -48,7 +48,7 @@ class Outbox:
         self.next_child()
 
     def settle_all(self, lanes: int = EVERY_LANE) -> None:
-        page = run(self.steps.rows.fetch([LaneGroupCursor(lanes, 0, "1:1:")], limit=10_000), self.connection)
+        page = run(self.steps.rows.fetch([OutboxLaneGroupCursor(lanes, 0, "1:1:")], limit=10_000), self.connection)
         segments = [RelayCheckpoint(lanes, s.hwm, s.snapshot, len(page.rows), (page.rows,)) for s in page.streams]
         assert run(self.steps.rows.settle(self.me, segments, [], []), self.connection)
 
@@ -182,7 +182,7 @@ def test_another_cluster_goes_on_above_everything_that_is_stored(outbox: Outbox)
     assert not run(leases.renew(outbox.me, lease_s=4, state="ok", detail=""), outbox.connection)
     outbox.sql.execute(INSERT, ["b"])
     cursors = run(leases.cursors(EVERY_LANE), outbox.connection)
-    page = run(outbox.steps.rows.fetch([LaneGroupCursor(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
+    page = run(outbox.steps.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
     assert [row[3][:1] for row in page.rows] == [b"w"] * 10 + [b"b"] * 10
     assert min(row[1] for row in page.rows if row[3].startswith(b"b")) > 500_000
     covered = outbox.sql.execute("select bool_and(pg_visible_in_snapshot(xid, pg_current_snapshot())) from bothends.outbox")
@@ -218,7 +218,7 @@ def test_a_repair_that_fails_again_and_again_does_not_use_up_the_sequence(outbox
     outbox.sql.execute(INSERT, ["c"])
     assert last_number() < 1_000
     cursors = run(leases.cursors(EVERY_LANE), outbox.connection)
-    page = run(outbox.steps.rows.fetch([LaneGroupCursor(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
+    page = run(outbox.steps.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, *cursors[0])], limit=100), outbox.connection)
     assert [row[3].decode() for row in page.rows] == [f"{letter}{number}" for letter in "abc" for number in range(1, 11)]
 
 
@@ -241,7 +241,7 @@ def test_rows_of_a_dump_in_which_no_relay_has_run_are_published_once(outbox: Out
     assert not run(leases.rewind_all("cluster", identity), outbox.connection), "a first start is no restore"
     outbox.connection.commit()
     assert run(leases.is_current(identity), outbox.connection)
-    first = run(outbox.steps.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=100), outbox.connection)
+    first = run(outbox.steps.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=100), outbox.connection)
     second = run(outbox.steps.rows.fetch(first.streams, limit=100), outbox.connection)
     assert (len(first.rows), second.rows) == (10, [])
 

@@ -3,7 +3,7 @@
 from pathlib import Path
 
 from bothends.base.codecs.outbox_rows import outbox_row
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, RelayCheckpoint, newest
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor, RelayCheckpoint, newest
 from bothends.stores import open_store
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, run
@@ -21,7 +21,7 @@ def test_a_row_that_was_not_handed_out_is_not_deleted(tmp_path: Path) -> None:
     connection.execute(Sql("create temp table backup as select * from bothends_outbox where seq = 2"))
     connection.execute(Sql("delete from bothends_outbox where seq = 2"))
     me = run(store.relay.leases.register(name="r", pid=1, host="h", lease_s=4.0, former=None), connection)
-    page = run(store.relay.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "")], limit=10), connection)
+    page = run(store.relay.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, 0, "")], limit=10), connection)
     assert [row[1] for row in page.rows] == [1, 3, 4]
     names = "seq, id, source, type, topic, key, body, content_type, time, version, attributes, headers"
     connection.execute(Sql(f"insert into bothends_outbox ({names}) select {names} from backup"))

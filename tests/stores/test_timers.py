@@ -17,7 +17,7 @@ from bothends.admin.health import of_outbox
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.schema import losses
 from bothends.admin.trace import trace
-from bothends.features.timers.firing import RETRY_S, DueTimerFirer
+from bothends.features.timers.firing import RETRY_S, DueTimerOutboxWriter
 from bothends.stores import open_store
 from bothends.stores.schema import apply, delete_messages, grants
 from bothends.stores.steps import Sql, run
@@ -265,7 +265,7 @@ def test_one_refused_event_stops_no_other_and_health_says_so(bench):
         bench.set({"secret": 1}, name, after=NOW, type=name)
     bench.connection.execute(Sql(refuse, rows=False))
     try:
-        assert DueTimerFirer(bench.store.timers, 4.0).fire_batch(bench.run) == 2
+        assert DueTimerOutboxWriter(bench.store.timers, 4.0).fire_batch(bench.run) == 2
     finally:
         bench.connection.execute(Sql(mend, rows=False))
     assert "refuses the event of 1 timer" in bench.findings()["timers_refused"].what

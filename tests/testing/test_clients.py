@@ -13,7 +13,7 @@ import psycopg
 import pytest
 
 from bothends.testing.clients import replace_connect, watched
-from bothends.testing.guard import OutsideRefused, SideEffectGuard
+from bothends.testing.guard import OutsideRefused, SideEffectGuardForTests
 
 
 def test_a_copy_of_connect_made_while_it_was_replaced_is_replaced_as_well(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,7 +48,7 @@ def test_guards_end_in_any_order(nowhere: str, monkeypatch: pytest.MonkeyPatch) 
     """A ``Scenario`` ends when it is collected, and another one, or an exploration, may have begun meanwhile."""
     plain = confluent_kafka.Producer, psycopg.connect, socket.socket.send, threading.Thread.start
     monkeypatch.setitem(globals(), "made", Counting({"bootstrap.servers": nowhere, "log_level": 0}))
-    first, second = watched(SideEffectGuard()), watched(guard := SideEffectGuard())
+    first, second = watched(SideEffectGuardForTests()), watched(guard := SideEffectGuardForTests())
     first.__enter__()
     second.__enter__()
     first.__exit__(None, None, None)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, OutboxRowToHold, RelayCheckpoint, signed
+from bothends.core.relay_rules import FetchedOutboxPage, OutboxLaneGroupCursor, OutboxRowToHold, RelayCheckpoint, signed
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
 from bothends.stores.postgresql import PostgresqlStore
@@ -45,7 +45,7 @@ def caught(test: Test) -> Test:
 class NumbersAlone(PostgresqlOutboxReader):
     """Goes by the highest number, as a store with one writer may: reads what is above it, deletes what is not."""
 
-    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
+    def fetch(self, streams: Sequence[OutboxLaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         nothing_is_late = f"{2**62}:{2**62}:"
         return (yield from super().fetch([s._replace(snapshot=nothing_is_late) for s in streams], limit=limit))
 

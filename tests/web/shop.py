@@ -182,7 +182,7 @@ class Shop:
             ]
             for id_ in ids
         ]
-        shelf.run(kept_events.set_keep(shelf.admin, "inventory", kept_events.PublishedEventRetention(86_400, on=True)))
+        shelf.run(kept_events.set_keep(shelf.admin, "inventory", kept_events.ResendRetentionPolicy(86_400, on=True)))
         for text in (
             "kept (source, topic, at, count, size, manifest, pages, ids, events) "
             "values ('inventory', 'orders.events', :at, :count, 0, 1, 1, :ids, :events)",

@@ -19,7 +19,7 @@ from bothends.admin import status
 from bothends.admin.forecasting import StatusHistory
 from bothends.base.ids import derived_id
 from bothends.core.display import parse
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.engine.repairs import redrive_jobs
 from bothends.errors import Blame, PublishError
@@ -321,7 +321,7 @@ def test_the_first_page_says_when_a_limit_is_reached(shop: Shop, monkeypatch: py
         return numbers
 
     monkeypatch.setattr(status, "read", growing)
-    monkeypatch.setattr("bothends.brokers.log.broker.LogBroker.window", lambda _, topic: TopicRetentionWindow(topic, 3600))
+    monkeypatch.setattr("bothends.brokers.log.broker.LogBroker.window", lambda _, topic: TopicRetention(topic, 3600))
     with closing(backend.DashboardBackend(lambda: of(shop.service), lambda: now_s)) as shop.dashboard.backend:
         while now_s < 40:
             now_s += 10

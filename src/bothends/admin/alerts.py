@@ -17,7 +17,7 @@ from urllib.parse import unquote, urlsplit
 from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request
 
 from bothends.admin.health import HealthFinding, findings
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import AppStatus, ConsumerStatus, OutboxStatus
 from bothends.base.config.settings import Settings
 from bothends.core.display import amount, escape_for_terminal
@@ -250,7 +250,7 @@ def _consumer_alerts(consumer: ConsumerStatus, settings: Settings) -> Iterator[_
 
 
 def _source_alerts(
-    consumer: ConsumerStatus, problems: list[ConsumerHealthProblem], settings: Settings
+    consumer: ConsumerStatus, problems: list[ConsumerProblem], settings: Settings
 ) -> Iterator[_HealthFindingAlert]:
     """Yields an alert for each of a consumer's problems that has a subject. Missing events fire at once, since the worker
     has already waited for them. Other problems fire after a delay: a manifest that seems lost may only be out of order."""

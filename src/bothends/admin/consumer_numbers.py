@@ -47,7 +47,7 @@ def consumer_status(admin: AdminSteps, only: Collection[int] | None = None) -> S
 
 def _numbers_of(
     admin: AdminSteps,
-    row: consumer_counts.ConsumerState,
+    row: consumer_counts.ConsumerLivenessRow,
     lost: Sequence[audit_log.SlotOrTopicLossAuditRow],
     reported: Sequence[StoredHealthProblem],
 ) -> Steps[ConsumerNumbers]:

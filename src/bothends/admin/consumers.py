@@ -19,7 +19,7 @@ from bothends.stores.consumers import WORKER_GONE_S, StoredConsumer, functions_o
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_rows
 from bothends.stores.operations.audit_log import last_pause
-from bothends.stores.operations.consumer_rows import FutureWorkKind, count_rows_by_kind
+from bothends.stores.operations.consumer_rows import FutureWorkCountKey, count_rows_by_kind
 from bothends.stores.outages import outage_rows
 from bothends.stores.steps import Steps
 
@@ -106,7 +106,7 @@ def unread_retries(console: AdminSession, service: Service, row: StoredConsumer)
     }
 
 
-def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[FutureWorkKind, int]) -> str | None:
+def unhandled_work(name: str, counts: Mapping[str, int | None], owed: Mapping[FutureWorkCountKey, int]) -> str | None:
     """Returns the reason to refuse ``forget`` if the consumer has messages that would then never be handled, and otherwise
     None."""
     if (retries := counts.get("retries", 0)) != 0:

@@ -27,7 +27,7 @@ _DIALECT = "https://json-schema.org/draft/2020-12/schema"
 
 
 @dataclass(slots=True)
-class EventContractCheckResult:
+class ContractFileCheckResult:
     """The result of comparing one version of an event type with its contract file. ``text`` is what the file should contain."""
 
     path: Path
@@ -36,7 +36,7 @@ class EventContractCheckResult:
     breaks: list[str] = field(default_factory=list)
 
 
-def compare(app: LoadedApplication, folder: Path, compat: SchemaCompatibilityMode) -> list[EventContractCheckResult]:
+def compare(app: LoadedApplication, folder: Path, compat: SchemaCompatibilityMode) -> list[ContractFileCheckResult]:
     """Returns a contract for each declared version and for each file in ``folder``, sorted by file name."""
     classes: dict[Path, dict[EventType, Service]] = {}
     for service in app.services:
@@ -47,12 +47,12 @@ def compare(app: LoadedApplication, folder: Path, compat: SchemaCompatibilityMod
     contracts = [_compared(app, path, events, compat) for path, events in classes.items()]
     gone = "no class declares this version any more: keep its class, or delete the file if no such message is left"
     contracts += [
-        EventContractCheckResult(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes
+        ContractFileCheckResult(path, "undeclared", breaks=[gone]) for path in folder.glob("*.v*.json") if path not in classes
     ]
     return sorted(contracts, key=lambda contract: contract.path)
 
 
-def find_owed_versions(console: AdminSession, folder: Path) -> Iterator[EventContractCheckResult]:
+def find_owed_versions(console: AdminSession, folder: Path) -> Iterator[ContractFileCheckResult]:
     """Yields a broken contract for each event version that a handler no longer reads, although such events may still be
     delivered. The databases are opened only if a handler has dropped a version. Raises as ``AdminSession.database`` does."""
     read = [chain(handler.event, "up")[-1] for consumer in console.app.declared() for handler in consumer.handlers.values()]
@@ -63,7 +63,7 @@ def find_owed_versions(console: AdminSession, folder: Path) -> Iterator[EventCon
         for event, count in owed.items():
             if event.version < oldest.get(event.type, 0) and (event.type, event.version) not in sent_with_newer:
                 why = f"a handler no longer reads this version, but is still owed {describe_owed({event: count})}"
-                yield EventContractCheckResult(_path(folder, event.type, event.version), "undeclared", breaks=[why])
+                yield ContractFileCheckResult(_path(folder, event.type, event.version), "undeclared", breaks=[why])
 
 
 def _path(folder: Path, type: str, version: int) -> Path:
@@ -72,7 +72,7 @@ def _path(folder: Path, type: str, version: int) -> Path:
 
 def _compared(
     app: LoadedApplication, path: Path, events: dict[EventType, Service], compat: SchemaCompatibilityMode
-) -> EventContractCheckResult:
+) -> ContractFileCheckResult:
     """Compares the classes that declare one event version with its contract file. The class with the most fields defines the
     contract; a class with a key takes precedence, since only producers need a key. The other classes belong to consumers, and
     must be able to read it."""
@@ -82,7 +82,7 @@ def _compared(
     )
     schema = schemas[event]
     text = json.dumps({"$schema": _DIALECT, "title": event.type} | schema, indent=2, ensure_ascii=False) + "\n"
-    contract = EventContractCheckResult(path, "new", text)
+    contract = ContractFileCheckResult(path, "new", text)
     if path.exists():
         old = _read(path)
         contract.state = "unchanged" if old == schema else "changed"
@@ -104,7 +104,7 @@ def _schema(event: EventType) -> Schema:
     return json_schema(event.cls) if event.codec is None else {"codec": format_of(event).kind} | format_of(event).contract
 
 
-def _ask(registry: ConfluentRegistryClient, contract: EventContractCheckResult, event: EventType, topic: str) -> None:
+def _ask(registry: ConfluentRegistryClient, contract: ContractFileCheckResult, event: EventType, topic: str) -> None:
     """Asks the schema registry whether it would accept the event's schema, and adds the answer to ``contract.breaks``.
     Registries differ in their rules, so this cannot be decided locally."""
     format = format_of(event)

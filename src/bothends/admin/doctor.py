@@ -16,7 +16,13 @@ from bothends.base.events import queue_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.versions import chain, check_upcasters
 from bothends.brokers.contract import Broker
-from bothends.core.connection_loans import OTHER_CONNECTIONS, THREADS, WITH_OWN_ORM_CONNECTION, ConnectionLoanLimits, budget
+from bothends.core.connection_loans import (
+    OTHER_CONNECTIONS,
+    THREADS,
+    WITH_OWN_ORM_CONNECTION,
+    ConnectionLoanCountLimits,
+    budget,
+)
 from bothends.core.error_texts import text_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.engine.repairs.inbox_retention import keep_of
@@ -310,7 +316,7 @@ def _task_connections(consumers: Sequence[Consumer]) -> int:
     )
 
 
-def _handler_connections(consumers: Sequence[Consumer], limits: ConnectionLoanLimits) -> int:
+def _handler_connections(consumers: Sequence[Consumer], limits: ConnectionLoanCountLimits) -> int:
     """Returns the maximum number of connections that handlers use at once, not counting the extra ones for consumers that would
     starve."""
     dedicated = shared = 0

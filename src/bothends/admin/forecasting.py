@@ -14,7 +14,7 @@ _SOON_S = 2 * 86_400.0
 """Forecasts look no further ahead than this, since rates change."""
 
 
-class CapacityForecast(NamedTuple):
+class TimeToLimitForecast(NamedTuple):
     """A limit that is reached in ``in_s`` seconds if the rates stay."""
 
     where: str
@@ -78,19 +78,19 @@ class StatusHistory:
         return (d - a) / length_s if a < b < c < d or a > b > c > d else None
 
 
-def forecasts(console: AdminSession, numbers: AppStatus, history: StatusHistory) -> list[CapacityForecast]:
+def forecasts(console: AdminSession, numbers: AppStatus, history: StatusHistory) -> list[TimeToLimitForecast]:
     """Returns the limits that consumers reach within two days at the present rates, the nearest first."""
     predictions = [forecast for consumer in numbers["consumers"] for forecast in _of_consumer(console, consumer, history)]
     return sorted((forecast for forecast in predictions if forecast.in_s <= _SOON_S), key=lambda forecast: forecast.in_s)
 
 
-def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusHistory) -> Iterator[CapacityForecast]:
+def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusHistory) -> Iterator[TimeToLimitForecast]:
     name = status["consumer"]
     if (declared := console.declared(name)) is None:
         return
     most = console.app.settings[declared.service.name].parked_max
     if (parks := history.growth_per_s("parked", name) or 0) > 0 and status["parked"] < most:
-        yield CapacityForecast(
+        yield TimeToLimitForecast(
             name, f"it stops taking new messages, at {most:,} parked ones (parked_max)", (most - status["parked"]) / parks
         )
     if status["lag"] and (grows := history.growth_per_s("lag", name) or 0) > 0:
@@ -102,7 +102,7 @@ def _of_consumer(console: AdminSession, status: ConsumerStatus, history: StatusH
             if keep_s:
                 # The number of events that arrive within one retention period.
                 kept = keep_s * (grows + status["processed_per_s"])
-                yield CapacityForecast(
+                yield TimeToLimitForecast(
                     name,
                     f"the broker may delete unread events of {topic} (its retention)",
                     max(0.0, (kept - status["lag"]) / grows),

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Literal, NamedTuple, Self
 
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import (
     AppStatus,
     ConsumerNumbers,
@@ -17,7 +17,7 @@ from bothends.core.display import amount, size
 from bothends.core.sources import ON_THE_WAY, poll_reason_of
 from bothends.errors import hint
 from bothends.stores.operations.consumer_counts import HourCounts
-from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
+from bothends.stores.operations.outbox_counts import LiveRelayInfo, ReplicationSlotStatus
 
 WAITING_S = 60.0
 """Seconds that an event may wait in the outbox before this is a finding."""
@@ -188,7 +188,7 @@ def _of_topics(name: str, status: OutboxNumbers) -> list[HealthFinding]:
     return results
 
 
-def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
+def _polls(name: str, relay: LiveRelayInfo) -> list[HealthFinding]:
     """Finds a relay that should read the write-ahead log but polls the table.
 
     Returns nothing if another relay reads the log, did so a moment ago, or is the cause, since that relay's own state shows
@@ -208,7 +208,7 @@ def _polls(name: str, relay: RelayStatus) -> list[HealthFinding]:
     ]
 
 
-def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[RelayStatus]) -> list[HealthFinding]:
+def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[LiveRelayInfo]) -> list[HealthFinding]:
     """Finds a replication slot that the server is about to drop, or that retains write-ahead log which none of the live
     ``relays`` reads."""
     slot_name = slot["slot"]
@@ -266,7 +266,7 @@ def _slot(name: str, slot: ReplicationSlotStatus, relays: Sequence[RelayStatus])
     return []
 
 
-def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerHealthProblem] = ()) -> list[HealthFinding]:
+def of_consumer(status: ConsumerStatus, problems: Sequence[ConsumerProblem] = ()) -> list[HealthFinding]:
     """Returns the findings about one consumer, among them the ``problems`` that features have found."""
     name = status["consumer"]
     of_features = defaultdict[str, list[HealthFinding]](list)

@@ -14,7 +14,7 @@ from bothends.service import Consumer
 from bothends.telemetry.metrics import Series
 
 
-class ConsumerHealthProblem(NamedTuple):
+class ConsumerProblem(NamedTuple):
     """A problem that a feature has found at a consumer, such as missing events from one source, with its fix."""
 
     what: str
@@ -54,7 +54,7 @@ class StatusHooks:
         errors of whatever could not be read, by location."""
         return {}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         """Returns the problems that show in the feature's figures in a consumer's status."""
         return []
 
@@ -98,7 +98,7 @@ class CompositeStatusHooks(StatusHooks):
             for place, why in feature.add_troubles(console, consumers, outboxes).items()
         }
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         return [problem for feature in self._features for problem in feature.problems(consumer)]
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

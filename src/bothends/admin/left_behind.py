@@ -18,7 +18,7 @@ from bothends.stores.consumers import StoredConsumer, functions_of
 from bothends.stores.contract import AdminSteps
 from bothends.stores.operations import consumer_counts
 from bothends.stores.operations.consumer_counts import count_waiting
-from bothends.stores.operations.consumer_rows import FutureWorkKind, find_owed
+from bothends.stores.operations.consumer_rows import FutureWorkCountKey, find_owed
 from bothends.stores.operations.queries import COUNT_MAX
 from bothends.stores.steps import Steps
 
@@ -26,7 +26,7 @@ _Successor = Literal["declared", "started"]
 _SIDE_BY_SIDE_S = 86_400.0
 """If two consumers have run side by side for more seconds than this, neither is taken for the renamed successor of the
 other."""
-OwedByDatabase = Mapping[AdminDatabase, Mapping[FutureWorkKind, int]]
+OwedByDatabase = Mapping[AdminDatabase, Mapping[FutureWorkCountKey, int]]
 REMEDY = (
     "declare the consumer or task queue again until that work is done, or cancel the work; `bothends scheduled list` and "
     "`bothends sagas list` show it"
@@ -109,7 +109,7 @@ def read_all(databases: Sequence[AdminDatabase]) -> OwedByDatabase:
     return {database: database.ask(find_owed(database.store.admin, whole=True)) for database in databases}
 
 
-def describe_owed(owed: Mapping[FutureWorkKind, int]) -> str:
+def describe_owed(owed: Mapping[FutureWorkCountKey, int]) -> str:
     parts = [
         amount(count, work.kind) + (f" for {work.type} in {work.topic}" if work.topic else "") for work, count in owed.items()
     ]
@@ -118,7 +118,7 @@ def describe_owed(owed: Mapping[FutureWorkKind, int]) -> str:
 
 def left_by(
     console: AdminSession, database: AdminDatabase, row: StoredConsumer, owed: OwedByDatabase
-) -> Counter[FutureWorkKind]:
+) -> Counter[FutureWorkCountKey]:
     """Counts the pending work of a consumer that was removed from the code: its own work items, and events that only it would
     handle."""
     types = database.ask(functions_of(database.store.admin, row.id))  # Empty if an early release has run the consumer.
@@ -149,12 +149,12 @@ def stranded(console: AdminSession, gone: Collection[str], owed: OwedByDatabase)
     ]
 
 
-def _without_handler(console: AdminSession, owed: OwedByDatabase) -> Counter[FutureWorkKind]:
+def _without_handler(console: AdminSession, owed: OwedByDatabase) -> Counter[FutureWorkCountKey]:
     handled = {
         (topic, type)
         for consumer in console.app.declared()
         for topic in (*consumer.topics, *consumer.bands)
         for type in consumer.handlers
     }
-    every = sum(map(Counter, owed.values()), Counter[FutureWorkKind]())
+    every = sum(map(Counter, owed.values()), Counter[FutureWorkCountKey]())
     return Counter({work: count for work, count in every.items() if work.topic and (work.topic, work.type) not in handled})

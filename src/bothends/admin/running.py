@@ -9,7 +9,7 @@ from bothends.admin.status_types import ConsumerStatus, Run
 from bothends.core.display import amount, at_least, capped_names, shown
 from bothends.core.start_markers import LONG_S, is_run_in_progress
 from bothends.service import Consumer
-from bothends.stores.common.running import MARKERS_MAX, HandlerRunInProgress
+from bothends.stores.common.running import MARKERS_MAX, ActiveHandlerRun
 from bothends.stores.consumers import StoredConsumer, by_name
 
 _LONGEST_SHOWN, _AMONG_MAX = 5, 100
@@ -92,7 +92,7 @@ def _longest_s(console: AdminSession, declared: Consumer | None) -> float:
     return _UNDECLARED_S if declared is None else 2 * (declared.timeout_s + console.app.settings[declared.service.name].lease_s)
 
 
-def _run(consumer: str, marker: HandlerRunInProgress) -> Run:
+def _run(consumer: str, marker: ActiveHandlerRun) -> Run:
     """Converts a start marker to the status entry of a run. A marker without call details gives only the ids of its
     messages."""
     call = marker.call

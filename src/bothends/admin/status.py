@@ -21,7 +21,7 @@ from bothends.admin.status_types import (
     LoopStatus,
     OptionalFields,
     OutboxStatus,
-    UnreadOutbox,
+    UnreadableOutboxStatus,
 )
 from bothends.base.codecs.manifests import group_for
 from bothends.base.config.urls import mask
@@ -33,8 +33,8 @@ from bothends.stores.consumers import (
     one_of_each_name,
 )
 from bothends.stores.operations import consumer_counts
-from bothends.stores.operations.consumer_rows import FutureWorkKind, find_owed
-from bothends.stores.receipts import KEPT_S, BrokerWithPublishReceipts
+from bothends.stores.operations.consumer_rows import FutureWorkCountKey, find_owed
+from bothends.stores.receipts import KEPT_S, BrokerWithFailoverCheck
 from bothends.stores.troubles import OUTBOX, HealthProblem, noted
 
 __all__ = ["consumer_status", "outbox_status", "read", "unread"]
@@ -75,7 +75,7 @@ class _AppStatusBuilder:
         self._console = console
         self._chosen = chosen
         self._hooks = hooks
-        self._outboxes: list[OutboxStatus | UnreadOutbox] = []
+        self._outboxes: list[OutboxStatus | UnreadableOutboxStatus] = []
         self._consumers: list[ConsumerStatus] = []
         self._loops: list[LoopStatus] = []
         self._left_behind: list[HealthFinding] = []
@@ -84,7 +84,7 @@ class _AppStatusBuilder:
         self._brokers: list[Broker] = []
         self._outbox_databases: list[AdminDatabase] = []
         self._consumer_databases: dict[str, AdminDatabase] = {}
-        self._owed: dict[AdminDatabase, dict[FutureWorkKind, int]] = {}
+        self._owed: dict[AdminDatabase, dict[FutureWorkCountKey, int]] = {}
 
     def add_service(self, service: Service) -> None:
         try:
@@ -249,7 +249,7 @@ def _find_failover_losses(
     asked."""
     stored = [row for row in database.ask(receipts.stored(database.store.admin)) if row.age_s < KEPT_S]
     try:
-        if not stored or not isinstance(broker := console.broker(service), BrokerWithPublishReceipts):
+        if not stored or not isinstance(broker := console.broker(service), BrokerWithFailoverCheck):
             return []
         console.answering_broker(service)
         fates = [(row, broker.fate(row.receipt)) for row in stored]

@@ -10,7 +10,7 @@ from typing import NotRequired, TypedDict, final
 
 from bothends.stores.operations.audit_log import Pause
 from bothends.stores.operations.consumer_counts import HourCounts
-from bothends.stores.operations.outbox_counts import RelayStatus, ReplicationSlotStatus
+from bothends.stores.operations.outbox_counts import LiveRelayInfo, ReplicationSlotStatus
 from bothends.stores.outages.outage_rows import OutageStatus
 
 
@@ -43,7 +43,7 @@ class TopicStatus(TypedDict):
     unavailable: NotRequired[bool]
 
 
-class LostSlot(TypedDict):
+class LostWalSlotStatus(TypedDict):
     at: str
     slot: str
     why: str
@@ -78,10 +78,10 @@ class OutboxNumbers(OutboxCounts):
     debezium: DebeziumStatus | None
     drain_s: float | None
     topics: list[TopicStatus]
-    relays: list[RelayStatus]
+    relays: list[LiveRelayInfo]
     troubles: list[TroubleStatus]
     slots: list[ReplicationSlotStatus]
-    slots_lost: list[LostSlot]
+    slots_lost: list[LostWalSlotStatus]
 
 
 @final
@@ -93,7 +93,7 @@ class OutboxStatus(OutboxNumbers):
 
 
 @final
-class UnreadOutbox(TypedDict):
+class UnreadableOutboxStatus(TypedDict):
     """Stands for the outbox of a service whose database cannot be read."""
 
     name: str
@@ -322,7 +322,7 @@ class BaseStatus(TypedDict):
 class AppStatus(BaseStatus):
     """What `bothends status` reads. The dashboard's status has the same base, with more fields for each consumer."""
 
-    outboxes: list[OutboxStatus | UnreadOutbox]
+    outboxes: list[OutboxStatus | UnreadableOutboxStatus]
     consumers: list[ConsumerStatus]
 
 

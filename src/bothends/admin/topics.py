@@ -35,7 +35,7 @@ class TopicUsage(NamedTuple):
     missing."""
 
 
-class EventProducersAndConsumers(NamedTuple):
+class EventCatalogEntry(NamedTuple):
     """One event type in one topic, with the sources that were found to publish it and the declared consumers that handle it."""
 
     event: str
@@ -125,7 +125,7 @@ def readable(console: AdminSession, service: Service) -> Iterator[tuple[Broker, 
             yield broker, topic
 
 
-def flows(console: AdminSession, service: str | None, newest: int) -> list[EventProducersAndConsumers]:
+def flows(console: AdminSession, service: str | None, newest: int) -> list[EventCatalogEntry]:
     """Returns the producers and consumers of each event type that has a handler or is among the ``newest`` records of a
     partition, sorted by topic."""
     added: dict[tuple[str, str], set[str]] = {}
@@ -143,7 +143,7 @@ def flows(console: AdminSession, service: str | None, newest: int) -> list[Event
             for topic in consumer.topics if handler.event.topic is None else [handler.event.topic]:
                 handled.setdefault((topic, type_), []).append(consumer.name)
     return [
-        EventProducersAndConsumers(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))
+        EventCatalogEntry(type_, topic, sorted(added.get((topic, type_), ())), handled.get((topic, type_), []))
         for topic, type_ in sorted(added.keys() | handled.keys())
     ]
 

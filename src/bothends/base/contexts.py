@@ -36,7 +36,7 @@ S = TypeVar("S", bound="Session | AsyncSession")
 K = TypeVar("K", bound="sqlite3.Connection | psycopg.Connection[Any] | psycopg.AsyncConnection[Any] | aiosqlite.Connection")
 
 
-class _CurrentHandlerRun(Protocol):
+class _HandlerRunStateProtocol(Protocol):
     begun: bool
     over: bool
     expected: list[tuple[str, Any]]
@@ -50,7 +50,7 @@ class _CurrentHandlerRun(Protocol):
 PURE_CALL: ContextVar[tuple[object, list[str]] | None] = ContextVar("bothends_pure_call", default=None)
 """Set while a saga's handler is called, even outside a worker. Holds the handler's context, and the names of coroutines that
 were given that context and never awaited."""
-RUNNING: ContextVar[_CurrentHandlerRun | None] = ContextVar("bothends_running", default=None)
+RUNNING: ContextVar[_HandlerRunStateProtocol | None] = ContextVar("bothends_running", default=None)
 """The handler run that the current thread or task belongs to."""
 
 
@@ -118,7 +118,7 @@ class _HandlerContextBase(Generic[D]):
     _scope: HandlerContextBackend
 
 
-class _SingleMessageContextBase(_HandlerContextBase[D]):
+class _MessageContextBase(_HandlerContextBase[D]):
     """Attributes and methods of contexts for a single message."""
 
     message: Message
@@ -152,7 +152,7 @@ class _SingleMessageContextBase(_HandlerContextBase[D]):
         return self._scope.emit(event, arguments)
 
 
-class Context(_SingleMessageContextBase[D]):
+class Context(_MessageContextBase[D]):
     """The context of a synchronous handler. ``session`` and ``connection`` belong to the worker's transaction: use them, never
     commit them.
 
@@ -199,7 +199,7 @@ class Context(_SingleMessageContextBase[D]):
         return self._scope.once(name, call, result=result, key=key, if_unknown=if_unknown)  # type: ignore[no-any-return]
 
 
-class AsyncContext(_SingleMessageContextBase[D]):
+class AsyncContext(_MessageContextBase[D]):
     """``Context`` for coroutines: ``begin`` and ``once`` are awaited, ``reading`` is ``async with``."""
 
     @property

@@ -15,7 +15,7 @@ _STEP_BITS = 32
 _VERSION_AND_VARIANT = 7 << 76 | 0b10 << 62
 
 
-class _Uuid7GeneratorState:
+class _Uuid7State:
     """Holds the millisecond and the counter of the last UUIDv7. Each process has one, and a forked child starts its own."""
 
     def __init__(self) -> None:
@@ -26,14 +26,14 @@ class _Uuid7GeneratorState:
         self.bits = random.Random(os.urandom(64)).getrandbits
 
 
-_clock = _Uuid7GeneratorState()
+_clock = _Uuid7State()
 
 
 def _start_afresh() -> None:
     # With its parent's counter and generator, a forked child would make the same ids as the parent. Its copy of the
     # lock may be held by a thread that exists only in the parent.
     global _clock
-    _clock = _Uuid7GeneratorState()
+    _clock = _Uuid7State()
 
 
 if hasattr(os, "register_at_fork"):  # not on Windows, which has no fork

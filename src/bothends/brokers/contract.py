@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_ch
 
 from bothends.base.events import queue_of
 from bothends.compat import moved, warn_at_reading
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import PublishError
 from bothends.message import Record, RecordPosition
@@ -35,7 +35,7 @@ __all__ = [
     "Queues",
     "Resource",
     "StartAt",
-    "SubscribesByTopic",
+    "SupportsPerTopicBalancing",
     "Subscription",
     "TopicState",
     "expire",
@@ -308,7 +308,7 @@ class Broker(Protocol):
 
     def delete_topic(self, name: str) -> None: ...
 
-    def window(self, topic: str) -> TopicRetentionWindow:
+    def window(self, topic: str) -> TopicRetention:
         """Returns how long the topic can still deliver a record, by its settings. An inbox must remember its messages for
         longer. Raises PublishError if the broker does not answer. A missing topic has no limit, or is an error (TOPIC)."""
         ...
@@ -348,7 +348,7 @@ class Broker(Protocol):
 
 
 @runtime_checkable
-class SubscribesByTopic(Protocol):
+class SupportsPerTopicBalancing(Protocol):
     """A broker whose consumer groups can balance the partitions of each topic separately, if the subscriber asks for that."""
 
     def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> Subscription:

@@ -17,13 +17,13 @@ import msgspec
 
 from bothends.base.config.urls import mask, parts_of
 from bothends.brokers.contract import DatabaseId, Lag, Outgoing, Partition
-from bothends.brokers.database_listener import NewRecordListener, ReadConnectionPool
+from bothends.brokers.database_listener import DatabaseBrokerReadPool, NewRecordListener
 from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.log.log import TopicMetadata, refusals, refused_topics
 from bothends.brokers.log.shared_poller import CaughtUpPartitions, ReadPosition, RecordPage, SharedPoller
 from bothends.brokers.notes import read_note
 from bothends.brokers.time_limit import time_left
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.message import Headers, Record, position_of
@@ -76,7 +76,7 @@ class DatabaseRecordLog:
     def __init__(
         self,
         tables: BrokerTableClient,
-        readers: ReadConnectionPool,
+        readers: DatabaseBrokerReadPool,
         listener: NewRecordListener,
         poller: SharedPoller,
         keep_s: float | None,
@@ -401,7 +401,7 @@ def _contiguous_rows(
 
 class DatabaseBroker(RecordsBroker):
     """A broker that keeps its topics in PostgreSQL. Implements ``Broker``, ``ExpiresRecordsOnRequest`` and
-    ``BrokerWithPublishReceipts``. The module's docstring describes the URL.
+    ``BrokerWithFailoverCheck``. The module's docstring describes the URL.
 
     All users of one broker object, and of the copies that ``grouped`` returns, share its listener, its read connections and its
     poller.
@@ -423,7 +423,7 @@ class DatabaseBroker(RecordsBroker):
         self._database = open_store((url.removesuffix(query) + libpq_query).removesuffix("?"))
         self._confirmed = ConfirmedPublishOffsets()
         self._open_tables = partial(self._database.log_tables, time_left)
-        self._readers = ReadConnectionPool(self._open_tables, self._database.url)
+        self._readers = DatabaseBrokerReadPool(self._open_tables, self._database.url)
         self._listener = NewRecordListener(self._open_tables, self._readers)
         self._poller = SharedPoller()
 
@@ -457,11 +457,9 @@ class DatabaseBroker(RecordsBroker):
             while records.expire() and keep_going():
                 pass
 
-    def window(self, topic: str) -> TopicRetentionWindow:
+    def window(self, topic: str) -> TopicRetention:
         keep_s = super().window(topic).keep_s
-        return TopicRetentionWindow(
-            topic, keep_s, (keep_s or 0.0) / 7
-        )  # a segment takes records for a seventh of the retention
+        return TopicRetention(topic, keep_s, (keep_s or 0.0) / 7)  # a segment takes records for a seventh of the retention
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         if topic:

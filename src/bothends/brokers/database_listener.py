@@ -53,7 +53,7 @@ class _ConnectionWaiter:
     tables: BrokerTableClient | None = None
 
 
-class ReadConnectionPool:
+class DatabaseBrokerReadPool:
     """A pool of at most two connections for reading the broker's database. Borrowers are served in order of arrival, and must
     not wait for anything but the server while they hold a connection. The connections are closed when their last user is gone.
 
@@ -187,7 +187,7 @@ class NewRecordListener:
     """Wakes subscriptions when records are appended to their partitions. While it has subscriptions, it runs one thread with a
     connection that listens for PostgreSQL notifications."""
 
-    def __init__(self, open_tables: Callable[[], BrokerTableClient], readers: ReadConnectionPool) -> None:
+    def __init__(self, open_tables: Callable[[], BrokerTableClient], readers: DatabaseBrokerReadPool) -> None:
         self._open_tables, self._readers = open_tables, readers
         self._lock = threading.Lock()
         self._all: list[CaughtUpPartitions] = []

@@ -441,7 +441,7 @@ class EmbeddedBroker(LogBroker):
                     pass
 
 
-class _LogEndOffsetReader(Protocol):
+class _PollableLogEndOffsets(Protocol):
     def version(self) -> int: ...
 
     def all_ends(self) -> Ends: ...
@@ -457,7 +457,7 @@ class EndOffsetWatcher:
     themselves, all of them would read their partitions at every heartbeat of any member.
     """
 
-    def __init__(self, open_log: Callable[[], _LogEndOffsetReader]) -> None:
+    def __init__(self, open_log: Callable[[], _PollableLogEndOffsets]) -> None:
         self._open_log = open_log
         self._lock = threading.Lock()
         self._resting: dict[threading.Event, Ends] = {}

@@ -17,7 +17,7 @@ from bothends.cli.options import AppArgument, AppOption, Json
 
 if TYPE_CHECKING:
     from bothends.explorer.findings.reports import Report
-    from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller
+    from bothends.explorer.functions.plain_caller import CheckerFunctionCaller
 
 
 BUDGET = 2_000
@@ -178,7 +178,7 @@ def _checks_for_cases(name: str, names: Sequence[str], options: dict[str, Any]) 
 
 
 def _check_for_function(
-    caller: CheckerPlainFunctionCaller, answers: Sequence[str], then: Callable[[], object] | None, options: dict[str, Any]
+    caller: CheckerFunctionCaller, answers: Sequence[str], then: Callable[[], object] | None, options: dict[str, Any]
 ) -> Callable[[], Report]:
     from bothends.explorer.exploration import explore
     from bothends.explorer.functions.servers import given_answers

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from bothends.admin.console import console
-from bothends.admin.contracts import EventContractCheckResult, compare, find_owed_versions
+from bothends.admin.contracts import ContractFileCheckResult, compare, find_owed_versions
 from bothends.cli.options import AppArgument, AppOption, Json
 from bothends.cli.output import as_json, complain, copyable, note, say
 from bothends.core.compatibility import SchemaCompatibilityMode
@@ -56,7 +56,7 @@ def check(
         raise typer.Exit(1)
 
 
-def _outdated(name: str | None, folder: Path, compat: SchemaCompatibilityMode, json: bool) -> list[EventContractCheckResult]:
+def _outdated(name: str | None, folder: Path, compat: SchemaCompatibilityMode, json: bool) -> list[ContractFileCheckResult]:
     """Prints all contracts, and returns those whose files must be written. Exits if a change is incompatible."""
     with console(name) as app_console:
         contracts = compare(app_console.app, folder, compat)

@@ -14,7 +14,7 @@ from contextlib import contextmanager, redirect_stdout
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TextIO
 
-from bothends.core.command_texts import MentionedCliCommand, rewritten
+from bothends.core.command_texts import SuggestedCliCommand, rewritten
 from bothends.core.display import escape_for_terminal
 from bothends.errors import ConfigError, hint
 
@@ -106,7 +106,7 @@ def copyable(text: str, app: str | None, sources: Collection[str] = ()) -> str:
     in another application.
     """
 
-    def completed(command: MentionedCliCommand) -> MentionedCliCommand:
+    def completed(command: SuggestedCliCommand) -> SuggestedCliCommand:
         words = command.words
         foreign = words[:3] == ("outbox", "resend", "--source") and not set(words[3:4]) & set(map(shlex.quote, sources))
         if app is None or foreign or not command.in_backticks or words[0] == "plan" or command.has_option("--app"):

@@ -250,7 +250,7 @@ def map_(
         table(("event", "topic", "added by", "handled by"), rows, empty="no event was added yet, and no consumer has a handler")
 
 
-def _flowchart(flows: Sequence[operations.EventProducersAndConsumers]) -> str:
+def _flowchart(flows: Sequence[operations.EventCatalogEntry]) -> str:
     numbers: dict[tuple[str, str], str] = {}
     lines = ["flowchart LR"]
 

@@ -16,7 +16,7 @@ def _member(blames: Any, old: str) -> Any:
     return blames[REPLACED[f"Blame.{old}"].removeprefix("Blame.")]
 
 
-class DeprecatedMembersEnumMeta(enum.EnumType):
+class DeprecatingEnumMeta(enum.EnumType):
     """The metaclass of ``Blame``. It resolves the deprecated members, with a warning, by attribute, by name and by value."""
 
     @property

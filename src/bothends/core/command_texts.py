@@ -31,7 +31,7 @@ _PIECE = re.compile(
 """Matches a command in backticks, a command in prose, a quoted value, or a backtick or semicolon outside of these."""
 
 
-class MentionedCliCommand(NamedTuple):
+class SuggestedCliCommand(NamedTuple):
     """A bothends command line that is mentioned in a message for people."""
 
     program: str
@@ -47,7 +47,7 @@ class MentionedCliCommand(NamedTuple):
     def has_option(self, name: str) -> bool:
         return any(word == name and before not in _TAKE_ANY_TEXT for before, word in pairwise(("", *self.words)))
 
-    def with_option(self, name: str, value: str) -> MentionedCliCommand:
+    def with_option(self, name: str, value: str) -> SuggestedCliCommand:
         end = len(self.words) - 2 if self.words[-2:-1] == ("--",) else len(self.words)
         return self._replace(words=(*self.words[:end], name, shlex.quote(value), *self.words[end:]))
 
@@ -58,14 +58,14 @@ def argument(value: str) -> str:
     return ("-- " if value.startswith("-") else "") + shlex.quote(value)
 
 
-def rewritten(text: str, change: Callable[[MentionedCliCommand], MentionedCliCommand]) -> str:
+def rewritten(text: str, change: Callable[[SuggestedCliCommand], SuggestedCliCommand]) -> str:
     """Returns the text with ``change`` applied to each command of bothends."""
 
     def replace(piece: re.Match[str]) -> str:
         if (program := piece["code"] or piece["prose"]) is None:
             return piece[0]
         words = re.findall(_WORD, piece["code_words"] or piece["prose_words"])
-        return str(change(MentionedCliCommand(program, tuple(words), in_backticks=piece["code"] is not None)))
+        return str(change(SuggestedCliCommand(program, tuple(words), in_backticks=piece["code"] is not None)))
 
     return _PIECE.sub(replace, text) if "bothends " in text else text
 

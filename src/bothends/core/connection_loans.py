@@ -41,7 +41,7 @@ thread, so without this a wave of messages for many consumers would start a thre
 _REFUSED_AGAIN = Backoff(1.0, 60.0)
 
 
-class ConnectionLoanLimits(NamedTuple):
+class ConnectionLoanCountLimits(NamedTuple):
     """Limits how many database connections are lent to handlers at once.
 
     ``shared`` is the usual limit. Consumers that would otherwise starve get extra connections, up to a total of
@@ -53,7 +53,7 @@ class ConnectionLoanLimits(NamedTuple):
     most: float
 
 
-def budget(setting: int | None, limit: float, each: int = 1) -> ConnectionLoanLimits:
+def budget(setting: int | None, limit: float, each: int = 1) -> ConnectionLoanCountLimits:
     """Returns the connection budget for ``setting``, the value of the setting ``connections``.
 
     Without a setting, the budget stays below ``limit``, the database role's connection limit: handlers use at most half of it,
@@ -61,10 +61,10 @@ def budget(setting: int | None, limit: float, each: int = 1) -> ConnectionLoanLi
     are loans.
     """
     if setting is not None:
-        return ConnectionLoanLimits(setting, setting, setting)
+        return ConnectionLoanCountLimits(setting, setting, setting)
     most = max(1, limit - OTHER_CONNECTIONS)
     half = most if math.isinf(most) else max(1, most // (each + 1))
-    return ConnectionLoanLimits(int(min(SHARED, half)), half, most)
+    return ConnectionLoanCountLimits(int(min(SHARED, half)), half, most)
 
 
 class ConnectionLoanPurpose(enum.IntEnum):
@@ -122,7 +122,7 @@ class ConnectionAllocator(Generic[L]):
     lists. Times are seconds of one monotonic clock.
     """
 
-    def __init__(self, limits: ConnectionLoanLimits) -> None:
+    def __init__(self, limits: ConnectionLoanCountLimits) -> None:
         self.budget = limits
         self.granted: list[ConnectionLoan[L]] = []
         self.closing: list[L] = []

@@ -269,7 +269,7 @@ class InboxMessageState(enum.Enum):
     DISCARDED = "x"
 
 
-class BlockedKeyState(enum.Enum):
+class KeyBlockReason(enum.Enum):
     """Why a key's messages are blocked in a consumer, as stored in ``blocked_keys.state``."""
 
     RETRYING = "retrying"

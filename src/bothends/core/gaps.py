@@ -10,7 +10,7 @@ _RANGES_MAX = 20
 _RANGE = re.compile(r"\s*([0-9]{1,18})\s*(?:-\s*([0-9]{1,18})\s*)?")
 
 
-class MissingNumberRange(NamedTuple):
+class MissingIntegerRange(NamedTuple):
     """A range of missing numbers in a series, from ``first`` to ``last`` inclusive."""
 
     first: int
@@ -19,18 +19,18 @@ class MissingNumberRange(NamedTuple):
     """The time up to which the series was known to be complete."""
 
 
-def opened(gaps: Sequence[MissingNumberRange], gap: MissingNumberRange) -> list[MissingNumberRange]:
+def opened(gaps: Sequence[MissingIntegerRange], gap: MissingIntegerRange) -> list[MissingIntegerRange]:
     """Returns ``gaps`` with a new gap appended. At ``GAPS_MAX`` gaps, the last gap is widened instead, so that no missing
     number is forgotten."""
     if len(gaps) < GAPS_MAX:
         return [*gaps, gap]
-    return [*gaps[:-1], MissingNumberRange(min(gaps[-1].first, gap.first), max(gaps[-1].last, gap.last), gaps[-1].since)]
+    return [*gaps[:-1], MissingIntegerRange(min(gaps[-1].first, gap.first), max(gaps[-1].last, gap.last), gaps[-1].since)]
 
 
-def filled(gaps: Sequence[MissingNumberRange], number: int) -> list[MissingNumberRange]:
+def filled(gaps: Sequence[MissingIntegerRange], number: int) -> list[MissingIntegerRange]:
     """Returns ``gaps`` after ``number`` has arrived. The number stays missing if removing it would make more than ``GAPS_MAX``
     gaps."""
-    left: list[MissingNumberRange] = []
+    left: list[MissingIntegerRange] = []
     for gap in gaps:
         parts = [gap._replace(last=number - 1), gap._replace(first=number + 1)] if gap.first <= number <= gap.last else [gap]
         left += [part for part in parts if part.first <= part.last]

@@ -27,7 +27,7 @@ class OnDeadReport(TypedDict):
     traceback: NotRequired[str]
 
 
-class OnDeadHookSafetyFacts(NamedTuple):
+class DeadLetterPriorEffects(NamedTuple):
     """What the database records about a message's earlier effects. It decides whether ``on_dead`` may be called."""
 
     calls: Mapping[str, str]

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from bothends.core.lanes import LANES
-from bothends.core.spans import LateCommittedOutboxRanges
+from bothends.core.spans import LateOutboxRanges
 
 EVERY_LANE = (1 << LANES) - 1
 
@@ -49,7 +49,7 @@ class OutboxCursor(NamedTuple):
     snapshot: str
 
 
-class LaneGroupCursor(NamedTuple):
+class OutboxLaneGroupCursor(NamedTuple):
     """A set of outbox lanes that share a cursor, and so are read with one query.
 
     While a large transaction that committed late is read page by page, ``target`` is the snapshot up to which late rows are
@@ -61,7 +61,7 @@ class LaneGroupCursor(NamedTuple):
     snapshot: str
     target: str | None = None
     after: int = 0
-    spans: LateCommittedOutboxRanges | None = None
+    spans: LateOutboxRanges | None = None
 
 
 class RelayCheckpoint(NamedTuple):
@@ -117,14 +117,14 @@ class FetchedOutboxPage(NamedTuple):
     """The outbox rows that one poll has fetched, and the cursors after them."""
 
     rows: list[Row]
-    streams: list[LaneGroupCursor]
+    streams: list[OutboxLaneGroupCursor]
     """The streams after this page, in the order they were asked for."""
     full: bool
     """Whether there may be more rows."""
 
 
 def advance(
-    stream: LaneGroupCursor,
+    stream: OutboxLaneGroupCursor,
     late: Sequence[Row],
     new: Sequence[Row],
     *,
@@ -133,7 +133,7 @@ def advance(
     now: str,
     last: int,
     seq: int,
-) -> tuple[LaneGroupCursor, bool]:
+) -> tuple[OutboxLaneGroupCursor, bool]:
     """Advances a stream's cursor past one fetched page. Returns the new stream, and whether the rows in ``new`` may be used.
 
     ``late`` are rows below the cursor whose transactions committed late, and ``new`` are rows above it. ``late_full`` and
@@ -155,7 +155,7 @@ def advance(
     # rows that did not fit. ``last`` also belongs to the snapshot ``now``, and not to an older target.
     if not new_full and target == now:
         hwm = max(hwm, last)
-    return LaneGroupCursor(stream.lanes, hwm, target), True
+    return OutboxLaneGroupCursor(stream.lanes, hwm, target), True
 
 
 def newest(segments: Sequence[RelayCheckpoint]) -> list[RelayCheckpoint]:
@@ -170,14 +170,14 @@ def newest(segments: Sequence[RelayCheckpoint]) -> list[RelayCheckpoint]:
     return list(kept.values())
 
 
-def merge(streams: Iterable[LaneGroupCursor]) -> list[LaneGroupCursor]:
+def merge(streams: Iterable[OutboxLaneGroupCursor]) -> list[OutboxLaneGroupCursor]:
     """Merges streams that have the same cursor, so that their lanes are read together. Drops streams without lanes."""
-    lanes: dict[tuple[int, str, str | None, int, LateCommittedOutboxRanges | None], int] = {}
+    lanes: dict[tuple[int, str, str | None, int, LateOutboxRanges | None], int] = {}
     for stream in streams:
         if stream.lanes:
             cursor = (stream.hwm, stream.snapshot, stream.target, stream.after, stream.spans)
             lanes[cursor] = lanes.get(cursor, 0) | stream.lanes
-    return [LaneGroupCursor(mask, *cursor) for cursor, mask in lanes.items()]
+    return [OutboxLaneGroupCursor(mask, *cursor) for cursor, mask in lanes.items()]
 
 
 def fair_share(relays: int, lanes: int = LANES) -> int:

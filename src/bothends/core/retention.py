@@ -12,7 +12,7 @@ CHECK_S = 300.0
 _UNBOUNDED_ATTEMPTS = 100
 
 
-class TopicRetentionWindow(NamedTuple):
+class TopicRetention(NamedTuple):
     """How long a topic can still deliver a record. ``keep_s`` is None if that is for ever, as for a compacted topic.
     ``segment_s`` is how long a record may outlive ``keep_s``. If ``keep_s`` is None, ``segment_s`` is the time for which
     records are known to be kept at least."""
@@ -31,7 +31,7 @@ def retry_horizon_s(retry: Retry) -> float:
 
 
 def inbox_keep_s(
-    consumer: str, declared: timedelta | Literal["forever"] | None, windows: Sequence[TopicRetentionWindow], retry: Retry
+    consumer: str, declared: timedelta | Literal["forever"] | None, windows: Sequence[TopicRetention], retry: Retry
 ) -> float | None:
     """Returns the seconds for which to keep the inbox row of a processed message; None means for ever. Raises ConfigError if
     the declared time is shorter than a topic's own retention, since a copy could then be handled twice."""

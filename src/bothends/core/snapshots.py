@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple, Self
 
 from bothends.core.lanes import LANES, lane
-from bothends.core.relay_rules import LaneGroupCursor
+from bothends.core.relay_rules import OutboxLaneGroupCursor
 
 
 class PostgresqlSnapshot(NamedTuple):
@@ -42,7 +42,7 @@ class PostgresqlSnapshot(NamedTuple):
         return ranges
 
 
-def covers(streams: Sequence[LaneGroupCursor]) -> Callable[[int, int, bytes | None], bool]:
+def covers(streams: Sequence[OutboxLaneGroupCursor]) -> Callable[[int, int, bytes | None], bool]:
     """Returns a function of (seq, xid, key) that says whether the cursors of these streams have already passed that outbox
     row."""
     cursors = [(stream.lanes, stream.hwm, PostgresqlSnapshot.parse(stream.snapshot)) for stream in streams]

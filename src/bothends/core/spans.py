@@ -11,7 +11,7 @@ SPANS_MAX = 100_000
 """Most spans that are looked up at once. The rest is looked up when these are read."""
 
 
-class LateCommittedOutboxRanges:
+class LateOutboxRanges:
     """The ranges of outbox sequence numbers that contain rows of late-committing transactions. Each range is given as (first,
     last, number of late rows), in ascending order. Immutable."""
 

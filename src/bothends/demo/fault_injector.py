@@ -231,7 +231,7 @@ class DemoFaultInjector:
         if files := self._deployment.lock_files(what):
             self._outage = what, DemoSqliteLockFault(files)
         elif self._proxies is not None and what in self._proxies.addresses:
-            self._outage = what, DemoProxyOutageController(self._proxies, what)
+            self._outage = what, DemoProxyOutage(self._proxies, what)
         else:
             return self._give_up(f"the outage of the {what}: the URL names no single host and port")
         self._report.note(f"{progress:4.0%}  the {what} is away")
@@ -252,7 +252,7 @@ class DemoFaultInjector:
         return True
 
 
-class DemoProxyOutageController:
+class DemoProxyOutage:
     """A simulated outage of a server, made by cutting its proxy. Once the time is up, a call of ``ended`` lets clients connect
     again."""
 
@@ -301,7 +301,7 @@ class DemoSqliteLockFault:
         return self._process.returncode == 0
 
 
-Outage = DemoProxyOutageController | DemoSqliteLockFault
+Outage = DemoProxyOutage | DemoSqliteLockFault
 
 
 class DemoPositionRewindFault:

@@ -39,7 +39,7 @@ class DemoPaymentGateway(ThreadingHTTPServer):
     request_queue_size = 128
 
     def __init__(self, ledger: Path, *, late_every: int = LATE_EVERY, late_s: float = LATE_S) -> None:
-        super().__init__(("127.0.0.1", 0), _GatewayRequestHandler)
+        super().__init__(("127.0.0.1", 0), _FakePaymentApiHandler)
         self._ledger = ledger.open("ab", buffering=0)
         self._lock = threading.Lock()
         self._charges: dict[str, tuple[Decimal, str]] = {}
@@ -82,7 +82,7 @@ class DemoPaymentGateway(ThreadingHTTPServer):
         self._ledger.close()
 
 
-class _GatewayRequestHandler(BaseHTTPRequestHandler):
+class _FakePaymentApiHandler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
     wbufsize = 16 * 1024  # sends head and body in one write

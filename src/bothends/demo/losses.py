@@ -10,7 +10,7 @@ from bothends.demo import names
 from bothends.demo.deployment import DemoDeployment
 from bothends.demo.lossy_relay import DemoDroppedRecords, read_dropped
 from bothends.demo.operator import SimulatedDemoOperator, workers_alive
-from bothends.demo.report import DemoLossCounts, DemoProgressDisplay
+from bothends.demo.report import DemoLossDetectionCounts, DemoProgressDisplay
 
 _READERS = [consumer for consumer, topic in names.CONSUMERS.items() if topic == "orders"]
 _EXAMPLES_MAX = 5
@@ -90,13 +90,13 @@ class DemoEventLossScenario:
                 )
         return len(self._named_at) == len(_READERS)
 
-    def outcome(self) -> tuple[DemoLossCounts, list[str]]:
+    def outcome(self) -> tuple[DemoLossDetectionCounts, list[str]]:
         """Returns the scenario's counts, and descriptions of the events and manifests that were wrongly reported or not
         reported."""
         dropped = self._dropped()
         operator = self._operator
         waited_s = [round(at - self._caught_up_at[consumer], 1) for consumer, at in self._named_at.items()]
-        result = DemoLossCounts(
+        result = DemoLossDetectionCounts(
             dropped=len(dropped.events),
             manifests_dropped=len(dropped.manifests),
             named=len(set().union(*operator.named.values())),

@@ -27,7 +27,7 @@ PATIENCE_S = 45.0
 """Seconds after which the worker is stopped if it has had no message to handle."""
 
 
-class _AttributeOverrideProxy:
+class _OverridingProxy:
     """A proxy for the object ``real``, with some attributes overridden."""
 
     def __init__(self, real: object, **changes: object) -> None:
@@ -48,9 +48,9 @@ def _without_settlements(broker: Broker, topic: str) -> Any:
 
     def subscribe(*arguments: Any, **named: Any) -> Any:
         real: Subscription = queues.subscribe(*arguments, **named)
-        return _AttributeOverrideProxy(real, ack=_die)
+        return _OverridingProxy(real, ack=_die)
 
-    return _AttributeOverrideProxy(broker, queues=_AttributeOverrideProxy(queues, subscribe=subscribe))
+    return _OverridingProxy(broker, queues=_OverridingProxy(queues, subscribe=subscribe))
 
 
 class DemoCrashBeforeAckFault:

@@ -74,7 +74,7 @@ def children_of(pid: int) -> list[int]:
 
 
 @dataclass(frozen=True)
-class DemoKilledProcessRecord:
+class DemoKilledProcess:
     """A process that the demo has killed. ``what`` is ``supervisor`` or ``child``."""
 
     name: str
@@ -135,7 +135,7 @@ class DemoProcess:
             self.running.wait()
         return self.running.returncode is not None
 
-    def kill(self, rng: random.Random) -> DemoKilledProcessRecord | None:
+    def kill(self, rng: random.Random) -> DemoKilledProcess | None:
         """Sends SIGKILL to the supervisor (one time in three) or to one of its children. Returns None if neither was alive."""
         if self.running is None or self.running.poll() is not None:
             return None
@@ -150,7 +150,7 @@ class DemoProcess:
             self.running.wait()
             # the demo killed it, so the next restart must not count as an unexpected exit
             self.restarts = -1
-        return DemoKilledProcessRecord(self.name, pid, "supervisor" if supervisor else "child")
+        return DemoKilledProcess(self.name, pid, "supervisor" if supervisor else "child")
 
     def last_words(self, lines: int = 8) -> str:
         """Returns the last lines of the log."""

@@ -54,7 +54,7 @@ _MUST_BE_ZERO = {
 
 
 @dataclass
-class DemoLossCounts:
+class DemoLossDetectionCounts:
     """The counts of a demo run with ``--faults loss``. They appear under ``loss`` in the JSON output."""
 
     dropped: int = 0
@@ -108,7 +108,7 @@ class DemoResult:
     """How often relays have begun to read from each source, by their logs: ``poll``, ``wal``, ``message``, ``standby``."""
     problems: list[str] = field(default_factory=list)
     """The reasons why the run is not ok, and faults that could not be applied, in words."""
-    loss: DemoLossCounts | None = None
+    loss: DemoLossDetectionCounts | None = None
 
     def take(self, findings: DemoAuditFindings) -> None:
         for name in ("lost", "double_effects", "order_violations", "unexpected", "wrong_sums"):

@@ -13,7 +13,7 @@ from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, connections
 
 from bothends.base.config.resolving import resolve
-from bothends.core.command_texts import MentionedCliCommand, rewritten
+from bothends.core.command_texts import SuggestedCliCommand, rewritten
 from bothends.django.orm import orm_for
 from bothends.errors import ConfigError
 from bothends.service import Service
@@ -92,9 +92,9 @@ class _DjangoProjectService(Service):
 
     def _framework(self) -> object:
         """Returns the adapter through which the crash explorer uses Django's ORM."""
-        from bothends.django.crash_explorer import DjangoCrashCheckerAdapter
+        from bothends.django.crash_explorer import DjangoCrashTestOrmAdapter
 
-        return DjangoCrashCheckerAdapter(configured().alias)
+        return DjangoCrashTestOrmAdapter(configured().alias)
 
 
 @cache
@@ -122,7 +122,7 @@ def for_manage_py(service: str, alias: str, text: str) -> str:
     return rewritten(text, partial(_as_manage_py_command, service, alias))
 
 
-def _as_manage_py_command(service: str, alias: str, command: MentionedCliCommand) -> MentionedCliCommand:
+def _as_manage_py_command(service: str, alias: str, command: SuggestedCliCommand) -> SuggestedCliCommand:
     words = command.words
     for n in range(len(words) - 1):
         # the dashboard uses the service's name as the application's name

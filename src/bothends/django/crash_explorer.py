@@ -13,7 +13,7 @@ from django.db import connections, transaction
 from django.utils.module_loading import module_has_submodule
 
 
-class DjangoCrashCheckerAdapter:
+class DjangoCrashTestOrmAdapter:
     """Adapts a Django project to the crash explorer. Implements ``explorer.world.frameworks.CheckerOrmAdapter``."""
 
     def __init__(self, alias: str) -> None:

@@ -46,7 +46,7 @@ transactions."""
 _log = logs.get("django")
 
 
-class _ThreadConnectionState(threading.local):
+class _ThreadConnectionReuseFlags(threading.local):
     """Per-thread state of the connections that Django opens itself. They belong to a thread, and that thread runs the handlers
     of any consumer."""
 
@@ -56,7 +56,7 @@ class _ThreadConnectionState(threading.local):
     """Whether the thread holds ``_KEEPING``."""
 
 
-_THREAD = _ThreadConnectionState()
+_THREAD = _ThreadConnectionReuseFlags()
 
 
 def _stop_keeping() -> None:

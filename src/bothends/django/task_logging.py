@@ -67,7 +67,7 @@ class _DeadLetteredTask(NamedTuple):
     failure: FailureDecision
 
 
-class _DjangoDeadLetterTaskLogger:
+class _DjangoDeadTaskLogger:
     """Logs the errors for dead tasks on a background thread, since a mail server can block its caller for ever. Thread-safe."""
 
     def __init__(self) -> None:
@@ -182,7 +182,7 @@ def _report(death: _DeadLetteredTask) -> None:
     logger.handle(record)
 
 
-_reporter = _DjangoDeadLetterTaskLogger()
+_reporter = _DjangoDeadTaskLogger()
 atexit.register(_reporter.finish)
 
 

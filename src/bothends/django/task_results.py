@@ -23,7 +23,7 @@ from bothends.outbox import AddOptions
 from bothends.stores import Store, open_store
 from bothends.stores.caller_transaction import join
 from bothends.stores.common import tasks
-from bothends.stores.common.running import HandlerRunInProgress
+from bothends.stores.common.running import ActiveHandlerRun
 from bothends.stores.django_connections import dialect_of, in_transaction
 from bothends.stores.steps import Sql, Steps
 
@@ -120,7 +120,7 @@ def read(alias: str, queues: set[str], id: object, timeout_of: Callable[[str], f
     return replace(_result(task, row, running), status=TaskResultStatus.RUNNING)
 
 
-def _is_still_running(marker: HandlerRunInProgress, longest_s: float) -> bool:
+def _is_still_running(marker: ActiveHandlerRun, longest_s: float) -> bool:
     return is_run_in_progress(
         worker_lives=marker.worker_lives, names_call=True, handled=marker.handled, age_s=marker.age_s, longest_s=longest_s
     )

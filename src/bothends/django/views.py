@@ -18,7 +18,7 @@ from django.http import HttpRequest, HttpResponseBase, RawPostDataException
 from bothends.django.conf import configured, project_service
 from bothends.django.exchange import query_of, response_of
 from bothends.endpoints import calls
-from bothends.endpoints.calls import KEY, Caller, IdempotentIncomingRequest, IdempotentRequestRefusedError, ReplayableResponse
+from bothends.endpoints.calls import KEY, Caller, IdempotentRequest, IdempotentRequestRefused, ReplayableResponse
 from bothends.errors import ConfigError, HandlerEndedTransaction
 
 __all__ = ["idempotent"]
@@ -76,7 +76,7 @@ def idempotent(
                     keep=keep,
                 )
                 return _run(request, call, partial(view, request, *arguments, **named))
-            except IdempotentRequestRefusedError as refused:
+            except IdempotentRequestRefused as refused:
                 return response_of(calls.problem(refused))
 
         return cast("View", once)
@@ -100,7 +100,7 @@ def _fingerprint(request: HttpRequest, limit: int) -> list[str]:
         body = request.body
         size = len(body)
     except RequestDataTooBig as error:
-        raise IdempotentRequestRefusedError(413, "Send a smaller body.") from error
+        raise IdempotentRequestRefused(413, "Send a smaller body.") from error
     except RawPostDataException:
         if request.content_type != "multipart/form-data" or not (request.POST or request.FILES):
             raise
@@ -126,7 +126,7 @@ def _parsed_form(request: HttpRequest) -> tuple[bytes, int]:
     return json.dumps(parts).encode(), size
 
 
-def _run(request: HttpRequest, call: IdempotentIncomingRequest, view: Callable[[], Any]) -> HttpResponseBase:
+def _run(request: HttpRequest, call: IdempotentRequest, view: Callable[[], Any]) -> HttpResponseBase:
     if getattr(request, _RUNNING, False):
         raise ConfigError("this request has its transaction already: use idempotent() once for each view")
     alias = configured().alias

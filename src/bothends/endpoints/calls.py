@@ -55,7 +55,7 @@ class ReplayableResponse:
     body: bytes
 
 
-class IdempotentRequestRefusedError(Exception):
+class IdempotentRequestRefused(Exception):
     """An idempotent request is rejected without running. ``status`` is the HTTP status, and the message is meant for the
     client."""
 
@@ -68,7 +68,7 @@ class RollBackRequestTransaction(Exception):
     """Raised to leave a transaction's ``with`` block without committing, when the response reports a failure."""
 
 
-class IdempotentIncomingRequest:
+class IdempotentRequest:
     """An HTTP or gRPC request with an idempotency key, and the inbox row that deduplicates it. Keys are scoped by ``caller``
     and ``target``, so the same key from another user or for another endpoint is a different request."""
 
@@ -89,7 +89,7 @@ class IdempotentIncomingRequest:
                 f"this {type(caller).__name__} is not. Use a constant only if all clients may read each other's answers"
             )
         if len(keys) != 1 or not _VALID_KEY.fullmatch(keys[0]):
-            raise IdempotentRequestRefusedError(
+            raise IdempotentRequestRefused(
                 400, "Send one Idempotency-Key of 1 to 255 ASCII characters, and the same one with each retry."
             )
         source = sha256(json.dumps([str(caller), target]).encode()).hexdigest()
@@ -100,7 +100,7 @@ class IdempotentIncomingRequest:
 
     def claim(self, tx: Any) -> ReplayableResponse | None:
         """Inserts the request's inbox row in ``tx``. Returns None if the request is new and must run, or the stored response if
-        it is a retry. Raises ``IdempotentRequestRefusedError`` if the key is in use or cannot be replayed."""
+        it is a retry. Raises ``IdempotentRequestRefused`` if the key is in use or cannot be replayed."""
         with _refusing():
             if self._inbox.add(tx, **self._row, body=self._request, keep=self._keep, wait=False):
                 return None
@@ -126,15 +126,15 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except InProgress as error:
-        raise IdempotentRequestRefusedError(
+        raise IdempotentRequestRefused(
             409, "The first request with this Idempotency-Key is still running. Retry with the same key."
         ) from error
     except PayloadConflict as error:
-        raise IdempotentRequestRefusedError(
+        raise IdempotentRequestRefused(
             422, "This Idempotency-Key was used for another request. Give each request its own key."
         ) from error
     except NoResult as error:
-        raise IdempotentRequestRefusedError(
+        raise IdempotentRequestRefused(
             500,
             "The first request with this Idempotency-Key took effect, but the application committed before its answer "
             "was stored. Do not repeat it with a new key.",
@@ -174,11 +174,11 @@ def call(
     fingerprint: list[str],
     required: bool,
     keep: timedelta | None,
-) -> IdempotentIncomingRequest:
-    """Builds the ``IdempotentIncomingRequest`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
-    ``IdempotentRequestRefusedError`` if the key is invalid, or missing although it is required."""
+) -> IdempotentRequest:
+    """Builds the ``IdempotentRequest`` for an HTTP request whose ``Idempotency-Key`` headers are ``keys``. Raises
+    ``IdempotentRequestRefused`` if the key is invalid, or missing although it is required."""
     keys = [key.removeprefix('"').removesuffix('"') for key in keys]
-    return IdempotentIncomingRequest(
+    return IdempotentRequest(
         inbox,
         "http",
         caller=caller,
@@ -208,7 +208,7 @@ def replayed(answer: ReplayableResponse) -> ReplayableResponse:
     return ReplayableResponse(answer.status, [*answer.headers, (REPLAYED.encode(), b"true")], answer.body)
 
 
-def problem(refused: IdempotentRequestRefusedError) -> ReplayableResponse:
+def problem(refused: IdempotentRequestRefused) -> ReplayableResponse:
     body = json.dumps({"title": HTTPStatus(refused.status).phrase, "status": refused.status, "detail": str(refused)}).encode()
     headers = [(b"content-type", b"application/problem+json"), (b"content-length", b"%d" % len(body))]
     if refused.status == 409:
@@ -216,8 +216,8 @@ def problem(refused: IdempotentRequestRefusedError) -> ReplayableResponse:
     return ReplayableResponse(refused.status, headers, body)
 
 
-def request_too_large(limit: int) -> IdempotentRequestRefusedError:
-    return IdempotentRequestRefusedError(413, f"Send a body of at most {limit} bytes.")
+def request_too_large(limit: int) -> IdempotentRequestRefused:
+    return IdempotentRequestRefused(413, f"Send a body of at most {limit} bytes.")
 
 
 def response_too_large() -> InvalidEvent:

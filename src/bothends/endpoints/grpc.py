@@ -15,8 +15,8 @@ from uuid import UUID
 from bothends.endpoints.calls import (
     KEY,
     REPLAYED,
-    IdempotentIncomingRequest,
-    IdempotentRequestRefusedError,
+    IdempotentRequest,
+    IdempotentRequestRefused,
     ReplayableResponse,
     RollBackRequestTransaction,
     disable_autobegin,
@@ -25,7 +25,7 @@ from bothends.endpoints.calls import (
 )
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
-from bothends.stores.caller_transaction import NonSuppressingContextManager, check_begin, check_commits
+from bothends.stores.caller_transaction import NonSuppressingWrapper, check_begin, check_commits
 from bothends.telemetry import logs
 
 try:
@@ -94,7 +94,7 @@ class _IdempotencyInterceptorBase:
             raise ConfigError(f"{method} streams, and only a single answer can be stored: remove it from methods=")
         return grpc.unary_unary_rpc_method_handler(partial(run, method, handler), handler.request_deserializer)
 
-    def _call(self, method: str, caller: object, request: Any, context: Any) -> IdempotentIncomingRequest:
+    def _call(self, method: str, caller: object, request: Any, context: Any) -> IdempotentRequest:
         if not self._warned and isinstance(caller, str) and caller.startswith(("ipv4:", "ipv6:")) and caller == context.peer():
             self._warned = True
             _log.warning(
@@ -109,7 +109,7 @@ class _IdempotencyInterceptorBase:
             keys = [_text(self._key(request))]
         if hasattr(request, "SerializeToString"):  # not the received bytes, in which a map's entries come in any order
             request = sha256(request.SerializeToString(deterministic=True)).hexdigest()
-        return IdempotentIncomingRequest(
+        return IdempotentRequest(
             self._service.inbox, "grpc", caller=caller, target=method, keys=keys, request=request, keep=self._keep
         )
 
@@ -141,14 +141,14 @@ class IdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.ServerInterceptor
     def _run(self, method: str, handler: Any, request: Any, context: Any) -> Any:
         try:
             call = self._call(method, self._caller(context), request, context)
-            with NonSuppressingContextManager(block := self._begin()) as tx, _providing(self._begin, tx):
+            with NonSuppressingWrapper(block := self._begin()) as tx, _providing(self._begin, tx):
                 check_commits(block)
                 if (stored := call.claim(tx)) is not None:
                     return _replay(stored, context)
                 answer = _answer(handler, handler.unary_unary(request, context), context)
                 call.store(tx, answer)
                 return answer.body
-        except IdempotentRequestRefusedError as refused:
+        except IdempotentRequestRefused as refused:
             context.abort(_CODES[refused.status], str(refused))
         except RollBackRequestTransaction:
             return b""  # the context has the status
@@ -175,7 +175,7 @@ class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerIn
         try:
             caller = self._caller(context)
             call = self._call(method, await caller if inspect.isawaitable(caller) else caller, request, context)
-            async with NonSuppressingContextManager(block := self._begin()) as tx:
+            async with NonSuppressingWrapper(block := self._begin()) as tx:
                 check_commits(block)
                 if (stored := await call.claim_async(tx)) is not None:
                     return _replay(stored, context)
@@ -183,13 +183,13 @@ class AsyncIdempotencyInterceptor(_IdempotencyInterceptorBase, grpc.aio.ServerIn
                     answer = _answer(handler, await _respond(method, handler, request, context), context)
                 await call.store_async(tx, answer)
                 return answer.body
-        except IdempotentRequestRefusedError as refused:
+        except IdempotentRequestRefused as refused:
             await context.abort(_CODES[refused.status], str(refused))
         except RollBackRequestTransaction:
             return b""  # the context has the status
 
 
-class _AbortRecordingGrpcContext:
+class _GrpcContextAbortProxy:
     """A proxy for the gRPC context of an ``async def`` method that records the method's calls of ``abort``."""
 
     def __init__(self, context: Any) -> None:
@@ -208,7 +208,7 @@ class _AbortRecordingGrpcContext:
 async def _respond(method: str, handler: Any, request: Any, context: Any) -> Any:
     """Runs an ``async def`` gRPC method and returns its response. Raises TypeError if the method called ``context.abort``
     without ``await``, since it would then continue and commit a request that it meant to refuse."""
-    response = handler.unary_unary(request, watched := _AbortRecordingGrpcContext(context))
+    response = handler.unary_unary(request, watched := _GrpcContextAbortProxy(context))
     if not inspect.isawaitable(response):
         raise ConfigError(f"{method} is a plain function: write `async def`, or use grpc.server with IdempotencyInterceptor")
     response = await response

@@ -25,8 +25,8 @@ from bothends.endpoints import calls
 from bothends.endpoints.calls import (
     KEY,
     Caller,
-    IdempotentIncomingRequest,
-    IdempotentRequestRefusedError,
+    IdempotentRequest,
+    IdempotentRequestRefused,
     ReplayableResponse,
     RollBackRequestTransaction,
     disable_autobegin,
@@ -35,7 +35,7 @@ from bothends.endpoints.calls import (
 )
 from bothends.errors import ConfigError, MissingExtra
 from bothends.service import Service
-from bothends.stores.caller_transaction import NonSuppressingContextManager, check_begin, check_commits
+from bothends.stores.caller_transaction import NonSuppressingWrapper, check_begin, check_commits
 
 try:
     from fastapi import Depends, FastAPI
@@ -183,7 +183,7 @@ class _BufferedRequestBody:
     def is_too_large(self) -> bool:
         return len(self._copy) > self._limit
 
-    def refusal(self) -> IdempotentRequestRefusedError:
+    def refusal(self) -> IdempotentRequestRefused:
         return calls.request_too_large(self._limit)
 
     async def _next(self) -> Message:
@@ -198,7 +198,7 @@ class _HttpRequestTransaction:
     """The database transaction of an idempotent HTTP request. It is held in its own task, so that a cancellation in the
     application cannot interrupt its begin, commit or rollback."""
 
-    def __init__(self, middleware: IdempotencyMiddleware, call: IdempotentIncomingRequest) -> None:
+    def __init__(self, middleware: IdempotencyMiddleware, call: IdempotentRequest) -> None:
         self._middleware = middleware
         self._call = call
         self._loop, self._context = asyncio.get_running_loop(), contextvars.copy_context()
@@ -211,7 +211,7 @@ class _HttpRequestTransaction:
 
     async def claim(self) -> tuple[Any, ReplayableResponse | None]:
         """Waits until the idempotency key is claimed. Returns (session or connection, None) for a new request, and (None,
-        stored response) for a retry. Raises ``IdempotentRequestRefusedError``."""
+        stored response) for a retry. Raises ``IdempotentRequestRefused``."""
         await asyncio.wait([self._claimed, self._task], return_when=asyncio.FIRST_COMPLETED)
         return (None, self._task.result()) if self._task.done() else (self._claimed.result(), None)
 
@@ -232,7 +232,7 @@ class _HttpRequestTransaction:
         with suppress(RollBackRequestTransaction):
             async with AsyncExitStack() as stack:
                 if asynchronous:
-                    tx = await stack.enter_async_context(NonSuppressingContextManager(block))
+                    tx = await stack.enter_async_context(NonSuppressingWrapper(block))
                     stored = await self._call.claim_async(tx)
                 else:
                     entered = ExitStack()
@@ -252,7 +252,7 @@ class _HttpRequestTransaction:
     def _enter_and_claim(self, entered: ExitStack, block: Any) -> tuple[Any, ReplayableResponse | None]:
         """Begins the transaction and claims the key in a single thread pool job. As two jobs, a request that has a connection
         would queue behind those that are waiting for one."""
-        tx = entered.enter_context(NonSuppressingContextManager(block))
+        tx = entered.enter_context(NonSuppressingWrapper(block))
         return tx, self._call.claim(tx)
 
     async def _in_thread(self, pool: ThreadPoolExecutor, function: Callable[..., Any], *arguments: Any) -> Any:
@@ -316,7 +316,7 @@ class _IdempotentHttpExchange:
                 ),
             )
             tx, stored = await self.transaction.claim()
-        except IdempotentRequestRefusedError as refused:
+        except IdempotentRequestRefused as refused:
             self.substitute = calls.problem(refused)
             return None
         except BaseException:

@@ -21,7 +21,7 @@ from bothends.explorer.functions.callables import is_command, is_model, is_task,
 from bothends.explorer.functions.callers import caller_of, is_code
 from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.functions.layouts import explaining, module_named
-from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller
+from bothends.explorer.functions.plain_caller import CheckerFunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, parsed, sample_of
 from bothends.explorer.functions.web import is_view
 from bothends.explorer.world.frameworks import framework_of
@@ -60,9 +60,7 @@ class CheckTargetResolver:
         target = self._application(tree, module, calls) if isinstance(tree, ast.Call) else self._value(tree, module)
         return CheckTarget(target, module) if is_code(target) and not isinstance(target, Service) else None
 
-    def caller(
-        self, named: CheckTarget, calls: Sequence[str], user: str | None, within: str | None
-    ) -> CheckerPlainFunctionCaller:
+    def caller(self, named: CheckTarget, calls: Sequence[str], user: str | None, within: str | None) -> CheckerFunctionCaller:
         """Builds the object that calls the target with the sample ``calls`` (the texts of ``--call``). ``user`` and ``within``
         are the values of ``--user`` and ``--within``."""
         module = named.module
@@ -79,14 +77,14 @@ class CheckTargetResolver:
         caller.within = caller.within if context is None else context
         return caller
 
-    def afterwards(self, name: str, caller: CheckerPlainFunctionCaller) -> Callable[[], object]:
+    def afterwards(self, name: str, caller: CheckerFunctionCaller) -> Callable[[], object]:
         """Resolves the name given to ``--then``, and returns that function wrapped to run in the same context as the checked
         calls."""
         if (named := self.code(name)) is None:
             raise ConfigError(f"--then {name} is no function; write module:function")
         return caller.in_context(plain_function(named.code))
 
-    def _context(self, name: str) -> tuple[CheckerPlainFunctionCaller, ModuleType]:
+    def _context(self, name: str) -> tuple[CheckerFunctionCaller, ModuleType]:
         """Resolves the name given to ``--within``. Returns a caller that creates the context manager, and the module of the
         name.
 
@@ -107,7 +105,7 @@ class CheckTargetResolver:
             return self._value(path, module)(*positional, **named)
 
         arguments = [*tree.args, *tree.keywords] if isinstance(tree, ast.Call) else []
-        maker = CheckerPlainFunctionCaller(make, [parsed(", ".join(map(ast.unparse, arguments)), None, module, "--within")])
+        maker = CheckerFunctionCaller(make, [parsed(", ".join(map(ast.unparse, arguments)), None, module, "--within")])
         return maker, module
 
     def _application(self, call: ast.Call, module: ModuleType, calls: Sequence[str]) -> object:

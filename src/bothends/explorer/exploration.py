@@ -19,9 +19,9 @@ from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.functions.callables import plain_function
 from bothends.explorer.functions.callers import caller_of, is_code
-from bothends.explorer.functions.project import CheckerUserProjectAdapter
+from bothends.explorer.functions.project import CheckerProjectAdapter
 from bothends.explorer.loops.code import StandaloneUserCode
-from bothends.explorer.rehearsal import CheckerSandboxRehearsal, SandboxRehearsalRefused
+from bothends.explorer.rehearsal import SandboxedPreRun, SandboxViolation
 from bothends.explorer.search import FaultSearch
 from bothends.explorer.simulations import CheckerSimulation
 from bothends.explorer.world.frameworks import framework_of
@@ -109,7 +109,7 @@ def explore(
         raise ConfigError("repeat_is_new= is for a function, since a copy of a message is never a new one; leave it out")
     options = BaselineOptions.read(baseline, accept, prune)
     then = plain_function(then)
-    rehearsal = CheckerSandboxRehearsal(is_wanted=rehearse)
+    rehearsal = SandboxedPreRun(is_wanted=rehearse)
     try:
         with ExitStack() as stack:
 
@@ -134,7 +134,7 @@ def explore(
             simulation.ignore = [ignore] if isinstance(ignore, str) else ignore
             report = rehearsal.before(lambda: _search(simulation, name, depth, budget, options, repeat_is_new))
         return options.write(rehearsal.with_guard(report))
-    except SandboxRehearsalRefused:
+    except SandboxViolation:
         return rehearsal.report_of_refusals(name or _name_of(service), depth, seed)
     except TooManyRows as error:
         reason = Finding(FindingCause.TOO_MANY_ROWS, "", (), None, (), (str(error),))
@@ -213,12 +213,12 @@ def _of_function(
     then: Callable[[], object] | None,
     stand_ins: Sequence[object],
     scratch_file: Callable[[], str],
-    rehearsal: CheckerSandboxRehearsal,
+    rehearsal: SandboxedPreRun,
 ) -> CheckerSimulation:
     """Builds the simulation for a plain function. A trial run, which stops where the function connects, finds the database to
     copy."""
     caller = caller_of(function, calls)
-    project = CheckerUserProjectAdapter(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
+    project = CheckerProjectAdapter(caller, [*modules, *filter(None, [getattr(then, "__module__", None)])])
     scout = CheckerSimulation(
         project.services,
         project.prepare,

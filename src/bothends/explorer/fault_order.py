@@ -7,7 +7,7 @@ from typing import NamedTuple
 from bothends.explorer.world.boundaries import FAULTS, RELAY, Fault, FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS, GETS
 from bothends.explorer.world.statements import touches_timer
-from bothends.testing.stand_ins import RepeatedCallEffect
+from bothends.testing.stand_ins import DuplicateCallCountMode
 
 _RANKS = {
     FaultPointKind.COMMIT: 0,
@@ -64,7 +64,7 @@ def _faults(boundary: FaultBoundary) -> Iterator[Fault]:
     if is_request:
         yield Fault.STATUS_504
     # A file operation has no answer that could get lost, and deleting works on a full disk too.
-    if boundary.call is not None and boundary.call.effect is RepeatedCallEffect.FILE:
+    if boundary.call is not None and boundary.call.effect is DuplicateCallCountMode.FILE:
         if boundary.call.name != "file.delete":
             yield Fault.FAILS
         return

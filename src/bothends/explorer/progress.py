@@ -40,7 +40,7 @@ _DJANGOS_HASHERS = "django.contrib.auth.hashers"
 _shown: ContextVar[CheckProgressDisplay | None] = ContextVar("bothends_progress", default=None)
 
 
-class CheckerProfilerSample(NamedTuple):
+class ProfilerSample(NamedTuple):
     """A profiling sample: what one thread is executing at one moment."""
 
     where: SourceLocation | None
@@ -56,7 +56,7 @@ class CheckerProfilerSample(NamedTuple):
         return _HASHING.search(" ".join((*self.modules, line))) is not None
 
 
-def call_in(innermost: FrameType) -> CheckerProfilerSample | None:
+def call_in(innermost: FrameType) -> ProfilerSample | None:
     """Returns a sample of what the thread with the ``innermost`` frame is executing, or None if it waits or does the check's
     own work."""
     frame: FrameType | None = innermost
@@ -68,12 +68,12 @@ def call_in(innermost: FrameType) -> CheckerProfilerSample | None:
         module = str(frame.f_globals.get("__name__"))
         if is_user_file(code.co_filename):
             where = SourceLocation(code.co_filename, frame.f_lineno, code.co_name)
-            return CheckerProfilerSample(where, tuple(modules), innermost.f_code.co_name if modules else "")
+            return ProfilerSample(where, tuple(modules), innermost.f_code.co_name if modules else "")
         if module.startswith("bothends.") or (frame is innermost and module in _WAITING):
             break
         modules[module] = None
         frame = frame.f_back
-    call = CheckerProfilerSample(None, tuple(modules), innermost.f_code.co_name)
+    call = ProfilerSample(None, tuple(modules), innermost.f_code.co_name)
     return call if call.is_hashing else None  # such as a framework's own view that logs in
 
 
@@ -90,7 +90,7 @@ class CheckProgressDisplay:
         self._live_text = ""
         self._next_line_s = FIRST_LINE_S
         self._samples = 0
-        self._calls: Counter[CheckerProfilerSample] = Counter()
+        self._calls: Counter[ProfilerSample] = Counter()
         self.has_named_a_call = False
 
     def show(self, passed_s: float) -> None:
@@ -103,7 +103,7 @@ class CheckProgressDisplay:
             self._next_line_s = passed_s + min(passed_s, LINES_APART_MAX_S)
             self._say(text)
 
-    def add_sample(self, calls: set[CheckerProfilerSample]) -> None:
+    def add_sample(self, calls: set[ProfilerSample]) -> None:
         """Adds one profiling sample of all threads. The first call that appears in more than half of all samples is reported to
         the user."""
         self._samples += 1
@@ -134,7 +134,7 @@ class CheckProgressDisplay:
             self._stream.flush()
 
 
-def _describe(call: CheckerProfilerSample) -> str:
+def _describe(call: ProfilerSample) -> str:
     place = f" at {relative(call.where)}" if call.where else ""
     if not call.is_hashing:
         what = f"{call.modules[0]}.{call.function}" if call.modules else "the call"
@@ -180,7 +180,7 @@ def _follow(progress: CheckProgressDisplay, going_on: threading.Lock, other_thre
             progress.add_sample(_sample_calls(other_threads))
 
 
-def _sample_calls(other_threads: set[int]) -> set[CheckerProfilerSample]:
+def _sample_calls(other_threads: set[int]) -> set[ProfilerSample]:
     """Samples what each thread is executing, except for ``other_threads``. No frame is kept, since that would keep the checked
     code's objects alive."""
     calls = (call_in(frame) for thread, frame in sys._current_frames().items() if thread not in other_threads)

@@ -45,12 +45,12 @@ _ATTEMPTS_MAX = 100
 _PR_SET_PDEATHSIG = 1
 
 
-class SandboxRehearsalRefused(Exception):
+class SandboxViolation(Exception):
     """Raised if the kernel sandbox refused an action in a rehearsal, so that the code must not run without the sandbox."""
 
 
 @dataclass(frozen=True, slots=True)
-class _SandboxRehearsalResult:
+class _SandboxedChildResult:
     """The result that the forked rehearsal process sends to its parent at the end."""
 
     course: tuple[int, ...] = ()
@@ -58,7 +58,7 @@ class _SandboxRehearsalResult:
     """Why the rehearsal does not show what the code would do. Empty if it does."""
 
 
-class CheckerSandboxRehearsal:
+class SandboxedPreRun:
     """Runs an exploration's work in a sandboxed child process first, before it runs in this process. Nothing is rehearsed
     unless ``is_wanted``, or if the kernel already guards this process."""
 
@@ -69,12 +69,12 @@ class CheckerSandboxRehearsal:
 
     def before(self, work: Callable[[], T]) -> T:
         """Runs ``work`` in a sandboxed child process, then in this process, and returns the second result. Raises
-        SandboxRehearsalRefused instead of the second run if the sandbox refused something."""
+        SandboxViolation instead of the second run if the sandbox refused something."""
         if not self._is_wanted:
             return work()
         rehearsed = _rehearse(work, self._attempts)
         if self._attempts:
-            raise SandboxRehearsalRefused
+            raise SandboxViolation
         result = work()
         if rehearsed.failure or rehearsed.course != _course_of(result):
             self._failure = rehearsed.failure or "the rehearsal under the kernel's guard took another course"
@@ -106,13 +106,13 @@ def _course_of(result: object) -> tuple[int, ...]:
 # The caller's process
 
 
-def _rehearse(work: Callable[[], object], attempts: dict[RefusedSideEffect, None]) -> _SandboxRehearsalResult:
+def _rehearse(work: Callable[[], object], attempts: dict[RefusedSideEffect, None]) -> _SandboxedChildResult:
     """Runs ``work`` in a forked process under the kernel sandbox, and returns the outcome. Actions that the kernel refuses are
     added to ``attempts``."""
     try:
         seccomp.check_platform()
     except seccomp.SeccompUnavailable as error:
-        return _SandboxRehearsalResult(failure=str(error))
+        return _SandboxedChildResult(failure=str(error))
     gc.collect()  # else the finalizers of what earlier tests have left would run in both processes, and be refused in one
     with ExitStack() as stack:
         pipe = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
@@ -138,19 +138,19 @@ def _rehearse(work: Callable[[], object], attempts: dict[RefusedSideEffect, None
     return result
 
 
-def _listen(receiver: Connection, limit_s: float | None, attempts: dict[RefusedSideEffect, None]) -> _SandboxRehearsalResult:
+def _listen(receiver: Connection, limit_s: float | None, attempts: dict[RefusedSideEffect, None]) -> _SandboxedChildResult:
     try:
         while receiver.poll(limit_s):
-            message: _SandboxRehearsalResult | list[RefusedSideEffect] = receiver.recv()
-            if isinstance(message, _SandboxRehearsalResult):
+            message: _SandboxedChildResult | list[RefusedSideEffect] = receiver.recv()
+            if isinstance(message, _SandboxedChildResult):
                 receiver.poll(_END_S)  # until it has exited
                 return message
             attempts |= dict.fromkeys(message[: _ATTEMPTS_MAX - len(attempts)])
     except EOFError:
-        return _SandboxRehearsalResult(
+        return _SandboxedChildResult(
             failure="the rehearsal under the kernel's guard has crashed; some libraries do not survive a fork"
         )
-    return _SandboxRehearsalResult(
+    return _SandboxedChildResult(
         failure="the rehearsal under the kernel's guard waited for a thread that a fork lacks; rehearse=False skips it"
     )
 
@@ -195,18 +195,18 @@ def _run_child(work: Callable[[], object], parent: int, pipe: tuple[int, int], s
             _leave_terminal()
             _reset_pools()
             KERNEL.start(pipe, sender.send)
-            sender.send(_SandboxRehearsalResult(failure=KERNEL.reason) if KERNEL.reason else _perform(work))
+            sender.send(_SandboxedChildResult(failure=KERNEL.reason) if KERNEL.reason else _perform(work))
             KERNEL.stop()
     finally:
         os._exit(0)
 
 
-def _perform(work: Callable[[], object]) -> _SandboxRehearsalResult:
+def _perform(work: Callable[[], object]) -> _SandboxedChildResult:
     try:
         with ending_at_once(abandon_scratch), _removing_new_folders():
-            return _SandboxRehearsalResult(_course_of(work()))
+            return _SandboxedChildResult(_course_of(work()))
     except BaseException as error:  # the caller's process usually meets it too, and raises it
-        return _SandboxRehearsalResult(failure=f"the rehearsal under the kernel's guard ended with {type(error).__name__}")
+        return _SandboxedChildResult(failure=f"the rehearsal under the kernel's guard ended with {type(error).__name__}")
 
 
 def _leave_terminal() -> None:

@@ -15,25 +15,25 @@ from typing import Any, Protocol
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
 from bothends.explorer.databases.redrive import redrive_dead
 from bothends.explorer.databases.saved_states import ERRORS, CheckerStateSnapshot, texts
-from bothends.explorer.loops.code import StandaloneUserCode, TaskDeliverySimulator, UserConsumerCodeRunner
-from bothends.explorer.loops.loop import CheckerConsumerLoopRunner
+from bothends.explorer.loops.code import StandaloneUserCode, TaskDeliverySimulator, UserConsumerRunner
+from bothends.explorer.loops.loop import UserKafkaLoopRunner
 from bothends.explorer.timers import SimulatedTimerDriver
 from bothends.explorer.world.boundaries import RELAY, WORKER, Crash, Fault, FaultBoundary
-from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
+from bothends.explorer.world.brokers import FaultyBroker, FaultyBrokerLog
 from bothends.explorer.world.jobs import SimulatedJobSchedule
 from bothends.explorer.world.meetings import (
     AFTERWARDS,
     ConsumerMessagePair,
     FixedDeliveryOrderPlan,
+    FreshMemoryPerAttemptPlan,
     MessageRacePlan,
-    ProcessRestartFaultPlan,
 )
-from bothends.explorer.world.memory import UserModuleStateSnapshot
+from bothends.explorer.world.memory import UserGlobalsSnapshot
 from bothends.explorer.world.outside import OutsideCallRecorder
-from bothends.explorer.world.queues import CheckerPostFaultTaskTracker, due_s
+from bothends.explorer.world.queues import TasksEnqueuedAfterFault, due_s
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.workers import SimulatedConsumer, SimulatedRelay, defined_at
 from bothends.features.jobs.planning import plan as plan_job
@@ -56,16 +56,16 @@ _RESTART_S = 4.0
 """Seconds until a process without leases is back. A request that is signed with its time must still be valid then."""
 
 
-class CheckerRunContextProtocol(CheckerDbContextProtocol, Protocol):
+class CheckerRunContextProtocol(DbSimulationStateProtocol, Protocol):
     """The parts of a simulation that all of its runs share: the services, the database, the user's code and its memory."""
 
     services: Sequence[Service]
     jobs: list[Consumer]
     own: StandaloneUserCode | None
-    own_run: UserConsumerCodeRunner | None
+    own_run: UserConsumerRunner | None
     then: Callable[[], object] | None
     database: ScratchDatabase
-    memory: UserModuleStateSnapshot
+    memory: UserGlobalsSnapshot
     detailed: bool
     usual: Sequence[FaultBoundary] | None
     ignore: Sequence[str]
@@ -77,7 +77,7 @@ class CheckerRunContextProtocol(CheckerDbContextProtocol, Protocol):
     def cancel_the_other_loop(self) -> None: ...
 
 
-class CheckerRunAbandonedError(BaseException):
+class CheckerRunAbandoned(BaseException):
     """Raised to abandon a simulated run without a result, as when two messages cannot run concurrently."""
 
 
@@ -87,7 +87,7 @@ class SimulatedRunCheckpoint:
     resume from it."""
 
     recording: FaultInjectingRunRecorder
-    log: FaultInjectingBrokerLog
+    log: FaultyBrokerLog
     copy: Any
     passed_s: float
     chance: Any
@@ -110,8 +110,8 @@ class SimulatedRun:
         self._outside = outside
         self._clock = simulation.clock
         self._database = simulation.database
-        self.log = FaultInjectingBrokerLog(recording) if published is None else published.log.copy(recording)
-        self._broker = FaultInjectingBroker(self.log)
+        self.log = FaultyBrokerLog(recording) if published is None else published.log.copy(recording)
+        self._broker = FaultyBroker(self.log)
         self._resumed = published is not None
         if published is not None:
             recording.resume(published.recording)
@@ -130,14 +130,14 @@ class SimulatedRun:
             if isinstance(plan, MessageRacePlan) and plan.task is not None and not plan.is_of_follow_up
             else simulation.usual
         )
-        self._follow_ups = None if usual is None else CheckerPostFaultTaskTracker(outside, usual, simulation.ignore)
+        self._follow_ups = None if usual is None else TasksEnqueuedAfterFault(outside, usual, simulation.ignore)
         self._follow_before_s = math.inf if simulation.then is None else _AFTERWARDS_S
         jobs = () if isinstance(plan, FixedDeliveryOrderPlan) and not plan.jobs else simulation.jobs
         self._timetable = SimulatedJobSchedule(jobs, recording, self._clock, self._plan_job, late_s)
         self._timers = SimulatedTimerDriver(self._database, self._clock, recording)
         recording.passed_s = lambda: simulation.clock.passed_s
         recording.fire_timers = self._timers.fire_all
-        if isinstance(plan, ProcessRestartFaultPlan):
+        if isinstance(plan, FreshMemoryPerAttemptPlan):
             recording.between_attempts = simulation.memory.forget
         self._consumers = [
             consumer
@@ -151,14 +151,14 @@ class SimulatedRun:
         if (own := simulation.own) is not None:
             changed = simulation.memory.changed if simulation.detailed else list
             simulation.own_run = (
-                CheckerConsumerLoopRunner(own, simulation, changed, self._broker)
+                UserKafkaLoopRunner(own, simulation, changed, self._broker)
                 if own.is_loop
                 else TaskDeliverySimulator(own, simulation, changed)
             )
 
     def play(self, published: Callable[[SimulatedRun], None] | None) -> None:
         """Runs relay and worker until no work is left. Calls ``published`` after the relay's first pass. Raises EndlessRun and
-        CheckerRunAbandonedError."""
+        CheckerRunAbandoned."""
         self._settle(published)
         plan = self.recording.plan
         then = self._simulation.then
@@ -210,7 +210,7 @@ class SimulatedRun:
             except BaseException as error:
                 # A dead process may raise other errors than Crash, for example from its closed driver. They count as the crash.
                 if self.recording.is_moot:
-                    raise CheckerRunAbandonedError from None
+                    raise CheckerRunAbandoned from None
                 if not (isinstance(error, Crash) or (self.recording.dead and isinstance(error, Exception))):
                     raise
                 died = True

@@ -14,15 +14,15 @@ from bothends.core.redaction import Redactor
 from bothends.explorer.findings.causes import FindingCause
 from bothends.explorer.findings.reports import Finding, Report
 from bothends.explorer.findings.stories import FindingStoryLine
-from bothends.explorer.rehearsal import CheckerSandboxRehearsal, as_reason
+from bothends.explorer.rehearsal import SandboxedPreRun, as_reason
 from bothends.features.sagas.search import SagaCheckResult, SagaFlaw, search_from_row, search_from_samples
 from bothends.service.sagas.definition import SagaDefinition
-from bothends.service.sagas.machine import SagaEventSignal, SagaReplySignal
+from bothends.service.sagas.machine import IncomingStepReplySignal, SagaEventSignal
 from bothends.service.sagas.saga import Saga
 from bothends.stores.sagas.instance import EncodedSagaValue
 from bothends.stores.sagas.instance_rows import SagaRow
 from bothends.testing.clients import watched
-from bothends.testing.guard import SideEffectGuard, SourceLocation, is_user_file
+from bothends.testing.guard import SideEffectGuardForTests, SourceLocation, is_user_file
 from bothends.testing.kernel.guard import KERNEL
 
 _CAUSES = {
@@ -50,7 +50,7 @@ def explore_saga(saga: Saga[Any]) -> Report:
 
 def check_samples(saga: SagaDefinition) -> Report:
     saga.check()
-    guard = SideEffectGuard()
+    guard = SideEffectGuardForTests()
     with _refusing(guard):
         outcome = search_from_samples(saga)
     names = Counter(type(event).__qualname__ for group in saga.samples for event in group.messages)
@@ -64,7 +64,7 @@ def check_rows(saga: SagaDefinition, rows: Iterable[SagaRow], redactor: Redactor
     """Checks a saga from the state of each stored instance in ``rows`` that has started. ``rows`` is read outside of the guard,
     and ``advance`` is called with the size of each finished page."""
     saga.check()
-    guard = SideEffectGuard()
+    guard = SideEffectGuardForTests()
     total = SagaCheckResult()
     findings: dict[str, tuple[str, Finding]] = {}
     counts: Counter[str] = Counter()
@@ -96,7 +96,7 @@ def check_rows(saga: SagaDefinition, rows: Iterable[SagaRow], redactor: Redactor
 
 
 @contextmanager
-def _refusing(guard: SideEffectGuard) -> Iterator[None]:
+def _refusing(guard: SideEffectGuardForTests) -> Iterator[None]:
     with watched(guard), KERNEL.beneath(guard), guard.up():
         guard.begin()
         try:
@@ -105,7 +105,9 @@ def _refusing(guard: SideEffectGuard) -> Iterator[None]:
             guard.end()
 
 
-def _build_report(saga: SagaDefinition, outcome: SagaCheckResult, findings: list[Finding], guard: SideEffectGuard) -> Report:
+def _build_report(
+    saga: SagaDefinition, outcome: SagaCheckResult, findings: list[Finding], guard: SideEffectGuardForTests
+) -> Report:
     unchecked = [replace(as_reason(attempt), advice=FindingCause.SAGA_IMPURE.remedy) for attempt in guard.attempts]
     for gap in sorted(outcome.gaps):
         what, _, advice = gap.partition("; ")
@@ -124,7 +126,7 @@ def _build_report(saga: SagaDefinition, outcome: SagaCheckResult, findings: list
         unchecked=tuple(unchecked),
         states=outcome.states,
     )
-    return CheckerSandboxRehearsal(is_wanted=False).with_guard(report)
+    return SandboxedPreRun(is_wanted=False).with_guard(report)
 
 
 def _as_finding(saga: SagaDefinition, flaw: SagaFlaw, *, shows_content: bool = True) -> Finding:
@@ -157,7 +159,7 @@ def _build_story(saga: SagaDefinition, flaw: SagaFlaw, shows_content: bool) -> I
                 yield FindingStoryLine(saga.name, f"is stored at {instance.phase}")
             continue
         text = visit.move.text
-        if shows_content and isinstance(signal := visit.move.signal, SagaEventSignal | SagaReplySignal):
+        if shows_content and isinstance(signal := visit.move.signal, SagaEventSignal | IncomingStepReplySignal):
             text = text.replace(type(signal.value).__qualname__, f"{signal.value!r:.200}")
         yield FindingStoryLine("outside", text)
         if visit.change is not None:

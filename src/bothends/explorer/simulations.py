@@ -19,18 +19,18 @@ from typing import Any
 
 from bothends.explorer import databases
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot
-from bothends.explorer.files.functions import SimulatedFileSystem
-from bothends.explorer.functions.project import CheckerUserProjectAdapter
-from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
-from bothends.explorer.loops.sqlite import SqliteConnectionRedirector, files_of
-from bothends.explorer.runs import DAY_S, CheckerRunAbandonedError, SimulatedRun, SimulatedRunCheckpoint
+from bothends.explorer.files.functions import FileOverlayPatcher
+from bothends.explorer.functions.project import CheckerProjectAdapter
+from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerRunner
+from bothends.explorer.loops.sqlite import SqliteRedirector, files_of
+from bothends.explorer.runs import DAY_S, CheckerRunAbandoned, SimulatedRun, SimulatedRunCheckpoint
 from bothends.explorer.world import libraries
 from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind, Plan
-from bothends.explorer.world.brokers import FaultInjectingBroker, FaultInjectingBrokerLog
+from bothends.explorer.world.brokers import FaultyBroker, FaultyBrokerLog
 from bothends.explorer.world.clock import EPOCH_S, ClockAdvancingSelector, SimulatedClock, installed
 from bothends.explorer.world.frameworks import CheckerOrmAdapter
 from bothends.explorer.world.invariants import InvariantViolation, violation_of
-from bothends.explorer.world.memory import UserModuleStateSnapshot, modules_of
+from bothends.explorer.world.memory import UserGlobalsSnapshot, modules_of
 from bothends.explorer.world.outside import OutsideCallRecorder
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.threads import scheduling
@@ -38,7 +38,7 @@ from bothends.explorer.world.workers import is_outage
 from bothends.service import Consumer, Service
 from bothends.testing.clients import watched
 from bothends.testing.databases import memory_url
-from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SourceLocation, is_user_file
+from bothends.testing.guard import RefusedSideEffect, SideEffectGuardForTests, SourceLocation, is_user_file
 from bothends.testing.http import http_answered
 from bothends.testing.kernel.guard import KERNEL
 from bothends.testing.open_descriptors import open_now
@@ -79,7 +79,7 @@ class CheckerSimulation:
     modules: Sequence[str] = ()
     own: StandaloneUserCode | None = None
     framework: CheckerOrmAdapter | None = None
-    project: CheckerUserProjectAdapter | None = None
+    project: CheckerProjectAdapter | None = None
     """Set if code is checked without a case. It is the ``framework`` too."""
     then: Callable[[], object] | None = None
     stand_ins: Sequence[object] = ()
@@ -92,9 +92,9 @@ class CheckerSimulation:
     start_s: float = EPOCH_S
     clock: SimulatedClock = field(default_factory=SimulatedClock)
     recording: FaultInjectingRunRecorder = field(default_factory=lambda: FaultInjectingRunRecorder({}))
-    files: SimulatedFileSystem = field(default_factory=SimulatedFileSystem)
+    files: FileOverlayPatcher = field(default_factory=FileOverlayPatcher)
 
-    guard: SideEffectGuard = field(init=False)
+    guard: SideEffectGuardForTests = field(init=False)
     open_before: Sequence[str] = field(init=False, default=())
     """Files and connections that were open before the exploration."""
     start: CheckerStateSnapshot = field(init=False)
@@ -106,12 +106,12 @@ class CheckerSimulation:
     usual: Sequence[FaultBoundary] | None = field(init=False, default=None)
     """The steps of the undisturbed run, once the search has them."""
     detailed: bool = field(init=False, default=False)
-    own_run: UserConsumerCodeRunner | None = field(init=False, default=None)
-    _own_sqlite: SqliteConnectionRedirector | None = field(init=False, default=None)
+    own_run: UserConsumerRunner | None = field(init=False, default=None)
+    _own_sqlite: SqliteRedirector | None = field(init=False, default=None)
     _begin: Any = field(init=False, default=None)
     _published: SimulatedRunCheckpoint | None = field(init=False, default=None)
     database: databases.ScratchDatabase = field(init=False)
-    memory: UserModuleStateSnapshot = field(init=False)
+    memory: UserGlobalsSnapshot = field(init=False)
     _states: list[tuple[Any, dict[str, Any]]] = field(init=False, default_factory=list)
     _runners: dict[bool, asyncio.Runner] = field(init=False, default_factory=dict)
     """Event loops, by whether they serve the second of two simultaneous messages."""
@@ -136,8 +136,10 @@ class CheckerSimulation:
             self.open_before = [place for place in self.open_before if not project.has_moved(place)]
         if user_code is not None and not databases.is_postgresql(url):
             names = files_of(self.services) if project is None else project.sqlite_names()
-            self._own_sqlite = SqliteConnectionRedirector(names, url, self, self.open_before)
-        self.guard = SideEffectGuard([url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True)
+            self._own_sqlite = SqliteRedirector(names, url, self, self.open_before)
+        self.guard = SideEffectGuardForTests(
+            [url], psycopg=not databases.is_postgresql(url), handling=self._handling, strict=True
+        )
         self.guard.attempts |= dict.fromkeys(self.refused_before)
         simulated = installed(self.clock, self._chance, user_modules, self.guard.is_own_thread, self._pause)
         with (
@@ -151,12 +153,12 @@ class CheckerSimulation:
             self._standing_in(user_modules, database.stores[0].url),
         ):
             self.database = database
-            self.memory = UserModuleStateSnapshot(user_modules, self.services, functions)
+            self.memory = UserGlobalsSnapshot(user_modules, self.services, functions)
             with (self.framework or database).session() as session:
                 self.prepare(session, database)
-            self.memory = UserModuleStateSnapshot(user_modules, self.services, functions)
+            self.memory = UserGlobalsSnapshot(user_modules, self.services, functions)
             self._states = [(port, port.state()) for port in self.memory.ports]
-            self.start = database.saved_state((), FaultInjectingBroker(FaultInjectingBrokerLog(self.recording)), ())
+            self.start = database.saved_state((), FaultyBroker(FaultyBrokerLog(self.recording)), ())
             self._begin = database.keep()
             try:
                 with (
@@ -274,7 +276,7 @@ class CheckerSimulation:
             run.play(self._note_published if type(plan) is dict and not plan and not noise else None)
         except EndlessRun as error:
             runaway = str(error)
-        except CheckerRunAbandonedError:
+        except CheckerRunAbandoned:
             pass  # the recording knows that these two messages cannot run at the same time
         except Exception as error:
             if not (plan and is_outage(error)):

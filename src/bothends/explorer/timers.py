@@ -23,7 +23,7 @@ ENDLESS = "endless"
 _MARGIN_S = 0.01
 
 
-class _PendingTimer(NamedTuple):
+class _UnfiredSimulatedTimer(NamedTuple):
     store: Store
     name: TimerName
     wait_s: float
@@ -67,13 +67,13 @@ class SimulatedTimerDriver:
         if timers := self._list_timers():
             self._fire(timers)
 
-    def _fire(self, timers: Sequence[_PendingTimer]) -> None:
+    def _fire(self, timers: Sequence[_UnfiredSimulatedTimer]) -> None:
         self._clock.forward(timers[-1].wait_s + _MARGIN_S)
         self._fired_generation = max(timer.generation for timer in timers)
         for timer in timers:
             self.fired_count += self._database.ask_in_transaction(timer.store.timers.fire_inside(only=timer.name))
 
-    def _list_timers(self) -> list[_PendingTimer]:
+    def _list_timers(self) -> list[_UnfiredSimulatedTimer]:
         """Returns the waiting timers that may still fire, the earliest first. New timers are assigned their generation."""
         timers = []
         for store in self._database.stores:
@@ -81,7 +81,7 @@ class SimulatedTimerDriver:
                 is_new = id not in self._generations
                 generation = self._generations.setdefault(id, self._fired_generation + 1)
                 if generation <= GENERATIONS_MAX:
-                    timers.append(_PendingTimer(store, name, max(0.0, due_in_s), generation))
+                    timers.append(_UnfiredSimulatedTimer(store, name, max(0.0, due_in_s), generation))
                 elif is_new:
                     self._recording.note(ENDLESS, name.name)
         return sorted(timers, key=lambda timer: timer.wait_s)

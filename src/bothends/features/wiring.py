@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, TypeAlias
 if TYPE_CHECKING:
     from bothends.admin.hooks import StatusHooks
     from bothends.brokers.contract import Broker
-    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
     from bothends.engine.handling.transactions.hooks import ConsumerPolicy
-    from bothends.engine.relay.hooks import RelayHooks
+    from bothends.engine.relay.hooks import RelayFeatureHooks
     from bothends.engine.relay.pipeline import PublishPipeline
     from bothends.engine.worker import Worker
-    from bothends.engine.worker.hooks import ConsumerUpgradeHook, ScheduledMessagePlanner
+    from bothends.engine.worker.hooks import ConsumerUpgradeHook, JobMessageGenerator
     from bothends.engine.worker.host import WorkerHost
     from bothends.features.lost_events.verifier import DeliveryVerifier
     from bothends.features.outages.gate import OutageGate
@@ -54,28 +54,28 @@ def import_features() -> None:
         import_module(f"bothends.{module}")
 
 
-def relay_hooks(store: Store, pipeline: PublishPipeline, *, fires_timers: bool = True) -> RelayHooks:
+def relay_hooks(store: Store, pipeline: PublishPipeline, *, fires_timers: bool = True) -> RelayFeatureHooks:
     """Returns the hooks through which a relay keeps published events, sends their manifests, and fires timers."""
     from bothends.features.lost_events.relay_hooks import VerificationRelayHooks
-    from bothends.features.timers.firing import DueTimerFirer, RelayTimerSchedule
+    from bothends.features.timers.firing import DueTimerOutboxWriter, RelayTimerFiringHook
 
     hooks = VerificationRelayHooks(store, pipeline)
     if fires_timers:
-        hooks.schedule = RelayTimerSchedule(DueTimerFirer(store.timers, pipeline.settings.lease_s), pipeline.run)
+        hooks.schedule = RelayTimerFiringHook(DueTimerOutboxWriter(store.timers, pipeline.settings.lease_s), pipeline.run)
     return hooks
 
 
 def status_hooks() -> StatusHooks:
     """Returns the hooks through which the features add to the status, its findings, gauges and alerts."""
     from bothends.admin.hooks import CompositeStatusHooks
-    from bothends.features.jobs.status_hooks import PeriodicJobStatusReportHooks
+    from bothends.features.jobs.status_hooks import PeriodicJobStatusHooks
     from bothends.features.limits.status_hooks import LimitStatusHooks
     from bothends.features.lost_events.status_hooks import VerificationStatusHooks
     from bothends.features.outages.status_hooks import OutageStatusHooks
     from bothends.features.sagas.status_hooks import SagaStatusHooks
 
     return CompositeStatusHooks(
-        PeriodicJobStatusReportHooks(), OutageStatusHooks(), VerificationStatusHooks(), SagaStatusHooks(), LimitStatusHooks()
+        PeriodicJobStatusHooks(), OutageStatusHooks(), VerificationStatusHooks(), SagaStatusHooks(), LimitStatusHooks()
     )
 
 
@@ -104,24 +104,24 @@ def configure_consumer(
     is_stopping: Callable[[], bool] | None = None,
     outages: OutageGate | None = None,
     obeys_limits: bool = True,
-) -> ConsumerConfig:
+) -> ConsumerRuntime:
     """Returns the configuration of a consumer's transactions with all features, for workers, the test kit and the explorer.
 
     ``is_stopping`` is for ``LimitGate``. Simulations give an ``outages`` gate of their own, and may ignore limits.
     """
-    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
-    from bothends.engine.handling.transactions.hooks import HandlerTransactionHook, SkipCancelledMessagesHook
+    from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
+    from bothends.engine.handling.transactions.hooks import HandlerTransactionHook, SkipCancelledHook
     from bothends.features.limits.gate import limit_gates
     from bothends.features.outages.gate import OutageGate
     from bothends.features.requests.replies import RequestReplyHook
-    from bothends.features.sagas.withdrawal import SagaStepWithdrawalHook
+    from bothends.features.sagas.withdrawal import WithdrawLateSagaStepsHook
     from bothends.features.timers.in_handlers import HandlerRunTimers
     from bothends.integrations import django_writes
 
-    hooks: list[HandlerTransactionHook] = [] if consumer.find_cancelled is None else [SkipCancelledMessagesHook()]
+    hooks: list[HandlerTransactionHook] = [] if consumer.find_cancelled is None else [SkipCancelledHook()]
     if consumer.commands:
-        hooks += [RequestReplyHook(), SagaStepWithdrawalHook()]
-    return ConsumerConfig(
+        hooks += [RequestReplyHook(), WithdrawLateSagaStepsHook()]
+    return ConsumerRuntime(
         consumer,
         number,
         group,
@@ -139,7 +139,7 @@ def configure_consumer(
     )
 
 
-def make_planner(config: ConsumerConfig, now_s: Callable[[], float]) -> ScheduledMessagePlanner | None:
+def make_planner(config: ConsumerRuntime, now_s: Callable[[], float]) -> JobMessageGenerator | None:
     """Returns the planner of a job's runs, or None for any other consumer."""
     from bothends.features.jobs.planning import JobRunPlanner
 
@@ -158,9 +158,9 @@ def upgrade(
     consumer: Consumer, name: str, row: StoredConsumer, store: Store, connection: Connection, broker: Broker
 ) -> ConsumerUpgradeHook:
     """Returns the object with which a worker carries a consumer's data over from the first release."""
-    from bothends.features.first_release.carry_over import FirstReleaseConsumerUpgrade
+    from bothends.features.first_release.carry_over import LegacyConsumerUpgrade
 
-    return FirstReleaseConsumerUpgrade(consumer, name, row, store, connection, broker)
+    return LegacyConsumerUpgrade(consumer, name, row, store, connection, broker)
 
 
 def choose_transaction_s(consumer: Consumer, store: Store, setting: float) -> float:

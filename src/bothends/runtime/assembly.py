@@ -29,7 +29,7 @@ from bothends.engine.relay.events import TopicBecameUnavailable
 from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import ConfigError
 from bothends.features import wiring
-from bothends.features.timers.firing import DebeziumTimerFiringLoop
+from bothends.features.timers.firing import DebeziumTimerLoop
 from bothends.runtime.child_link import ChildStatusReport
 from bothends.runtime.counters import MessageCountLogger
 from bothends.runtime.meter import MetricsRecorder
@@ -345,7 +345,7 @@ class RelayAndWorkerBuilder:
         for service in dict.fromkeys(consumer.service for consumer in consumers if consumer.service.debezium):
             settings = self._app.settings[service.name]
             host = self.host(settings, service.schema)
-            timers = DebeziumTimerFiringLoop(host.store, host.connect_briefly, settings.lease_s)
+            timers = DebeziumTimerLoop(host.store, host.connect_briefly, settings.lease_s)
             by_host.setdefault(host, RelayOrWorkerRunHandle(f"timers {service.name}", timers.run, helps=True))
         return list(by_host.values())
 

@@ -29,7 +29,7 @@ from bothends.runtime.child_link import CANNOT, DONE, IDLE, WORKS, SupervisorCon
 from bothends.runtime.lease_renewer import WorkerLeaseLocation
 from bothends.runtime.meter import MetricsRecorder
 from bothends.runtime.probes import HealthProbes
-from bothends.runtime.replacement import ProcessReplacementLimits, WorkerProcessRecycler
+from bothends.runtime.replacement import ProcessRecycleLimits, WorkerProcessRecycler
 from bothends.runtime.supervisor import BEAT_S
 from bothends.service.application import LoadedApplication, load
 from bothends.stores import open_store
@@ -125,9 +125,7 @@ def _replacement(
     if assignment["role"] == "relay" or not assignment.get("replaces"):
         return None
     consumers = app.consumers(assignment.get("service"), assignment.get("consumers") or ())
-    return WorkerProcessRecycler(
-        ProcessReplacementLimits.of(app.settings[consumer.service.name] for consumer in consumers), link
-    )
+    return WorkerProcessRecycler(ProcessRecycleLimits.of(app.settings[consumer.service.name] for consumer in consumers), link)
 
 
 async def _run(assignment: Mapping[str, Any], link: SupervisorConnection, checks: list[Callable[[], bool]]) -> int:

@@ -48,7 +48,7 @@ class MessageCountLogger:
         elif isinstance(record, relayed.RecordsPublished):
             with self._lock:
                 self._published += record.records
-        elif isinstance(record, relayed.RelaySourceChanged):
+        elif isinstance(record, relayed.RelaySourceSwitchNotice):
             _log.info("relay_source", source=record.source, reason=record.reason or None)
         elif isinstance(record, relayed.OutboxEventDeadLettered):
             _log.warning("event_dead", **record._asdict())

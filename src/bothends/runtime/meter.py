@@ -11,7 +11,7 @@ from datetime import datetime
 from functools import cache
 
 from bothends.core.consuming import DeliveryOutcome
-from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
+from bothends.engine.relay.events import OutboxEventDeadLettered, PublishRejectedNotice, RecordsPublished
 from bothends.engine.worker.events import BatchHandled
 from bothends.service import Consumer, name_of
 from bothends.telemetry.metrics import BUCKETS_S, OTHER, MetricsAccumulator, PrometheusCollector, Series, Values, client
@@ -72,8 +72,8 @@ class MetricsRecorder:
             self._tally.add(list(_delivered(record)))
         elif isinstance(record, RecordsPublished):
             self._tally.add((("relay_published_total", topic, "published"), [count]) for topic, count in record.topics)
-        elif isinstance(record, EventRejectedByBroker | OutboxEventDeadLettered):
-            outcome = "rejected" if isinstance(record, EventRejectedByBroker) else "dead"
+        elif isinstance(record, PublishRejectedNotice | OutboxEventDeadLettered):
+            outcome = "rejected" if isinstance(record, PublishRejectedNotice) else "dead"
             self._tally.add([(("relay_published_total", record.topic, outcome), [1])])
 
     def read(self, *, reset: bool = False) -> Values:

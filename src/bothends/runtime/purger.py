@@ -16,7 +16,7 @@ from bothends.stores.common.hosts import ConnectionFactory
 from bothends.stores.faults import fault_of, is_refusal
 from bothends.stores.operations.purge_rows import ServiceRetentionPeriods
 from bothends.stores.steps import run
-from bothends.stores.troubles import OUTBOX, RENEW_S, HealthProblem, PermanentErrorReporter, safe_error_text
+from bothends.stores.troubles import OUTBOX, RENEW_S, HealthProblem, ServerErrorHealthReporter, safe_error_text
 from bothends.telemetry import logs
 
 _PURGE_S = 60.0
@@ -44,7 +44,7 @@ class RetentionPurger:
         self._retentions = retentions
         self._connect = connect or store.connect
         self._warned = False
-        self._refusals = PermanentErrorReporter(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
+        self._refusals = ServerErrorHealthReporter(store, OUTBOX, f"{settings.service} purge", "the purge", connect)
         self.due_at: float | None = None
         """When the next purge is due (monotonic seconds). A process that replaces another one takes this over, since each may
         live for less than ``purge_grace_s``."""

@@ -40,14 +40,14 @@ _IDLE_S, _BUSY_S = 1.0, 0.02
 _log = logs.get("child")
 
 
-class ProcessReplacementLimits(NamedTuple):
+class ProcessRecycleLimits(NamedTuple):
     """The number of handler runs, and the memory, at which a worker process is replaced."""
 
     runs: float = math.inf
     memory_mb: float = math.inf
 
     @classmethod
-    def of(cls, settings: Iterable[Settings]) -> ProcessReplacementLimits:
+    def of(cls, settings: Iterable[Settings]) -> ProcessRecycleLimits:
         """Returns the lowest replacement limits among the settings of these services."""
         each = [
             cls(service_settings.replace_after_runs or math.inf, service_settings.replace_at_mb or math.inf)
@@ -58,12 +58,12 @@ class ProcessReplacementLimits(NamedTuple):
     def is_too_low(self, fresh_mb: float) -> bool:
         return self.memory_mb <= fresh_mb + _START_MB
 
-    def drawn(self, fresh_mb: float, chance: float) -> ProcessReplacementLimits:
+    def drawn(self, fresh_mb: float, chance: float) -> ProcessRecycleLimits:
         """Returns the replacement limits for one process, lowered by a random share. ``fresh_mb`` is its memory before the
         first run, and ``chance`` a random number from 0 to 1."""
         share = 1 - _SPREAD * chance
         headroom_mb = fresh_mb if self.is_too_low(fresh_mb) else self.memory_mb - fresh_mb
-        return ProcessReplacementLimits(self.runs * share, fresh_mb + headroom_mb * share)
+        return ProcessRecycleLimits(self.runs * share, fresh_mb + headroom_mb * share)
 
 
 class SupervisorProtocol(Protocol):
@@ -89,8 +89,8 @@ class WorkerProcessRecycler:
     """Retires this worker process when it reaches a limit of runs or memory, so that the supervisor replaces it. Thread-safe
     once all workers are added."""
 
-    def __init__(self, limits: ProcessReplacementLimits, parent: SupervisorProtocol) -> None:
-        self._given, self._limits, self._parent = limits, ProcessReplacementLimits(), parent
+    def __init__(self, limits: ProcessRecycleLimits, parent: SupervisorProtocol) -> None:
+        self._given, self._limits, self._parent = limits, ProcessRecycleLimits(), parent
         self._members: list[_WorkerRetirementState] = []
         self._counter = itertools.count(1)
         self._runs = 0
@@ -108,7 +108,7 @@ class WorkerProcessRecycler:
     def counting(self, group: str, timed: Timed | None) -> Timed | None:
         """Wraps a worker's ``timed`` callback, which is called after each handler run, so that it also counts the run and
         checks the replacement limits."""
-        if self._given == ProcessReplacementLimits():
+        if self._given == ProcessRecycleLimits():
             return timed
         counter = self._counter
         have_run = self._have_run

@@ -17,7 +17,7 @@ Run: TypeAlias = Callable[[threading.Event, threading.Event], Iterator[Suspensio
 _log = logs.get("threads")
 
 
-class _ThreadingEventWithCallback(threading.Event):
+class _CallbackThreadingEvent(threading.Event):
     """A ``threading.Event`` that also calls ``changed`` when it is set for the first time."""
 
     def __init__(self, changed: Callable[[], None]) -> None:
@@ -73,7 +73,7 @@ class ComponentThreadGroup:
         # Install the Sentry hooks now. Otherwise an error logged by these threads would be sent with their local variables.
         sentry.active()
         for component in self.components:
-            component.ready = _ThreadingEventWithCallback(self._changed)
+            component.ready = _CallbackThreadingEvent(self._changed)
             self._start_thread(component)
 
     def _start_thread(self, component: RelayOrWorkerRunHandle, steps: Iterator[Suspension] | None = None) -> None:

@@ -31,7 +31,7 @@ from bothends.service.jobs import JobRun
 from bothends.service.lifespans import Lifespan
 from bothends.service.limits import check_limits_agree, check_limits_of_handler
 from bothends.service.on_dead import build_on_dead_decorator
-from bothends.service.requests.caller import DatabaseRequestReplyClient, RequestReplyClient
+from bothends.service.requests.caller import DbRequestReplyClient, RequestReplyClient
 from bothends.service.requests.replies import declare_replies
 from bothends.service.requests.request import RequestReplyCall
 from bothends.service.rules import (
@@ -399,7 +399,7 @@ class Service:
         )
         self.timers = Timers(self.outbox)
         self.replies = replies
-        self.caller: RequestReplyClient = DatabaseRequestReplyClient(self, schema)
+        self.caller: RequestReplyClient = DbRequestReplyClient(self, schema)
         if replies is not None:
             declare_replies(self.consumer, replies, self.source, schema)
 

@@ -13,7 +13,7 @@ from bothends.base.config.settings import Settings, Source
 from bothends.core.redaction import Redactor
 from bothends.errors import ConfigError
 from bothends.service import Consumer, Service, check_receivers
-from bothends.service.requests.caller import DatabaseRequestReplyClient
+from bothends.service.requests.caller import DbRequestReplyClient
 from bothends.telemetry import logs
 
 _log = logs.get("app")
@@ -199,8 +199,8 @@ def _apply_settings(app: LoadedApplication) -> LoadedApplication:
     for service in app.services:
         service.redactor = app.redactor
         service.outbox.tell(cast("Source", app.settings[service.name].relay_source), app.settings[service.name].broker_url)
-        if isinstance(service.caller, DatabaseRequestReplyClient):  # else a test has replaced it
-            service.caller = DatabaseRequestReplyClient(service, service.schema, app.settings[service.name])
+        if isinstance(service.caller, DbRequestReplyClient):  # else a test has replaced it
+            service.caller = DbRequestReplyClient(service, service.schema, app.settings[service.name])
         for consumer in service.consumers.values():
             if consumer.makes_bands and not app.settings[service.name].origins["broker_url"].startswith("Service("):
                 # The broker was set outside the code, as with ``--broker``, so an operator manages its topics. Read only the

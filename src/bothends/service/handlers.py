@@ -136,7 +136,7 @@ def is_async_handler(fn: Callable[..., object], parameters: Sequence[inspect.Par
     return gives_coroutines(fn, declared=context in _CONTEXTS)
 
 
-class _HandlerRegistry(Protocol):
+class _HandlerOwnerProtocol(Protocol):
     """The consumer with which a decorator registers its handler."""
 
     def _register(self, handler: Handler) -> None: ...
@@ -147,7 +147,7 @@ class HandlerDecorator(Generic[E]):
 
     def __init__(
         self,
-        consumer: _HandlerRegistry,
+        consumer: _HandlerOwnerProtocol,
         event: type[E],
         effects: bool,
         batch: bool = False,

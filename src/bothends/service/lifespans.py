@@ -28,7 +28,7 @@ def call_lifespan(lifespan: Lifespan, *, in_thread: bool = False) -> AbstractAsy
     if isinstance(manager, AbstractAsyncContextManager):
         return manager
     if isinstance(manager, AbstractContextManager):
-        return _in_thread(manager) if in_thread else _SyncToAsyncContextManager(manager)
+        return _in_thread(manager) if in_thread else _SyncToAsyncContext(manager)
     if inspect.iscoroutine(manager):
         manager.close()
     raise ConfigError(
@@ -57,7 +57,7 @@ async def _in_thread(manager: AbstractContextManager[Any]) -> AsyncIterator[Any]
         yield resources
 
 
-class _SyncToAsyncContextManager(AbstractAsyncContextManager[Any]):
+class _SyncToAsyncContext(AbstractAsyncContextManager[Any]):
     """Wraps a synchronous context manager as an asynchronous one. It enters and exits when the method is called, not when it is
     awaited, so that a synchronous test can run it outside an event loop."""
 

@@ -11,7 +11,7 @@ from bothends.errors import ConfigError
 from bothends.service.handlers import Handler
 
 
-class ConsumerWithLimits(Protocol):
+class ConsumerLimitsProtocol(Protocol):
     """The attributes of a ``Consumer`` that these functions read."""
 
     limits: tuple[Limit, ...]
@@ -23,22 +23,22 @@ class ConsumerWithLimits(Protocol):
     def name(self) -> str: ...
 
 
-def _list_handlers(consumer: ConsumerWithLimits) -> list[Handler]:
+def _list_handlers(consumer: ConsumerLimitsProtocol) -> list[Handler]:
     return [variant for handler in consumer.handlers.values() for variant in handler.variants or (handler,)]
 
 
-def _list_limits(consumer: ConsumerWithLimits) -> Iterator[Limit]:
+def _list_limits(consumer: ConsumerLimitsProtocol) -> Iterator[Limit]:
     yield from consumer.limits
     for handler in _list_handlers(consumer):
         yield from handler.limits
 
 
-def declared_limits(consumer: ConsumerWithLimits) -> dict[str, Limit]:
+def declared_limits(consumer: ConsumerLimitsProtocol) -> dict[str, Limit]:
     """Returns the limits of the consumer and of all its handlers, by name."""
     return {limit.name: limit for limit in _list_limits(consumer)}
 
 
-def pacing_limits(consumer: ConsumerWithLimits) -> set[str]:
+def pacing_limits(consumer: ConsumerLimitsProtocol) -> set[str]:
     """Returns the names of the limits that apply alike to all messages of the consumer."""
     handlers = _list_handlers(consumer)
     return {
@@ -48,7 +48,7 @@ def pacing_limits(consumer: ConsumerWithLimits) -> set[str]:
     }
 
 
-def check_limits_of_handler(consumer: ConsumerWithLimits, handler: Handler) -> None:
+def check_limits_of_handler(consumer: ConsumerLimitsProtocol, handler: Handler) -> None:
     """Raises ConfigError if a limit is combined with ``at_most_once``, under which messages cannot wait, or if the ``by`` of a
     limit or of the retry policy does not fit the handler's event."""
     if isinstance(by := consumer.retry.by, str) and not has_attribute(handler.event, by):
@@ -69,7 +69,7 @@ def check_limits_of_handler(consumer: ConsumerWithLimits, handler: Handler) -> N
             )
 
 
-def check_limits_agree(consumers: Iterable[ConsumerWithLimits]) -> None:
+def check_limits_agree(consumers: Iterable[ConsumerLimitsProtocol]) -> None:
     """Raises ConfigError if two limits have the same name, but differ in rate, in ``running``, or in whether they have a
     ``by``."""
     first: dict[str, tuple[str, str]] = {}

@@ -29,7 +29,7 @@ class HandlerFailure:
     attempts: int = 1
 
 
-class _ConsumerWithDeadLetterHooks(Protocol):
+class _OnDeadConsumerProtocol(Protocol):
     """The attributes of a ``Consumer`` that are needed to register an ``on_dead`` function."""
 
     short_name: str
@@ -40,7 +40,7 @@ class _ConsumerWithDeadLetterHooks(Protocol):
     def name(self) -> str: ...
 
 
-def build_on_dead_decorator(consumer: _ConsumerWithDeadLetterHooks, event: object) -> Callable[[F], F]:
+def build_on_dead_decorator(consumer: _OnDeadConsumerProtocol, event: object) -> Callable[[F], F]:
     """Returns the decorator of ``Consumer.on_dead``."""
     if not isinstance(event, type):
         named = getattr(event, "__qualname__", repr(event))
@@ -72,7 +72,7 @@ def count_arguments(function: Callable[..., object]) -> int:
     return min(len(_list_positional_parameters(function)), _ARGUMENTS_MAX)
 
 
-def _find_handler(consumer: _ConsumerWithDeadLetterHooks, event: type) -> Handler:
+def _find_handler(consumer: _OnDeadConsumerProtocol, event: type) -> Handler:
     """Returns the consumer's handler for ``event``, to which an ``on_dead`` function will belong. Raises ConfigError if there
     is no such handler, or if it already has an ``on_dead`` function."""
     type_ = describe(event).type

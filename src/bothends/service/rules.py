@@ -14,7 +14,7 @@ from bothends.service.handlers import Handler
 GAP_PATIENCE_MAX = timedelta(days=7)
 
 
-class DeclaredConsumerOptions(Protocol):
+class ValidatedConsumerProtocol(Protocol):
     """The attributes of a ``Consumer`` that the validation functions read."""
 
     short_name: str
@@ -37,7 +37,7 @@ class DeclaredConsumerOptions(Protocol):
     def name(self) -> str: ...
 
 
-def check_command(consumer: DeclaredConsumerOptions, handler: Handler, service: str) -> None:
+def check_command(consumer: ValidatedConsumerProtocol, handler: Handler, service: str) -> None:
     """Raises ConfigError if ``consumer``, which belongs to ``service``, cannot handle this command: it names another receiver,
     or the consumer could not run each command once and store its reply."""
     named = f"consumer {consumer.name} cannot handle the command {handler.event.type!r}"
@@ -47,7 +47,7 @@ def check_command(consumer: DeclaredConsumerOptions, handler: Handler, service: 
         raise ConfigError(f"{named}: each needs one run and a stored reply; remove batch=True, inbox=False and at_most_once")
 
 
-def check_sequence(consumer: DeclaredConsumerOptions, handler: Handler) -> None:
+def check_sequence(consumer: ValidatedConsumerProtocol, handler: Handler) -> None:
     """Raises ConfigError if the consumer could not keep the versions of this handler's entities in order."""
     name = consumer.name
     event = handler.event
@@ -101,7 +101,7 @@ def check_functions(middleware: Iterable[Callable[..., Any]], **factories: objec
     return functions
 
 
-def check_ranges(consumer: DeclaredConsumerOptions) -> None:
+def check_ranges(consumer: ValidatedConsumerProtocol) -> None:
     """Raises ConfigError for a limit out of range, a ``start`` without a time zone, and a wrong ``dead_letter_topic``."""
     name = consumer.short_name
     topic = consumer.dead_letter_topic
@@ -130,7 +130,7 @@ def check_keep(service: str, keep: object, *, debezium: bool) -> None:
         )
 
 
-def check_queues(consumer: DeclaredConsumerOptions, others: Iterable[DeclaredConsumerOptions]) -> None:
+def check_queues(consumer: ValidatedConsumerProtocol, others: Iterable[ValidatedConsumerProtocol]) -> None:
     """Raises ConfigError if a consumer reads a ``queue:`` with options that queues do not support, shares that queue with
     another consumer, or has ``ordered=False`` without a queue."""
     topics = consumer.declared_topics or ()

@@ -489,7 +489,7 @@ def check_commits(manager: object) -> None:
         )
 
 
-class NonSuppressingContextManager:
+class NonSuppressingWrapper:
     """Wraps the context manager that the user's ``begin=`` function returned, and never lets it suppress an exception.
     Otherwise a ``begin`` that only logs errors would make a failed transaction look successful."""
 

@@ -8,7 +8,7 @@ from bothends.errors import Blame, BothendsError
 from bothends.stores.steps import Sql, SqlResult
 
 
-class DatabaseMaxConnectionsRecord(NamedTuple):
+class DatabaseConnectionLimits(NamedTuple):
     """How many connections the current database role may open under each of three limits. Infinite where there is no limit."""
 
     role: float = math.inf

@@ -46,7 +46,7 @@ from bothends.stores.common.parked_messages import ParkedMessageSteps
 from bothends.stores.common.running import RunningSteps
 from bothends.stores.common.sequences import EntityVersionSteps
 from bothends.stores.common.sessions import SessionSteps
-from bothends.stores.connection import DatabaseMaxConnectionsRecord
+from bothends.stores.connection import DatabaseConnectionLimits
 from bothends.stores.dialect import AdminSteps, Dialect
 from bothends.stores.erasure.steps import ErasureSteps
 from bothends.stores.groups import GroupRows
@@ -54,7 +54,7 @@ from bothends.stores.timers.timer_rows import TimerSteps
 
 if TYPE_CHECKING:
     from bothends.base.codecs.outbox_rows import OutboxRow
-    from bothends.core.relay_rules import FetchedOutboxPage, LaneGroupCursor, OutboxRowToHold, RelayCheckpoint
+    from bothends.core.relay_rules import FetchedOutboxPage, OutboxLaneGroupCursor, OutboxRowToHold, RelayCheckpoint
     from bothends.stores.connection import AsyncConnection, Connection
     from bothends.stores.guard import Guard
     from bothends.stores.log_tables import BrokerTableClient
@@ -113,7 +113,7 @@ class OutboxReaderSteps(Protocol):
     5 later, and must never delete or pass "all rows up to 7".
     """
 
-    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
+    def fetch(self, streams: Sequence[OutboxLaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         """Returns the next page: committed rows of the streams' lanes. Each row is returned once, also if its transaction
         commits after rows with higher numbers were read.
 
@@ -224,10 +224,10 @@ class Store(ABC):
         Pass it to ``connect`` as ``factory``. Raises ConfigError if the store has none."""
         raise ConfigError(f"workers cannot run on {self.dialect.name}: implement guard_class in its Store")
 
-    def connection_limit(self) -> Steps[DatabaseMaxConnectionsRecord]:
+    def connection_limit(self) -> Steps[DatabaseConnectionLimits]:
         """Returns how many connections the database role may open. Needs no special privileges. Runs outside a transaction."""
         yield from ()
-        return DatabaseMaxConnectionsRecord()
+        return DatabaseConnectionLimits()
 
     def risks(self, connection: Connection) -> list[ConfigurationRisk]:
         """Returns the database settings that can break a delivery guarantee. Only reads, and needs no special privileges."""

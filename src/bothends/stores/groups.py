@@ -111,7 +111,7 @@ class GroupLeaseRenewal(NamedTuple):
     """The database server's identity, as from ``SessionSteps.server``; None if the statement cannot determine it."""
 
 
-class MemberPartitionAssignment(NamedTuple):
+class MemberPartitions(NamedTuple):
     """The partitions that are assigned to a consumer group member, as of its last heartbeat."""
 
     mine: list[GroupPartitionOffset]
@@ -210,7 +210,7 @@ class GroupRows:
         *,
         lease_s: float,
         load: GroupMemberLoad = GroupMemberLoad.FREE,
-    ) -> Steps[MemberPartitionAssignment | None]:
+    ) -> Steps[MemberPartitions | None]:
         """Sends a consumer group member's heartbeat: renews its lease, takes the free partitions that it should get, and
         returns its assignment. Returns None if another process has taken the name. ``logs`` are those of the member's
         ``topics`` that exist."""
@@ -278,7 +278,7 @@ class GroupRows:
             taken,
             sum(_BUSY in member_topics for _, member_topics in readers.values()),
         )
-        return MemberPartitionAssignment(sorted(mine), surplus, wanting, missing, digest, others_are_free)
+        return MemberPartitions(sorted(mine), surplus, wanting, missing, digest, others_are_free)
 
     def _take(self, group: str, token: str, taking: Sequence[GroupPartitionOffset]) -> Steps[list[GroupPartitionOffset]]:
         """Takes partitions, except those that another member has taken since they were read."""

@@ -18,7 +18,7 @@ LAPSES_MAX = 2
 run."""
 
 
-class RegisteredConsumerRow(NamedTuple):
+class ConsumerRow(NamedTuple):
     id: int
     start_at: str
     """The position at which the consumer begins to read, as declared at its first start."""

@@ -6,7 +6,7 @@ every release purges.
 
 import enum
 
-from bothends.core.on_dead import OnDeadHookSafetyFacts
+from bothends.core.on_dead import DeadLetterPriorEffects
 from bothends.errors import HandlerEndedTransaction
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
@@ -82,7 +82,7 @@ def lock(texts: SqlBuilder, consumer: int, name: Name) -> Steps[OnDeadCallbackSt
     return OnDeadCallbackState(result.rows[0][0])
 
 
-def read_precedents(texts: SqlBuilder, consumer: int, name: Name) -> Steps[OnDeadHookSafetyFacts]:
+def read_precedents(texts: SqlBuilder, consumer: int, name: Name) -> Steps[DeadLetterPriorEffects]:
     """Returns what earlier runs of a message may have done: the state of each external call, and whether a dead letter says
     that its transaction may have committed. A call that an operator allowed to ``repeat`` counts as unknown unless it has
     completed. Runs in the caller's transaction, before the dead letter is stored."""
@@ -97,7 +97,7 @@ def read_precedents(texts: SqlBuilder, consumer: int, name: Name) -> Steps[OnDea
         f"or reason = 'transaction_ended' and substr(error, 1, {len(_ENDED)}) = '{_ENDED}') limit 1",
         **message,
     )
-    return OnDeadHookSafetyFacts({name: state for name, state in calls.rows}, bool(letters.rows))
+    return DeadLetterPriorEffects({name: state for name, state in calls.rows}, bool(letters.rows))
 
 
 def close(texts: SqlBuilder, consumer: int, name: Name, state: OnDeadCallbackState) -> Steps[None]:

@@ -39,7 +39,7 @@ class StoredPublishReceipt(NamedTuple):
 
 
 @runtime_checkable
-class BrokerWithPublishReceipts(Protocol):
+class BrokerWithFailoverCheck(Protocol):
     """A broker that can check, after a failover, whether it still has a record that it confirmed earlier."""
 
     def add_outbox(self, database_url: str) -> bool:

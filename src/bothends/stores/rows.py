@@ -75,7 +75,7 @@ class ParkedOrDeadMessage(NamedTuple):
         return Record(origin, self.record_key, self.body, unpack_headers(self.headers), self.timestamp_ms, self.log)
 
 
-class ExternalCallKey(NamedTuple):
+class ExternalCallPrimaryKey(NamedTuple):
     """Identifies one call to another system (``ctx.once``): the call ``name`` in the handler of one message."""
 
     consumer: int

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "Migration",
-    "SchemaMigrationPlan",
+    "MigrationPlan",
     "SchemaStatus",
     "apply",
     "grants",
@@ -117,7 +117,7 @@ class SchemaStatus(NamedTuple):
         return self.version == self.latest and not self.pending
 
 
-class SchemaMigrationPlan(NamedTuple):
+class MigrationPlan(NamedTuple):
     """The migrations that take the tables from their current version to another one."""
 
     steps: list[tuple[str, str]]
@@ -177,7 +177,7 @@ def schema_mismatch_error(store: Store, error: BaseException, connect: Connectio
 # Changing
 
 
-def plan(store: Store, found: DetectedSchemaState, target: int | None = None) -> SchemaMigrationPlan:
+def plan(store: Store, found: DetectedSchemaState, target: int | None = None) -> MigrationPlan:
     """Returns the migrations that take the tables from their current state ``found`` up or down to version ``target`` (default:
     the newest). Tables of a later release stay as they are. Raises ConfigError if that is not possible."""
     available = migrations(store.dialect.name)
@@ -200,7 +200,7 @@ def plan(store: Store, found: DetectedSchemaState, target: int | None = None) ->
         undone = [(f"{m.name} down", _undo_stray(store, m)) for m in reversed(available) if m.number in found.stray]
         steps = [*undone, (f"{_FIRST_LINE} up", first), *steps]
     rolling = not found.first_line and not 0 < current < _oldest_code(available[current:target])
-    return SchemaMigrationPlan(steps, finish + _recorded(store, available[:target]) if target else "", rolling)
+    return MigrationPlan(steps, finish + _recorded(store, available[:target]) if target else "", rolling)
 
 
 def _undo_stray(store: Store, migration: Migration) -> str:

@@ -153,7 +153,7 @@ def backlog_old(queue: str, age_s: float | None, keep_s: float | None) -> Health
     )
 
 
-class PermanentErrorReporter:
+class ServerErrorHealthReporter:
     """Logs a component's failures to use a server, and stores the permanent ones (refusals) for ``health``. It is for one
     thread.
 

@@ -105,7 +105,7 @@ class LogFieldsContext:
         _about.reset(self._token)
 
 
-class _ThreadNameLogFilter(logging.Filter):
+class _ExcludeThreadsLogFilter(logging.Filter):
     """Drops the log records of threads whose names begin with the filter's name."""
 
     def filter(self, record: logging.LogRecord) -> bool:
@@ -118,9 +118,9 @@ def mute(package: str, threads: str) -> None:
     for name in list(logging.root.manager.loggerDict):
         logger = logging.getLogger(name)
         if name.partition(".")[0] == package and not any(
-            isinstance(log_filter, _ThreadNameLogFilter) for log_filter in logger.filters
+            isinstance(log_filter, _ExcludeThreadsLogFilter) for log_filter in logger.filters
         ):
-            logger.addFilter(_ThreadNameLogFilter(threads))
+            logger.addFilter(_ExcludeThreadsLogFilter(threads))
 
 
 class MessageFields(logging.Filter):
@@ -218,7 +218,7 @@ def _install(handler: logging.Handler, level: int) -> None:
     root.handlers[:] = [
         handler,
         *(
-            existing if isinstance(existing, _LogForwardingHandler) else _LogForwardingHandler(existing, root.level)
+            existing if isinstance(existing, _ForwardToAppLogHandler) else _ForwardToAppLogHandler(existing, root.level)
             for existing in kept
         ),
     ]
@@ -235,7 +235,7 @@ def _writes_to_console(handler: logging.Handler) -> bool:
         return False
 
 
-class _LogForwardingHandler(logging.Handler):
+class _ForwardToAppLogHandler(logging.Handler):
     """Passes records to a root handler of the application, as if the root logger still had the application's level.
 
     A handler that sends mails gets no records of bothends: it would send one for each dead letter, while the worker waits.

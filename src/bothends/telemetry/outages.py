@@ -26,7 +26,7 @@ _log = logs.get("outages")
 
 
 @dataclass(slots=True)
-class _ServerOutageState:
+class _OutageLogState:
     began_at: float
     told_at: float
     told: bool = False
@@ -38,7 +38,7 @@ class _ServerOutageState:
     """Relays and consumers that cannot use the server, and the time of their last try. Empty: the outage is over."""
 
 
-_outages: dict[str, _ServerOutageState] = {}
+_outages: dict[str, _OutageLogState] = {}
 _lock = threading.Lock()
 
 
@@ -55,7 +55,7 @@ def lost(url: str, user: str, error: object, *, refused: bool = False) -> None:
         if outage is None:
             if len(_outages) >= _SERVERS_MAX:
                 _outages.clear()
-            outage = _outages[url] = _ServerOutageState(now, now - APART_S)
+            outage = _outages[url] = _OutageLogState(now, now - APART_S)
         if not outage.failing:
             outage.began_at = now
             outage.failures = 0

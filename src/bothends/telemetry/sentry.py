@@ -92,7 +92,7 @@ class SentryReporter(NamedTuple):
         isolation.set_context("bothends", known)
         for tag in known.keys() & _TAGS:
             isolation.set_tag(f"bothends.{tag}", known[tag])
-        isolation.add_event_processor(_SentryEventProcessor(hiding))
+        isolation.add_event_processor(_SentryProcessorWithRedactor(hiding))
         return SentryScopes(isolation, current, name)
 
     def enter(self, scopes: SentryScopes) -> None:
@@ -129,7 +129,7 @@ def guarded() -> Iterator[None]:
         _log.warning("sentry_failed", error=type(error).__name__, effect="Sentry may lack an event, or a run's scope")
 
 
-class _SentryEventProcessor(NamedTuple):
+class _SentryProcessorWithRedactor(NamedTuple):
     """The Sentry event processor of one handler run. It carries the run's redactor and, unlike a context variable, also reaches
     the threads that the handler starts."""
 
@@ -157,7 +157,7 @@ class _SentryBeforeSendHook(NamedTuple):
             if _is_ours(frame.get("module")):
                 frame.pop("vars", None)
         for run in self.sdk.Scope.get_isolation_scope()._event_processors:
-            if isinstance(run, _SentryEventProcessor) and run.hiding is not None:
+            if isinstance(run, _SentryProcessorWithRedactor) and run.hiding is not None:
                 item = run.hiding.shown(item, hint)
         return item
 

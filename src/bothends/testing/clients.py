@@ -16,7 +16,7 @@ from types import MethodType
 from typing import Any
 
 from bothends.base.system import wakeup
-from bothends.testing.guard import SideEffectGuard, SideEffectKind, is_user_file
+from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind, is_user_file
 from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.native import native_watched
 from bothends.testing.patches import Put, replacing
@@ -29,7 +29,7 @@ _EMIT = "publish with ctx.emit(event), which is written in the handler's transac
 
 
 @contextmanager
-def watched(guard: SideEffectGuard) -> Iterator[None]:
+def watched(guard: SideEffectGuardForTests) -> Iterator[None]:
     """Patches network clients to check with ``guard`` before they connect or send, until the end of the block. Nothing is
     refused until the guard is activated with ``up``."""
     with replacing() as put, native_watched(guard, put):
@@ -53,7 +53,7 @@ def _held(types: Set[type[Any]], objects: Collection[Any] = ()) -> Iterator[tupl
                 yield module, name, value
 
 
-def _watch_threads(guard: SideEffectGuard, put: Put) -> None:
+def _watch_threads(guard: SideEffectGuardForTests, put: Put) -> None:
     start = threading.Thread.start
     join = threading.Thread.join
     submit = ThreadPoolExecutor.submit
@@ -77,7 +77,7 @@ def _watch_threads(guard: SideEffectGuard, put: Put) -> None:
     put(threading.Thread, "join", joined)
 
 
-def _watch_sockets(guard: SideEffectGuard, put: Put) -> None:
+def _watch_sockets(guard: SideEffectGuardForTests, put: Put) -> None:
     """Watches sends on connections that were opened before, for example in a client's pool."""
     import socket
 
@@ -124,7 +124,7 @@ def places(conninfo: str, **options: Any) -> set[str]:
     return {wakeup.postgresql_of(host, port, name) for host, port in zip(hosts, ports, strict=False)}
 
 
-def _watch_psycopg(guard: SideEffectGuard, put: Put) -> None:
+def _watch_psycopg(guard: SideEffectGuardForTests, put: Put) -> None:
     if not guard.psycopg:
         return
     try:
@@ -163,7 +163,7 @@ def replace_connect(making: Mapping[Any, Callable[[Any], Any]], put: Put) -> Non
 # Kafka
 
 
-def _watch_kafka(guard: SideEffectGuard, put: Put) -> None:
+def _watch_kafka(guard: SideEffectGuardForTests, put: Put) -> None:
     """Patches the librdkafka client classes so that the guard refuses new clients, and calls on clients that the user's modules
     already hold."""
     try:

@@ -20,10 +20,10 @@ from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
 from bothends.engine.handling.transactions.delivery import Delivery, read
 from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler, WokenKeys
 from bothends.features import wiring
 from bothends.features.jobs.planning import plan
@@ -51,7 +51,7 @@ _MARGIN_S = 0.001
 """The resolution of SQLite's clock, in seconds."""
 
 
-class HarnessOutageGate(OutageGate):
+class HarnessRetryCapOutageGate(OutageGate):
     """The outage gate of a test harness. It counts consecutive runs that failed without using a retry, and gives up after
     ``_TRIES_MAX`` of them. All time that the test skips counts as time during which messages were tried."""
 
@@ -64,23 +64,25 @@ class HarnessOutageGate(OutageGate):
         """Whether messages that wait for an unavailable system are left parked until the next ``settle``."""
         return self.futile_runs >= _TRIES_MAX
 
-    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+    def note_failure(
+        self, config: ConsumerRuntimeView, delivery: Delivery, error: BaseException
+    ) -> Steps[OutageFailure | None]:
         failure = yield from super().note_failure(config, delivery, error)
         if failure is not None:
             runs = _TRIES_MAX if failure.wait.waited_s > _FOLLOWED_MAX_S else 1
             self.futile_runs = self.futile_runs + runs if failure.is_excused else 0
         return failure
 
-    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
+    def note_successes(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[None]:
         if any(delivery.outcome is DeliveryOutcome.PROCESSED for delivery in part):
             self.futile_runs = 0
         return super().note_successes(config, part)
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
+    def find_room(self, config: ConsumerRuntimeView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         return {} if self.has_given_up else (yield from super().find_room(config, lines))
 
 
-class _InterruptibleHandlerRunner(SyncHandlerRunner):
+class _CtrlCAwareHandlerRunner(SyncHandlerRunner):
     """A handler runner that lets Ctrl-C stop a test. Handlers run on the test's thread, so they receive the
     ``KeyboardInterrupt``; it is re-raised once their transaction has been rolled back."""
 
@@ -133,7 +135,7 @@ class HarnessConsumerDriver:
         )
         self.number: int = registered.id
         database.run(inbox.wake_schema(self.number))
-        self.outages = HarnessOutageGate(sets_aside=obeys_limits)
+        self.outages = HarnessRetryCapOutageGate(sets_aside=obeys_limits)
         self.plan = wiring.configure_consumer(
             consumer,
             self.number,
@@ -150,7 +152,7 @@ class HarnessConsumerDriver:
         self.has_lines = False
         """Whether any key was in a wait queue at the last check for retries."""
         check_middleware(self.plan)
-        runner_class = AsyncHandlerRunner if consumer.is_async else _InterruptibleHandlerRunner
+        runner_class = AsyncHandlerRunner if consumer.is_async else _CtrlCAwareHandlerRunner
         self.runner: SyncHandlerRunner | AsyncHandlerRunner = runner_class(self.plan, resources=resources)
         self._subscription: Subscription = broker.subscribe(
             consumer.name,
@@ -186,14 +188,14 @@ class HarnessConsumerDriver:
         assert all(delivery.outcome is not None for delivery in deliveries)
         self._subscription.ack([delivery.record.origin for delivery in deliveries])
 
-    def due(self) -> list[ParkedKeyRetryTransaction]:
+    def due(self) -> list[ParkedKeyRetrier]:
         """Returns one retry for each key that is due."""
         self._plan_job()
         self._wake_lines()
         leases: list[BlockedKeyLease] = self.database.run(
             self.database.store.inbox.lease_due(self.number, self.plan.worker, lease_s=LEASE_S, most=LEASES_MAX)
         )
-        return [ParkedKeyRetryTransaction(self.plan, lease) for lease in leases]
+        return [ParkedKeyRetrier(self.plan, lease) for lease in leases]
 
     def fire_deadlines(self) -> bool:
         """Fires a saga's due deadlines, once all records are handled. Returns whether any was due."""

@@ -30,7 +30,7 @@ from bothends.testing.clients import watched
 from bothends.testing.clock import VirtualClock, forget_expired, table
 from bothends.testing.consumer_driver import HarnessConsumerDriver
 from bothends.testing.databases import HarnessDatabase, Snapshot, memory_name
-from bothends.testing.guard import SideEffectGuard, SideEffectKind
+from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
 from bothends.testing.http import FakeHttpServer, http_answered
 from bothends.testing.patches import replacing
 from bothends.testing.relay_driver import HarnessRelayDriver
@@ -73,7 +73,7 @@ class HarnessEnvironment:
         self._urls = urls
         self._guarded = guard
         self._stand_ins = [server for server in servers if isinstance(server, FakeHttpServer)]
-        self._guard = SideEffectGuard(
+        self._guard = SideEffectGuardForTests(
             [*urls.values(), *self._admit()], reachable=[server for server in servers if isinstance(server, str)]
         )
         self.broker: Broker = open_broker(f"memory://{memory_name()}")

@@ -94,14 +94,14 @@ class RefusedSideEffect:
     where: SourceLocation | None
 
 
-class _ActiveIoGuardHolder:
+class _IoGuardHolder:
     """Holds the process's active guard. Python's audit hook cannot be removed, so all guards share a single hook."""
 
-    now: SideEffectGuard | None = None
+    now: SideEffectGuardForTests | None = None
     hooked = False
 
 
-GUARDS = _ActiveIoGuardHolder()
+GUARDS = _IoGuardHolder()
 
 
 def is_user_file(file: str) -> bool:
@@ -111,7 +111,7 @@ def is_user_file(file: str) -> bool:
     return not file.startswith(("<", *_LIBRARIES)) and "/site-packages/" not in file and "/dist-packages/" not in file
 
 
-class SideEffectGuard:
+class SideEffectGuardForTests:
     """Blocks and records the side effects that code under test attempts outside the test: network calls, file writes,
     processes.
 
@@ -430,38 +430,38 @@ def is_logging() -> bool:
 # The audit hook
 
 
-def _connect(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _connect(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     address = arguments[1]
     guard.call(*(address[:2] if isinstance(address, tuple) else (address, None)))
 
 
-def _open(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _open(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     path, _, flags = arguments
     if flags & WRITING:
         guard.write(path)
 
 
-def _run(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _run(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     program = os.fsdecode(arguments[0]) if arguments else "this one"
     guard.refuse(SideEffectKind.WRITE, f"another process ({program})", _RECORDED)
 
 
-def _signal(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _signal(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     if arguments[0] != os.getpid():
         _signal_others(guard, arguments)
 
 
-def _signal_others(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _signal_others(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     if guard.strict and arguments[1]:  # signal 0 only asks whether the process is there
         guard.refuse(SideEffectKind.WRITE, "a signal to another process", _RECORDED)
 
 
-def _change(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _change(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     if not _is_relative(arguments):
         guard.write(arguments[0])
 
 
-def _link(guard: SideEffectGuard, arguments: tuple[Any, ...]) -> None:
+def _link(guard: SideEffectGuardForTests, arguments: tuple[Any, ...]) -> None:
     if not guard.strict:  # else ``change_entry`` checks the link itself, and not its target
         _change(guard, arguments)
 
@@ -481,7 +481,7 @@ _ENTRIES = {
 }
 """The audit events that change the file system without opening a file, each with the slice of its arguments that are paths."""
 _FILES = {**_ENTRIES, **dict.fromkeys(("open", "sqlite3.connect", "tempfile.mkstemp", "tempfile.mkdtemp"), slice(1))}
-_AUDIT_CHECKS: dict[str, Callable[[SideEffectGuard, tuple[Any, ...]], None]] = {
+_AUDIT_CHECKS: dict[str, Callable[[SideEffectGuardForTests, tuple[Any, ...]], None]] = {
     "socket.connect": _connect,
     "socket.sendto": _connect,
     "socket.getaddrinfo": lambda guard, arguments: guard.look_up(*arguments[:2]),

@@ -276,7 +276,7 @@ def _waiting(stage: HarnessEnvironment) -> list[str]:
 # deliver_twice
 
 
-class _HarnessStateSnapshot(NamedTuple):
+class _ObservedTestResults(NamedTuple):
     """The observable results of a test, which a second delivery must not change: table rows, topic sizes and the dead letter
     count."""
 
@@ -285,10 +285,10 @@ class _HarnessStateSnapshot(NamedTuple):
     dead: int
 
 
-def _left(stage: HarnessEnvironment) -> _HarnessStateSnapshot:
+def _left(stage: HarnessEnvironment) -> _ObservedTestResults:
     replies = {service.replies for service in stage.services}  # a copy of a request is answered again
     replies |= {intake.consumer.own_topic for intake in stage.intakes}
-    return _HarnessStateSnapshot(
+    return _ObservedTestResults(
         stage.snapshots(),
         {topic: len(list(records_of(stage.broker, topic))) for topic in stage.topics if topic not in replies},
         len(stage.dead()),

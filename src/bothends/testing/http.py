@@ -28,8 +28,8 @@ from bothends.testing.stand_ins import (
     CallFailed,
     CallRecordingProxy,
     CallTimedOut,
+    DuplicateCallCountMode,
     RecordedExternalCall,
-    RepeatedCallEffect,
 )
 
 __all__ = ["Answer", "FakeHttpServer", "answering", "http_answered"]
@@ -80,7 +80,7 @@ class FakeHttpServer(CallRecordingProxy):
             key,
             tuple(fields.items()),
             reads,
-            effect=RepeatedCallEffect.LAST if overwrites else RepeatedCallEffect.EACH,
+            effect=DuplicateCallCountMode.LAST if overwrites else DuplicateCallCountMode.EACH,
             target=f"{self._name}{path}" if overwrites else "",
             scope=self._name,
         )

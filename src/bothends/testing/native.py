@@ -15,7 +15,7 @@ from importlib.machinery import ModuleSpec
 from typing import Any
 from urllib.parse import urlsplit
 
-from bothends.testing.guard import SideEffectGuard, SideEffectKind
+from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
 from bothends.testing.patches import Put
 
 _RECORDED = "put it into a function or an object of its own, and recorded(...) around a stand-in for that"
@@ -23,11 +23,11 @@ _OF_A_LOOP = "create_connection create_unix_connection create_datagram_endpoint 
 _PORTS = {"http": 80, "https": 443}
 
 
-class _NativeNetworkGuardPatcher:
+class _NativeNetworkPatcher:
     """Patches C libraries so that they check with the guard before they connect. It is also a ``sys.meta_path`` finder, so that
     it can patch libraries that are imported later."""
 
-    def __init__(self, guard: SideEffectGuard, put: Put) -> None:
+    def __init__(self, guard: SideEffectGuardForTests, put: Put) -> None:
         self.guard = guard
         self._put = put
         self._finding: set[str] = set()
@@ -73,7 +73,7 @@ class _NativeNetworkGuardPatcher:
 
 
 @contextmanager
-def native_watched(guard: SideEffectGuard, put: Put) -> Iterator[None]:
+def native_watched(guard: SideEffectGuardForTests, put: Put) -> Iterator[None]:
     """Within the block, makes the known C libraries check with ``guard`` before they connect or start a process.
 
     Does nothing unless the guard is strict, as in the explorer. Tests with a ``Harness`` rely on these libraries, and do not
@@ -82,7 +82,7 @@ def native_watched(guard: SideEffectGuard, put: Put) -> Iterator[None]:
     if not guard.strict:
         yield
         return
-    watcher = _NativeNetworkGuardPatcher(guard, put)
+    watcher = _NativeNetworkPatcher(guard, put)
     for name, watch in _LIBRARIES.items():
         if (module := sys.modules.get(name)) is not None:
             watch(watcher, module)
@@ -96,7 +96,7 @@ def native_watched(guard: SideEffectGuard, put: Put) -> Iterator[None]:
             ]  # an import may be reading the old list
 
 
-def _pycurl(watcher: _NativeNetworkGuardPatcher, pycurl: Any) -> None:
+def _pycurl(watcher: _NativeNetworkPatcher, pycurl: Any) -> None:
     def ask(curl: Any = None, *_: object) -> None:
         watcher.call("pycurl", _server_in(curl.getinfo(pycurl.EFFECTIVE_URL) or "") if curl is not None else "")
 
@@ -113,7 +113,7 @@ def _server_in(url: str) -> str:
         return ""
 
 
-def _grpc(watcher: _NativeNetworkGuardPatcher, grpc: Any) -> None:
+def _grpc(watcher: _NativeNetworkPatcher, grpc: Any) -> None:
     def ask(channel: Any, *_: object) -> None:
         target = getattr(channel, "target", "")
         target = target() if callable(target) else target
@@ -124,21 +124,21 @@ def _grpc(watcher: _NativeNetworkGuardPatcher, grpc: Any) -> None:
     watcher.ask_before(getattr(core, "AioChannel", None), "call", ask)
 
 
-def _driver(name: str, watcher: _NativeNetworkGuardPatcher, module: Any) -> None:
+def _driver(name: str, watcher: _NativeNetworkPatcher, module: Any) -> None:
     watcher.ask_before(module, "_connect" if name == "psycopg2" else "connect Connect", lambda *_: watcher.call(name))
 
 
-def _methods(library: str, owner: str, names: str, watcher: _NativeNetworkGuardPatcher, module: Any) -> None:
+def _methods(library: str, owner: str, names: str, watcher: _NativeNetworkPatcher, module: Any) -> None:
     watcher.ask_before(getattr(module, owner, None), names, lambda *_: watcher.call(library))
 
 
-def _multiprocessing(watcher: _NativeNetworkGuardPatcher, module: Any) -> None:
+def _multiprocessing(watcher: _NativeNetworkPatcher, module: Any) -> None:
     """Refuses every process that ``multiprocessing`` starts. The audit hook only sees the forked ones."""
     refuse = partial(watcher.guard.refuse, SideEffectKind.WRITE, "another process (multiprocessing)", _RECORDED)
     watcher.ask_before(module.BaseProcess, "start", lambda *_: refuse())
 
 
-_LIBRARIES: dict[str, Callable[[_NativeNetworkGuardPatcher, Any], None]] = {
+_LIBRARIES: dict[str, Callable[[_NativeNetworkPatcher, Any], None]] = {
     "pycurl": _pycurl,
     "grpc": _grpc,
     "curl_cffi.curl": partial(_methods, "curl_cffi", "Curl", "perform"),

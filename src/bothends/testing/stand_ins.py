@@ -41,7 +41,7 @@ class CallTimedOut(CallFailed, TimeoutError):
     """The timeout that the explorer injects after an external call has taken effect, to simulate a lost response."""
 
 
-class RepeatedCallEffect(enum.Enum):
+class DuplicateCallCountMode(enum.Enum):
     """How the explorer counts an external call that is repeated without an idempotency key."""
 
     EACH = "each one counts"
@@ -52,7 +52,7 @@ class RepeatedCallEffect(enum.Enum):
     FILE = "it changes a file, and the files are compared in its place"
 
 
-class AfterCommitCallKind(enum.Enum):
+class CommitDependentCallKind(enum.Enum):
     """The kind of an external call that must not happen before the transaction commits."""
 
     TASK = "task"
@@ -72,10 +72,10 @@ class RecordedExternalCall:
     reads: bool
     doubtful: bool = False
     """Whether ``key`` may not be an idempotency key, since its parameter is just called ``key``."""
-    effect: RepeatedCallEffect = RepeatedCallEffect.EACH
+    effect: DuplicateCallCountMode = DuplicateCallCountMode.EACH
     target: str = ""
     """What the call overwrites or deletes, with the name of its port."""
-    role: AfterCommitCallKind | None = None
+    role: CommitDependentCallKind | None = None
     scope: str = ""
     """The HTTP server, on which ``key`` must be unique. Empty for a port, where each method has keys of its own."""
     task: Callable[[], object] | None = field(default=None, compare=False)
@@ -101,7 +101,7 @@ class ExternalCallRecorder(Protocol):
     ) -> Awaitable[Any]: ...
 
 
-class _ActiveCallRecorderHolder:
+class _CallRecorderHolder:
     """Holds the process's active call recorder, so that stand-ins can find it from any module and thread.
 
     There is at most one, since the explorer's ``clock.installed`` allows only one exploration at a time.
@@ -110,7 +110,7 @@ class _ActiveCallRecorderHolder:
     now: ExternalCallRecorder | None = None
 
 
-WATCHING = _ActiveCallRecorderHolder()
+WATCHING = _CallRecorderHolder()
 
 
 def make_call(call: RecordedExternalCall, do: Callable[[], Any] = lambda: None) -> Any:
@@ -187,14 +187,14 @@ class CallRecordingProxy:
         effect, role = _classify_method(verb.lower(), self._name, called or self._name)
         place = shown if role is not None else _place(shown)
         target = f"{self._name} {verb if verb == 'expire' else ''}{noun} {[value for _, value in place]}"
-        has_target = effect is not RepeatedCallEffect.EACH and bool(shown) and (key_parameter is None or doubtful)
+        has_target = effect is not DuplicateCallCountMode.EACH and bool(shown) and (key_parameter is None or doubtful)
         return RecordedExternalCall(
             label,
             str(bound[key_parameter]) if key_parameter else None,
             shown,
             called in self._reads,
             doubtful,
-            effect if has_target else RepeatedCallEffect.EACH,
+            effect if has_target else DuplicateCallCountMode.EACH,
             target if has_target else "",
             role,
         )
@@ -239,21 +239,21 @@ def _place(arguments: tuple[tuple[str, str], ...]) -> tuple[tuple[str, str], ...
     return arguments[: max(first_value, 1)]
 
 
-def _classify_method(verb: str, port: str, method: str) -> tuple[RepeatedCallEffect, AfterCommitCallKind | None]:
+def _classify_method(verb: str, port: str, method: str) -> tuple[DuplicateCallCountMode, CommitDependentCallKind | None]:
     """Guesses from the first word of a method's name whether the method is idempotent, and whether it must wait for the
     commit."""
     if verb in _DELETING:
-        return RepeatedCallEffect.LAST, AfterCommitCallKind.EVICTION if verb in _EVICTING or re.search(
+        return DuplicateCallCountMode.LAST, CommitDependentCallKind.EVICTION if verb in _EVICTING or re.search(
             "cache|redis", port + method
-        ) else AfterCommitCallKind.DELETION
+        ) else CommitDependentCallKind.DELETION
     if verb in _QUEUEING or method in _QUEUEING:
-        return RepeatedCallEffect.EACH, AfterCommitCallKind.TASK
+        return DuplicateCallCountMode.EACH, CommitDependentCallKind.TASK
     return (
-        RepeatedCallEffect.LAST
+        DuplicateCallCountMode.LAST
         if verb in _SETTING
-        else RepeatedCallEffect.LAST_IF_SEEN
+        else DuplicateCallCountMode.LAST_IF_SEEN
         if verb in _STORING
-        else RepeatedCallEffect.EACH,
+        else DuplicateCallCountMode.EACH,
         None,
     )
 

@@ -266,7 +266,7 @@ class _HandlerContextRecorder:
         return self._db
 
 
-class _AsyncHandlerContextRecorder(_HandlerContextRecorder):
+class _AsyncContextRecorder(_HandlerContextRecorder):
     is_async = True
 
     async def begin(self) -> Any:
@@ -367,7 +367,7 @@ class AsyncRecordingContext(TimerRecordingMixin, AsyncContext[D]):
     effects: dict[str, object]
     replies: list[object]
 
-    def __init__(self, recorder: _AsyncHandlerContextRecorder, *, message: Message, attempt: int, resources: Any) -> None:
+    def __init__(self, recorder: _AsyncContextRecorder, *, message: Message, attempt: int, resources: Any) -> None:
         super().__init__(recorder, message=message, attempt=attempt, resources=resources)
         self._unit_timers = recorder.timers
         self.emitted = recorder.emitted
@@ -442,7 +442,7 @@ def async_context(
     """Makes the context for one call of an asynchronous handler, with the parameters of ``context``."""
     envelope = message if message is not None else _MESSAGE
     return AsyncRecordingContext(
-        _AsyncHandlerContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
+        _AsyncContextRecorder(db, envelope, effects), message=envelope, attempt=attempt, resources=resources
     )
 
 

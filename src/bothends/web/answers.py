@@ -15,7 +15,7 @@ from bothends.admin.status_types import (
     LoopStatus,
     OutboxStatus,
     Run,
-    UnreadOutbox,
+    UnreadableOutboxStatus,
     VerifiedSource,
 )
 from bothends.features.lost_events.missing_events import MissingEvent
@@ -101,7 +101,7 @@ class ConsumerDetails(Consumer):
     partitions: Rows | None
 
 
-class _Trends(BaseStatus):
+class _StatusWithTrends(BaseStatus):
     consumers: list[Consumer]
     findings: list[Finding]
     forecasts: list[ForecastStatus]
@@ -109,11 +109,11 @@ class _Trends(BaseStatus):
     curves: dict[str, list[tuple[float, int]]]
 
 
-class StatusWithTrends(_Trends):
-    outboxes: list[OutboxStatus | UnreadOutbox]
+class StatusWithTrends(_StatusWithTrends):
+    outboxes: list[OutboxStatus | UnreadableOutboxStatus]
 
 
-class Status(_Trends, Causes):
+class Status(_StatusWithTrends, Causes):
     outboxes: Rows  # msgspec cannot describe a union of TypedDicts
 
 

@@ -44,7 +44,7 @@ class Cause(OneConsumer):
     fingerprint: Name
 
 
-class DashboardCausePageInput(Cause):
+class DeadLetterListQuery(Cause):
     after: Annotated[Name, Meta(description="`next` of the page before.")] | None = None
     limit: Limit = 25
 
@@ -67,7 +67,7 @@ class Search(Input):
     q: Annotated[str, Meta(min_length=1, max_length=ATTRIBUTE_MAX, pattern=_NO_NUL, description="An event's id, or a key.")]
 
 
-class DashboardOrderingKeyInput(OneConsumer):
+class OrderingKeyInput(OneConsumer):
     key: Key
     topic: Name | None = None
 
@@ -87,7 +87,7 @@ class ScheduledPage(Input):
     limit: Limit = 50
 
 
-class OneScheduled(Input):
+class ScheduledEventIdInput(Input):
     service: Name
     event_id: Annotated[Name, Meta(description="The `id` of the event. Give this, or `timer`, or both.")] | None = None
     timer: Annotated[Name, Meta(description="The name of the timer.")] | None = None
@@ -95,7 +95,7 @@ class OneScheduled(Input):
     version: Version = ""
 
 
-class ScheduledAct(OneScheduled):
+class ScheduledAct(ScheduledEventIdInput):
     reason: Reason = ""
 
 
@@ -147,7 +147,7 @@ class Discard(Input):
     reason: Reason = ""
 
 
-class KeyAct(DashboardOrderingKeyInput):
+class KeyAct(OrderingKeyInput):
     version: Version = ""
     reason: Reason = ""
 

@@ -19,7 +19,7 @@ from bothends.core.display import parse, shown
 from bothends.engine.repairs.errors import OperatorCommandRefused, TooSlow
 from bothends.errors import ConfigError, hint
 from bothends.features.lost_events import resend_request
-from bothends.features.lost_events.resend import RATE, ResendOptions, resend
+from bothends.features.lost_events.resend import RATE, ResendDeliveryOptions, resend
 from bothends.features.lost_events.resend_selection import SelectedResendEvents
 from bothends.service.application import LoadedApplication
 from bothends.stores.contract import AdminSteps
@@ -132,10 +132,10 @@ def send(visit: DashboardRequestContext, asked: inputs.ResendAct) -> dict[str, A
     return report
 
 
-def _parse_options(asked: inputs.Resend) -> ResendOptions:
+def _parse_options(asked: inputs.Resend) -> ResendDeliveryOptions:
     if bool(asked.consumers) == asked.all_consumers:
         raise ConfigError("a resend is either for named consumers or for all; choose one of the two")
-    return ResendOptions(resend_request.addressees(asked.consumers, everyone=asked.all_consumers), asked.rate)
+    return ResendDeliveryOptions(resend_request.addressees(asked.consumers, everyone=asked.all_consumers), asked.rate)
 
 
 def _database(visit: DashboardRequestContext, asked: inputs.Resend) -> AdminDatabase:
@@ -144,7 +144,7 @@ def _database(visit: DashboardRequestContext, asked: inputs.Resend) -> AdminData
     return visit.console.databases(asked.service)[0]
 
 
-def _command(asked: inputs.Resend, options: ResendOptions) -> str:
+def _command(asked: inputs.Resend, options: ResendDeliveryOptions) -> str:
     option_values = [
         ("--service", asked.service),
         ("--topic", asked.topic),
@@ -166,7 +166,7 @@ def _command(asked: inputs.Resend, options: ResendOptions) -> str:
 
 @contextmanager
 def _select_events(
-    visit: DashboardRequestContext, asked: inputs.Resend, options: ResendOptions, seen: _ResendDryRunCutoff
+    visit: DashboardRequestContext, asked: inputs.Resend, options: ResendDeliveryOptions, seen: _ResendDryRunCutoff
 ) -> Iterator[SelectedResendEvents]:
     """Yields the selection of kept events to resend. Durations count back from the dry run, and later events are left out, so
     that the dry run and the resend select the same events."""
@@ -201,7 +201,7 @@ def _select_events(
         yield selection
 
 
-def _check_size(report: dict[str, Any], options: ResendOptions, command: str) -> None:
+def _check_size(report: dict[str, Any], options: ResendDeliveryOptions, command: str) -> None:
     count = report["events"] + sum(topic["manifests"] for topic in report["topics"])
     if count > SENT_MAX:
         raise ResendTooLarge(f"these are {count:,} events and manifests, and the dashboard sends at most {SENT_MAX:,}", command)

@@ -106,7 +106,7 @@ class SagaListQuery(inputs.Input):
     limit: inputs.Limit = 25
 
 
-class SagaInstanceQuery(inputs.Input):
+class SagaInstanceKeyInput(inputs.Input):
     saga: inputs.Name
     key: inputs.Key
 
@@ -119,7 +119,7 @@ def sagas(visit: DashboardRequestContext, asked: SagaListQuery) -> Sagas:
     return {"sagas": [_overview(*saga, asked) for saga in _find(visit, asked.saga)], "away": visit.away()}
 
 
-def saga_instance(visit: DashboardRequestContext, asked: SagaInstanceQuery) -> dict[str, Any]:
+def saga_instance(visit: DashboardRequestContext, asked: SagaInstanceKeyInput) -> dict[str, Any]:
     """One instance of a saga, with its redacted state, its steps and its timeline."""
     key = parse(asked.key)
     details = SagaInstanceAdmin(visit.console, asked.saga).details(key.decode(errors="surrogateescape"))

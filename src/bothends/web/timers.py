@@ -40,7 +40,7 @@ def scheduled_form(visit: DashboardRequestContext, asked: inputs.ScheduledPage) 
         return {"problem": hint(str(error))}
 
 
-def scheduled_event(visit: DashboardRequestContext, asked: inputs.OneScheduled) -> dict[str, Any]:
+def scheduled_event(visit: DashboardRequestContext, asked: inputs.ScheduledEventIdInput) -> dict[str, Any]:
     """One timer or delayed event, with its headers and body."""
     if (event := _find(visit, asked)) is None:
         raise OperatorTargetNotFound(
@@ -62,7 +62,7 @@ def run_scheduled(visit: DashboardRequestContext, asked: inputs.ScheduledAct) ->
     return _steer(visit, asked, scheduled_actions.run_now)
 
 
-def _find(visit: DashboardRequestContext, asked: inputs.OneScheduled) -> ScheduledEventMatch | None:
+def _find(visit: DashboardRequestContext, asked: inputs.ScheduledEventIdInput) -> ScheduledEventMatch | None:
     database = visit.database(asked.service)
     sources = [source for source in visit.console.sources(database) if asked.source in (None, source)]
     return admin_scheduled.find({database: sources}, asked.event_id, asked.timer, asked.version)

@@ -83,7 +83,7 @@ def _cause(visit: DashboardRequestContext, asked: inputs.Cause) -> tuple[AdminDa
     return database, name, next((row for row in rows if row["fingerprint"] == asked.fingerprint), None)
 
 
-def letters(visit: DashboardRequestContext, asked: inputs.DashboardCausePageInput) -> Data:
+def letters(visit: DashboardRequestContext, asked: inputs.DeadLetterListQuery) -> Data:
     """One cause, and one page of its open dead letters, the oldest first. `cause` is null if none is left."""
     database, name, cause = _cause(visit, asked)
     wanted = DeadLetterFilter(consumer=name, fingerprint=asked.fingerprint)
@@ -101,7 +101,7 @@ def letters(visit: DashboardRequestContext, asked: inputs.DashboardCausePageInpu
 
 def export(visit: DashboardRequestContext, asked: inputs.Cause) -> Data:
     """The 10,000 oldest open dead letters of one cause as CSV, without bodies."""
-    return letters(visit, inputs.DashboardCausePageInput(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
+    return letters(visit, inputs.DeadLetterListQuery(asked.consumer, asked.fingerprint, limit=dead_letters.LIST_MAX))
 
 
 def redrive_plan(visit: DashboardRequestContext, asked: inputs.Selection) -> Data:
@@ -249,7 +249,7 @@ def keys(visit: DashboardRequestContext, asked: inputs.DashboardListInput) -> Da
     }
 
 
-def key(visit: DashboardRequestContext, asked: inputs.DashboardOrderingKeyInput) -> Data:
+def key(visit: DashboardRequestContext, asked: inputs.OrderingKeyInput) -> Data:
     """One key: the dead letter that holds it, and the first 100 messages that wait."""
     database, name = visit.consumer(asked.consumer)
     admin = database.store.admin
@@ -262,7 +262,7 @@ def key(visit: DashboardRequestContext, asked: inputs.DashboardOrderingKeyInput)
     return details | {"service": database.name, "version": key_version(details), "held_by": [row.as_json() for row in holding]}
 
 
-def key_body(visit: DashboardRequestContext, asked: inputs.DashboardOrderingKeyInput) -> Data:
+def key_body(visit: DashboardRequestContext, asked: inputs.OrderingKeyInput) -> Data:
     """One key, with the body of its first message for `POST /api/key/replace`."""
     database, name = visit.consumer(asked.consumer)
     record = database.ask(admin_keys.record_of_head(database.store.admin, name, parse(asked.key), topic=asked.topic))

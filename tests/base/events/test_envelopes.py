@@ -9,7 +9,7 @@ import pytest
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Message, Service, Tombstone, event, upcast
 from bothends.base.codecs.outbox_rows import outbox_row
-from bothends.engine.handling.transactions.delivery import DecodeResult, read
+from bothends.engine.handling.transactions.delivery import DecodeStatus, read
 from bothends.errors import Undecodable
 from bothends.message import Record, RecordPosition
 
@@ -137,7 +137,7 @@ def test_several_types_in_one_topic_find_their_handlers() -> None:
 
     assert seen("order.placed", {"order_id": 7, "price": "1"}).event == OrderPlaced(7, "1")
     assert seen("order.cancelled", {"order_id": 7}).event == OrderCancelled(7)
-    assert seen("order.shipped", {}).decoded is DecodeResult.IGNORE
+    assert seen("order.shipped", {}).decoded is DecodeStatus.IGNORE
 
 
 def test_functions_make_what_no_field_has() -> None:

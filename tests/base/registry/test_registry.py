@@ -26,7 +26,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from grpc_tools import protoc
 
 from bothends import ConfigError, ForeignJson, InvalidEvent, Service, event, running
-from bothends.admin.contracts import EventContractCheckResult, compare
+from bothends.admin.contracts import ContractFileCheckResult, compare
 from bothends.base.codecs.cloudevents import pack_headers
 from bothends.base.codecs.confluent import format_of, subject_of
 from bothends.base.codecs.outbox_rows import outbox_row
@@ -36,7 +36,7 @@ from bothends.base.registry import ConfluentRegistryClient
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Outgoing
 from bothends.core.compatibility import SchemaCompatibilityMode, breaks
-from bothends.engine.relay.events import EventRejectedByBroker, TopicBecameUnavailable
+from bothends.engine.relay.events import PublishRejectedNotice, TopicBecameUnavailable
 from bothends.errors import RegistryError
 from bothends.message import Record
 from bothends.service.application import of
@@ -163,7 +163,7 @@ def test_without_an_id_a_topic_waits_in_order_at_no_cost(rig: Rig, proxy: Proxy,
     proxy.status = 500  # the id is cached now
     add(rig, cls(*VALUES), "4")
     rig.until(lambda: list(dict.fromkeys(dict(r.headers)["ce_id"] for r in rig.records(topic))) == [b"1", b"2", b"3", b"4"])
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
@@ -396,7 +396,7 @@ def test_maps_unions_times_and_bytes_arrive(desk: Desk, registry_url: str, topic
     assert seen == [sent]
 
 
-def contract(cls: Any, folder: Path, compat: SchemaCompatibilityMode) -> EventContractCheckResult:
+def contract(cls: Any, folder: Path, compat: SchemaCompatibilityMode) -> ContractFileCheckResult:
     def handler(_: Any) -> None: ...
 
     service, handler.__module__ = Service("orders"), "none"

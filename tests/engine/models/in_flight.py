@@ -258,7 +258,7 @@ class Threads(RuleBasedStateMachine):
             self.wake()
 
     def wake(self) -> None:
-        """Does what ``HandlerSlotScheduler`` does when the lock is released. Work for which it requests no loan waits for
+        """Does what ``HandlerRunScheduler`` does when the lock is released. Work for which it requests no loan waits for
         ever."""
         if self.flight.has_news:
             self.flight.has_news = False

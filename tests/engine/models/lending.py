@@ -16,7 +16,7 @@ from bothends.core.connection_loans import (
     STARVED_S,
     ConnectionAllocator,
     ConnectionLoan,
-    ConnectionLoanLimits,
+    ConnectionLoanCountLimits,
     ConnectionLoanPurpose,
     ConnectionLoanState,
 )
@@ -33,15 +33,15 @@ class Loans(RuleBasedStateMachine):
     @initialize(
         limits=st.sampled_from(
             [
-                ConnectionLoanLimits(2, math.inf, math.inf),
-                ConnectionLoanLimits(2, 3, 5),
-                ConnectionLoanLimits(1, 1, 1),
-                ConnectionLoanLimits(3, 3, 3),
+                ConnectionLoanCountLimits(2, math.inf, math.inf),
+                ConnectionLoanCountLimits(2, 3, 5),
+                ConnectionLoanCountLimits(1, 1, 1),
+                ConnectionLoanCountLimits(3, 3, 3),
             ]
         ),
         slots=st.sampled_from([math.inf, math.inf, 2, 1]),
     )
-    def begin(self, limits: ConnectionLoanLimits, slots: float) -> None:
+    def begin(self, limits: ConnectionLoanCountLimits, slots: float) -> None:
         self.lending: ConnectionAllocator[Any] = ConnectionAllocator(limits)
         self.limits, self.slots, self.now_s = limits, slots, 0.0
         self.numbers = itertools.count()

@@ -15,13 +15,13 @@ from bothends.engine.relay.retries import HeldEventPublisher
 from bothends.engine.worker.dispatcher import KeyOrderDispatcher
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame
-from bothends.features.lost_events.later_events import ResendHeaderCompleter
+from bothends.features.lost_events.later_events import LaterEventIdsHeaderWriter
 from bothends.features.lost_events.manifest_writer import EventManifestWriter
 from bothends.stores.lost_events.resends import ResendPlan
 from bothends.stores.sqlite import relay as sqlite_relay
 from bothends.stores.sqlite.hosts import SqliteSessionTerminator
 from bothends.stores.sqlite.inbox import SqliteInbox
-from bothends.stores.sqlite.relay import SqliteHeldEvents, SqliteRelayLeases
+from bothends.stores.sqlite.relay import SqliteHeldOutboxEvents, SqliteRelayLeases
 from tests.engine.models.grounds import Ground
 from tests.explorer.mutants import MUTANTS, Mutant, altered, answers
 
@@ -92,7 +92,7 @@ OF_HISTORIES = [
     Mutant("a key that was free stays free", RelayBlockedKeyFinder, "clear_cache", lambda plain: lambda self: None),
     Mutant(
         "a copy does not name the events in flight",
-        ResendHeaderCompleter,
+        LaterEventIdsHeaderWriter,
         "complete_headers",
         lambda plain: lambda self, rows, in_flight, keeping: plain(self, rows, [], keeping),
     ),
@@ -129,7 +129,7 @@ OF_RELAYS = [
         altered("delete from bothends_relays where id", "delete from bothends_relays where 0 and id"),
     ),
     Mutant("a dead relay's lanes stay its own", SqliteRelayLeases, "leave", altered("set relay = null", "set relay = relay")),
-    Mutant("held keys are overlooked", SqliteHeldEvents, "blocked", answers(set())),
+    Mutant("held keys are overlooked", SqliteHeldOutboxEvents, "blocked", answers(set())),
     Mutant("a held key's next row is not woken", Ground, "connect", _without("bothends_held_deleted")),
     Mutant("the broker's faults are charged to events", HeldEventPublisher, "_record_probe_outcome", _charging_anybody),
     *_the_explorers(
@@ -151,7 +151,7 @@ OF_RESENDS = [
     ),
     Mutant(
         "a copy does not name the events that were published meanwhile",
-        ResendHeaderCompleter,
+        LaterEventIdsHeaderWriter,
         "_read_later_ids",
         altered("where id > :after", "where 0 and id > :after"),
     ),

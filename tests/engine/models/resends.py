@@ -17,7 +17,7 @@ from hypothesis.stateful import precondition, rule
 from bothends.base.codecs import manifests, resent
 from bothends.engine.relay.records import ID
 from bothends.engine.repairs.errors import OperatorCommandRefused
-from bothends.features.lost_events.resend import ResendOptions, resend
+from bothends.features.lost_events.resend import ResendDeliveryOptions, resend
 from bothends.features.lost_events.resend_selection import ResendCriteria, select_events
 from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import run
@@ -61,7 +61,7 @@ class Resends(Relays):
         if self.nobody_writes:
             self.resends += 1
             try:
-                resend(self.ground.store, self.ground.own, chosen, ResendOptions(None, 1_000_000, first), ACT)
+                resend(self.ground.store, self.ground.own, chosen, ResendDeliveryOptions(None, 1_000_000, first), ACT)
             except OperatorCommandRefused:
                 assert first, "only a relay's registration may be in the way"
         self.after(after)

@@ -10,10 +10,10 @@ import pytest
 
 from bothends.brokers.contract import BatchReport
 from bothends.core.relay_rules import PAGE_BYTES
-from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.events import RecordsPublished, RelayLaneOwnershipNotice, RelaySourceSwitchNotice
 from bothends.engine.relay.page_fetcher import OutboxPageFetcher
 from bothends.stores.postgresql.connection import PostgresqlConnection
-from bothends.stores.postgresql.relay import RelaySqlExecutor
+from bothends.stores.postgresql.relay import RelaySendAheadSqlExecutor
 from bothends.stores.steps import Sql, SqlResult
 from tests.engine.relay.conftest import NEVER_S, Rig
 from tests.wired import write_manifests_every
@@ -119,7 +119,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> list[str]:
         return lambda self, statement: (texts.append(statement.text), plain(self, statement))[1]
 
     for name in ("execute", "ask"):
-        monkeypatch.setattr(RelaySqlExecutor, name, noting(getattr(RelaySqlExecutor, name)))
+        monkeypatch.setattr(RelaySendAheadSqlExecutor, name, noting(getattr(RelaySendAheadSqlExecutor, name)))
     return texts
 
 
@@ -149,8 +149,10 @@ def test_an_idle_relay_sends_two_statements_for_each_renewal(
     poll_s = NEVER_S if source == "pg" else 0.01
     started = [rig.start(poll_idle_s=poll_s, poll_busy_s=poll_s, renew_s=0.02) for _ in range(relays)]
     rig.until(lambda: rig.sql("select count(*) from bothends.delayed") == [(1,)])
-    rig.until(lambda: all([one.lanes for one in relay.saw(RelayLanesChanged)][-1:] == [64 // relays] for relay in started))
-    rig.until(lambda: source == "pg" or "wal" in [one.source for one in started[0].saw(RelaySourceChanged)])
+    rig.until(
+        lambda: all([one.lanes for one in relay.saw(RelayLaneOwnershipNotice)][-1:] == [64 // relays] for relay in started)
+    )
+    rig.until(lambda: source == "pg" or "wal" in [one.source for one in started[0].saw(RelaySourceSwitchNotice)])
     others = [text for text in in_ten_renewals(rig, sent) if "relays set" not in text and "pg_logical_emit" not in text]
     assert all(".sessions" in text for text in others), Counter(text[:80] for text in others)
     assert len(others) < 10 + relays

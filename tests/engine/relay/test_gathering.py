@@ -59,7 +59,7 @@ def test_only_a_database_gets_fewer_pages(
 ) -> None:
     monkeypatch.setattr("tests.engine.relay.simulated.STEP_S", 0.004)
     if is_database:
-        monkeypatch.setattr("bothends.engine.relay.lease.BrokerWithPublishReceipts", object)
+        monkeypatch.setattr("bothends.engine.relay.lease.BrokerWithFailoverCheck", object)
     sqlite.broker.create_topic("t", 1)
     sqlite.until(sqlite.start().ready.is_set)
     assert sqlite.stage is not None

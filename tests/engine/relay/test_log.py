@@ -13,19 +13,19 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor
 from bothends.core.snapshots import PostgresqlSnapshot
 from bothends.engine.relay.events import (
     RecordsPublished,
     RelayDatabaseUnavailable,
-    RelayLeaseLost,
+    RelayLeaseLostNotice,
     RelayRegistered,
-    RelaySourceChanged,
+    RelaySourceSwitchNotice,
 )
 from bothends.engine.relay.wal.source import WalSource, WalSourcePhase
 from bothends.stores import Store, open_store
 from bothends.stores.connection import Connection
-from bothends.stores.postgresql.relay import RelaySqlExecutor
+from bothends.stores.postgresql.relay import RelaySendAheadSqlExecutor
 from bothends.stores.postgresql.wal.relay_log import WalRelaySteps
 from bothends.stores.schema import apply
 from bothends.stores.steps import Sql, Steps, run
@@ -36,17 +36,17 @@ pytestmark = pytest.mark.needs("postgresql")
 
 
 def source(running: Running) -> str:
-    return running.saw(RelaySourceChanged)[-1].source if running.saw(RelaySourceChanged) else ""
+    return running.saw(RelaySourceSwitchNotice)[-1].source if running.saw(RelaySourceSwitchNotice) else ""
 
 
 def reason(running: Running) -> str:
-    return running.saw(RelaySourceChanged)[-1].reason
+    return running.saw(RelaySourceSwitchNotice)[-1].reason
 
 
 def polled(running: Running, because: str = "", *, since: int = 0) -> bool:
     """Whether it has polled for that reason after its first ``since`` events, for however short a time."""
     return any(
-        isinstance(event, RelaySourceChanged) and event.source == "poll" and because in event.reason
+        isinstance(event, RelaySourceSwitchNotice) and event.source == "poll" and because in event.reason
         for event in running.events[since:]
     )
 
@@ -276,7 +276,7 @@ def test_one_reads_the_others_stand_by_and_take_over(pg_log: Rig) -> None:
         reader = second if source(second) == "wal" else third
         writer.await_more()
         pg_log.until(lambda: pg_log.sql("delete from bothends.relays where source = 'wal' returning id"))
-        pg_log.until(lambda: reader.saw(RelayLeaseLost))
+        pg_log.until(lambda: reader.saw(RelayLeaseLostNotice))
         pg_log.until(lambda: len(reader.saw(RelayRegistered)) == 2)
         pg_log.until(lambda: sorted((source(second), source(third))) == ["standby", "wal"])
         writer.await_more()
@@ -327,7 +327,7 @@ def test_a_slot_that_keeps_too_much_is_dropped_and_polling_takes_over(pg_log: Ri
         bulk = pg_log.store.connect(name="bulk")
         bulk.execute(Sql("create table bulk (x text)", rows=False))
         bulk.execute(Sql("insert into bulk select repeat('x', 1000) from generate_series(1, 25000)", rows=False))
-        pg_log.until(lambda: any("budget" in event.reason for event in running.saw(RelaySourceChanged)))
+        pg_log.until(lambda: any("budget" in event.reason for event in running.saw(RelaySourceSwitchNotice)))
         pg_log.until(lambda: slots(pg_log) == [] or source(running) == "poll")
         writer.await_more()
         other.rollback()
@@ -476,7 +476,7 @@ def test_a_role_that_may_not_replicate_polls_and_says_why(pg_log: Rig, plain: St
     pg_log.broker.create_topic("t", 1)
     pg_log.add("t", b"k", b"1")
     running = start_plain(pg_log, plain)
-    pg_log.until(lambda: running.saw(RelaySourceChanged) and "REPLICATION" in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceSwitchNotice) and "REPLICATION" in reason(running))
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"1"]
 
@@ -487,7 +487,7 @@ def test_a_role_that_may_not_publish_says_what_the_owner_must_run(
 ) -> None:
     other.execute(Sql(f"alter role {urlsplit(plain.url).username} replication", rows=False))
     running = start_plain(pg_log, plain, source=told)
-    pg_log.until(lambda: running.saw(RelaySourceChanged) and "let " in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceSwitchNotice) and "let " in reason(running))
     statement = reason(running).partition(" run: ")[2]
     assert statement.startswith("create publication")
     other.execute(Sql(statement, rows=False))
@@ -541,13 +541,13 @@ def test_reading_asks_the_database_for_nothing_per_page(
     pg_log.until(pg_log.drained)
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
         pg_log.haste.setattr(f"bothends.engine.relay.wal.reader.{name}", NEVER_S)
-    execute = RelaySqlExecutor.execute
+    execute = RelaySendAheadSqlExecutor.execute
 
-    def counting(self: RelaySqlExecutor, statement: Sql, /) -> Any:
+    def counting(self: RelaySendAheadSqlExecutor, statement: Sql, /) -> Any:
         asked.append(statement.text)
         return execute(self, statement)
 
-    monkeypatch.setattr(RelaySqlExecutor, "execute", counting)
+    monkeypatch.setattr(RelaySendAheadSqlExecutor, "execute", counting)
     for n in range(200):
         pg_log.add("t", b"k", b"%d" % n)
     pg_log.until(lambda: sum(event.records for event in running.saw(RecordsPublished)) >= 201)
@@ -568,14 +568,14 @@ def test_the_slot_of_wal_is_on_record_after_auto_and_before(pg_log: Rig) -> None
 
 def test_what_a_slot_does_not_show_is_polled_before_it_is_read() -> None:
     """A commit may be in the log before it is visible: then neither a later snapshot nor a position tells. The seam does."""
-    fetcher = SimpleNamespace(lanes=EVERY_LANE, caught_up=True, streams=[LaneGroupCursor(EVERY_LANE, 5, "7:9:7")])
+    fetcher = SimpleNamespace(lanes=EVERY_LANE, caught_up=True, streams=[OutboxLaneGroupCursor(EVERY_LANE, 5, "7:9:7")])
     log = WalSource.__new__(WalSource)
     log._pipeline = SimpleNamespace(fetcher=fetcher)  # type: ignore[assignment]
     log._reads_messages = False
     log.phase = WalSourcePhase.CLAIMING
     log._slot_snapshot = PostgresqlSnapshot.parse("8:8:")  # 7 had committed, by the log, when the slot was made
     assert not log.is_polling_suspended
-    fetcher.streams = [LaneGroupCursor(EVERY_LANE, 5, "9:9:")]
+    fetcher.streams = [OutboxLaneGroupCursor(EVERY_LANE, 5, "9:9:")]
     assert log.is_polling_suspended
     fetcher.caught_up = False
     assert not log.is_polling_suspended
@@ -638,7 +638,7 @@ def test_a_publication_that_does_not_show_the_outbox_is_not_read(pg_log: Rig, de
     pg_log.sql(f"do $$ begin create publication {PUBLICATION} {definition}; end $$")
     running = pg_log.start()
     pg_log.add("t", b"k", b"1", b"2")
-    pg_log.until(lambda: running.saw(RelaySourceChanged) and "does not publish" in reason(running))
+    pg_log.until(lambda: running.saw(RelaySourceSwitchNotice) and "does not publish" in reason(running))
     pg_log.until(pg_log.drained)
     assert pg_log.bodies("t") == [b"1", b"2"]
     assert slots(pg_log) == []

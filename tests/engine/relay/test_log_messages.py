@@ -11,10 +11,10 @@ import psycopg
 import pytest
 
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.base.system.wakeup import RelayWakeUpListener
+from bothends.base.system.wakeup import RelayWakeUpSocket
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
-from bothends.engine.relay.events import PublishingPausedNotice, RecordsPublished, RelaySourceChanged
+from bothends.engine.relay.events import PublishingPausedNotice, RecordsPublished, RelaySourceSwitchNotice
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.errors import Blame
 from bothends.message import Record
@@ -238,7 +238,7 @@ def test_what_cannot_be_put_into_the_table_is_not_done(rig: Rig, monkeypatch: py
     rig.connection.execute(Sql("alter table bothends.outbox add constraint no_two check (body <> '2')", rows=False))
     say(rig, "t", b"k", b"1")
     say(rig, "t", b"k", b"2")
-    rig.until(lambda: any("no_two" in event.reason for event in running.saw(RelaySourceChanged)))
+    rig.until(lambda: any("no_two" in event.reason for event in running.saw(RelaySourceSwitchNotice)))
     rig.connection.execute(Sql("alter table bothends.outbox drop constraint no_two", rows=False))
     say(rig, "t", b"k", b"3")
     rig.broker.down.clear()
@@ -328,7 +328,7 @@ def test_a_slot_that_schema_apply_is_still_making_is_left_to_it(rig: Rig) -> Non
     thread.start()
     rig.until(lambda: slots(rig))
     running = rig.start()
-    rig.until(lambda: running.saw(RelaySourceChanged) and "making the slot" in reason(running))
+    rig.until(lambda: running.saw(RelaySourceSwitchNotice) and "making the slot" in reason(running))
     other.rollback()
     thread.join(HANG_S)
     assert made == [slots(rig)[0][0]]
@@ -369,9 +369,9 @@ def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeyp
     """More waits in the log, so whoever waits for that turns without pause."""
     refused: list[float] = []
     """For each refusal, the seconds for which the relay has waited for nothing but a ring afterwards."""
-    plain, plain_wait = UnrulyPublisher.send, RelayWakeUpListener.wait
+    plain, plain_wait = UnrulyPublisher.send, RelayWakeUpSocket.wait
 
-    def wait(self: RelayWakeUpListener, timeout_s: float, also: Any = ()) -> bool:
+    def wait(self: RelayWakeUpSocket, timeout_s: float, also: Any = ()) -> bool:
         if refused and not also:
             refused[-1] += timeout_s
         return plain_wait(self, timeout_s, also)
@@ -384,7 +384,7 @@ def test_a_page_that_finds_no_room_is_tried_again_now_and_then(rig: Rig, monkeyp
 
     room = threading.Event()
     monkeypatch.setattr(UnrulyPublisher, "send", full)
-    monkeypatch.setattr(RelayWakeUpListener, "wait", wait)
+    monkeypatch.setattr(RelayWakeUpSocket, "wait", wait)
     running = reading(rig, batch_max=10)
     say(rig, "t", b"k", *[b"%d" % n for n in range(100)])
     rig.until(lambda: len(refused) >= 20)

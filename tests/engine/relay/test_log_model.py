@@ -13,7 +13,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, OutboxCursor, advance
+from bothends.core.relay_rules import EVERY_LANE, OutboxCursor, OutboxLaneGroupCursor, advance
 from bothends.core.snapshots import PostgresqlSnapshot, covers
 
 SEQ = 1
@@ -98,7 +98,7 @@ class Machine(RuleBasedStateMachine):
     # The relay
 
     def poll_anew(self) -> None:
-        self.stream = LaneGroupCursor(EVERY_LANE, *self.stored)
+        self.stream = OutboxLaneGroupCursor(EVERY_LANE, *self.stored)
         self.caught_up, self.reading, self.seam = False, False, None
         self.at = 0
         self.markers: list[tuple[int, OutboxCursor]] = []

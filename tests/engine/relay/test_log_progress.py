@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bothends.engine.relay.events import RelayLeaseLost, RelaySourceChanged
+from bothends.engine.relay.events import RelayLeaseLostNotice, RelaySourceSwitchNotice
 from bothends.engine.relay.wal.source import WalSource
 from bothends.stores.steps import Sql
 from tests.engine.relay.conftest import NEVER_S, Rig
@@ -47,7 +47,7 @@ def test_a_marker_of_an_earlier_stream_is_not_taken_for_this_one_s(pg_log: Rig, 
     rig.until(rig.broker.silent.is_set)
     rig.until(lambda: rig.sql("select count(*) from bothends.relay_progress where published >= 10")[0][0])
     rig.sql("delete from bothends.relays returning id")  # as if it had been killed
-    rig.until(lambda: running.saw(RelayLeaseLost))
+    rig.until(lambda: running.saw(RelayLeaseLostNotice))
     rig.broker.silent.clear()
     rig.until(lambda: source(running) == "wal")
     rig.add("t", b"k", b"last")
@@ -89,11 +89,11 @@ def test_a_new_slot_that_waits_for_the_broker_keeps_to_its_budget(pg_log: Rig, m
     pg_log.broker.down.set()
     pg_log.add("t", b"k", b"1")
     running = pg_log.start(wal_budget_mb=16)
-    pg_log.until(lambda: any("publishing older rows" in event.reason for event in running.saw(RelaySourceChanged)))
+    pg_log.until(lambda: any("publishing older rows" in event.reason for event in running.saw(RelaySourceSwitchNotice)))
     bulk = pg_log.store.connect(name="bulk")
     bulk.execute(Sql("create table bulk (x text)", rows=False))
     bulk.execute(Sql("insert into bulk select repeat('x', 1000) from generate_series(1, 25000)", rows=False))
-    pg_log.until(lambda: any("budget" in event.reason for event in running.saw(RelaySourceChanged)))
+    pg_log.until(lambda: any("budget" in event.reason for event in running.saw(RelaySourceSwitchNotice)))
     pg_log.until(lambda: not slots(pg_log))
     pg_log.broker.down.clear()
     pg_log.until(pg_log.drained)

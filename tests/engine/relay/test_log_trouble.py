@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.engine.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
+from bothends.engine.relay.events import RelayDatabaseUnavailable, RelaySourceSwitchNotice
 from bothends.stores import open_store
 from bothends.stores.postgresql.wal.pgoutput import PgOutputDecoder
 from bothends.stores.postgresql.wal.replication import ReplicationConnection
@@ -195,7 +195,7 @@ def test_a_publication_of_messages_that_went_is_made_again_and_what_cannot_be_re
 
     def ways_out() -> list[str]:
         """All that were said: the relay tries again, and says something else then."""
-        reasons = [event.reason for event in running.saw(RelaySourceChanged)]
+        reasons = [event.reason for event in running.saw(RelaySourceSwitchNotice)]
         return [way for text in reasons for way in re.findall(r"select pg_replication_slot_advance\(.*\)", text)]
 
     pg_log.until(ways_out)

@@ -14,7 +14,7 @@ import psycopg
 import pytest
 
 from bothends.base.config.urls import normal_database
-from bothends.engine.relay.events import RelayDatabaseUnavailable, RelaySourceChanged
+from bothends.engine.relay.events import RelayDatabaseUnavailable, RelaySourceSwitchNotice
 from bothends.errors import ConfigError
 from bothends.stores import open_store
 from bothends.stores.postgresql.connection import dsn
@@ -105,7 +105,7 @@ def test_on_aurora_without_logical_replication_relays_poll_and_doctor_says_what_
     rig = rig_of(store, "auto")
     rig.sql("update bothends.relay_log set slot = 'of_earlier_days' where messages returning slot")
     relay = publish_one(rig)
-    rig.until(lambda: any(one.reason == "wal_level of the server is not logical" for one in relay.saw(RelaySourceChanged)))
+    rig.until(lambda: any(one.reason == "wal_level of the server is not logical" for one in relay.saw(RelaySourceSwitchNotice)))
     assert run(store.relay.leases.identity(), rig.connection) == before, "turning it on or off publishes nothing again"
     assert len(run(store.admin.slots(), rig.connection).rows) == 1
     assert ("warning", "timeline") in risks(url)
@@ -151,8 +151,8 @@ def test_on_rds_the_log_is_read_by_a_role_that_lacks_the_attribute(url: str, rig
     )
     rig = rig_of(open_store(url), "auto")
     relay = publish_one(rig)
-    rig.until(lambda: any(one.source == "wal" or "REPLICATION" in one.reason for one in relay.saw(RelaySourceChanged)))
-    assert not any("REPLICATION" in one.reason for one in relay.saw(RelaySourceChanged))
+    rig.until(lambda: any(one.source == "wal" or "REPLICATION" in one.reason for one in relay.saw(RelaySourceSwitchNotice)))
+    assert not any("REPLICATION" in one.reason for one in relay.saw(RelaySourceSwitchNotice))
 
 
 def test_on_neon_fsync_is_off_by_design(url: str) -> None:

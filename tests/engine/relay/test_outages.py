@@ -9,16 +9,16 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 
-from bothends.base.system.wakeup import RelayWakeUpListener, database_of, notify, postgresql_of
+from bothends.base.system.wakeup import RelayWakeUpSocket, database_of, notify, postgresql_of
 from bothends.engine.relay.events import (
-    EventRejectedByBroker,
+    PublishRejectedNotice,
     RecordsPublished,
     RelayDatabaseUnavailable,
-    RelayLanesChanged,
+    RelayLaneOwnershipNotice,
     RelayRegistered,
-    RelaySourceChanged,
+    RelaySourceSwitchNotice,
 )
-from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.errors import StoreUnavailable
 from bothends.stores import Store, open_store
@@ -50,34 +50,34 @@ def test_a_connection_that_is_cut_costs_duplicates_at_most(pg: Rig) -> None:
     assert list(dict.fromkeys(pg.bodies("t"))) == [b"%d" % n for n in range(1000)]
     pg.until(lambda: relay.saw(RelayDatabaseUnavailable))
     pg.until(lambda: len(relay.saw(RelayRegistered)) == 5)
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 def test_a_failure_right_after_registering_leaves_no_registration(sqlite: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
     """It would count for a share of the lanes, which nobody would publish until its lease has run out."""
     failures = [StoreUnavailable("the connection was lost")]
 
-    def fail_once(store: Store, pipeline: PublishPipeline) -> RelayHooks:
+    def fail_once(store: Store, pipeline: PublishPipeline) -> RelayFeatureHooks:
         if failures:
             raise failures.pop()
         return relay_hooks(store, pipeline)
 
     monkeypatch.setattr("tests.engine.relay.conftest.relay_hooks", fail_once)
     relay = sqlite.start()
-    sqlite.until(lambda: relay.saw(RelayLanesChanged))
-    assert (len(relay.saw(RelayDatabaseUnavailable)), relay.saw(RelayLanesChanged)[0].lanes) == (1, 64)
+    sqlite.until(lambda: relay.saw(RelayLaneOwnershipNotice))
+    assert (len(relay.saw(RelayDatabaseUnavailable)), relay.saw(RelayLaneOwnershipNotice)[0].lanes) == (1, 64)
 
 
 def test_the_lanes_of_its_former_self_are_free_at_once(pg: Rig) -> None:
     relay = pg.start()
-    pg.until(lambda: relay.saw(RelayLanesChanged))
+    pg.until(lambda: relay.saw(RelayLaneOwnershipNotice))
     end_relays(pg)
-    pg.until(lambda: len(relay.saw(RelayLanesChanged)) == 2)
+    pg.until(lambda: len(relay.saw(RelayLaneOwnershipNotice)) == 2)
     assert pg.sql("select count(*) from bothends.relays") == [(1,)]
 
 
 def test_a_ring_reaches_only_its_own_database(short_path: Path) -> None:
-    mine, other = RelayWakeUpListener("mine", str(short_path)), RelayWakeUpListener("other", str(short_path))
+    mine, other = RelayWakeUpSocket("mine", str(short_path)), RelayWakeUpSocket("other", str(short_path))
     notify("mine", str(short_path))
     assert mine.wait(HANG_S)
     assert not other.was_notified()
@@ -88,7 +88,7 @@ def test_a_ring_reaches_only_its_own_database(short_path: Path) -> None:
 
 
 def test_rings_never_wait_and_never_raise(short_path: Path) -> None:
-    wake_up = RelayWakeUpListener("mine", str(short_path))
+    wake_up = RelayWakeUpSocket("mine", str(short_path))
     for _ in range(2000):
         notify("mine", str(short_path))
     assert wake_up.wait(HANG_S)
@@ -102,7 +102,7 @@ def test_rings_never_wait_and_never_raise(short_path: Path) -> None:
 
 
 def test_the_socket_of_a_dead_relay_is_removed(short_path: Path) -> None:
-    wake_up = RelayWakeUpListener("mine", str(short_path))
+    wake_up = RelayWakeUpSocket("mine", str(short_path))
     wake_up._socket.close()  # type: ignore[union-attr]
     assert len(list(short_path.iterdir())) == 1
     notify("mine", str(short_path))
@@ -142,7 +142,7 @@ def test_a_relay_with_several_hosts_works_on_the_one_that_answers(pg_log: Rig, r
         rig = rig_of(open_store(several), "wal")
         rig.broker.create_topic("t", 1)
         relay = rig.start()
-        rig.until(lambda: any(event.source == "wal" for event in relay.saw(RelaySourceChanged)))
+        rig.until(lambda: any(event.source == "wal" for event in relay.saw(RelaySourceSwitchNotice)))
         rig.add("t", b"k", b"1")
         rig.until(lambda: rig.bodies("t") == [b"1"])
         relay.stop()

@@ -3,7 +3,7 @@
 import pytest
 
 from bothends.core.sources import WalUnavailableReason, poll_reason_of
-from bothends.engine.relay.events import RelaySourceChanged
+from bothends.engine.relay.events import RelaySourceSwitchNotice
 from bothends.stores import open_store
 from bothends.stores.postgresql import PostgresqlStore
 
@@ -20,7 +20,7 @@ def test_a_relay_behind_a_pooler_polls_and_says_why_once(pooled, pg_log, rig_of,
     rig.add("t", b"k", b"1", b"2")
     rig.until(lambda: len(tries) > 2 and rig.bodies("t") == [b"1", b"2"])
     running.stop()
-    [said] = [one for one in running.saw(RelaySourceChanged) if WalUnavailableReason.POOLED.text in one.reason]
-    assert (said, said.source) == (running.saw(RelaySourceChanged)[-1], "poll")
+    [said] = [one for one in running.saw(RelaySourceSwitchNotice) if WalUnavailableReason.POOLED.text in one.reason]
+    assert (said, said.source) == (running.saw(RelaySourceSwitchNotice)[-1], "poll")
     assert "server's own URL" in poll_reason_of(said.reason).remedy
     assert rig.sql("select pubname from pg_publication") == []

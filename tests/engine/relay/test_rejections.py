@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from bothends.brokers.contract import Outgoing
-from bothends.core.relay_rules import BODY_MAX, EVERY_LANE, TOO_LARGE, LaneGroupCursor, OutboxRowToHold
+from bothends.core.relay_rules import BODY_MAX, EVERY_LANE, TOO_LARGE, OutboxLaneGroupCursor, OutboxRowToHold
 from bothends.core.retry import Retry
-from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished, RelayRegistered
+from bothends.engine.relay.events import OutboxEventDeadLettered, PublishRejectedNotice, RecordsPublished, RelayRegistered
 from bothends.engine.relay.records import BODY, FLAG
 from bothends.errors import Blame, PublishError
 from bothends.stores.steps import run
@@ -43,7 +43,7 @@ def test_one_oversized_event_among_ten_takes_nobody_along(rig: Rig) -> None:
         ("dead", 1, "too_large"),
         ("behind", 0, ""),
     ]
-    assert relay.saw(EventRejectedByBroker) == [EventRejectedByBroker("t", "too_large", 1)]
+    assert relay.saw(PublishRejectedNotice) == [PublishRejectedNotice("t", "too_large", 1)]
     assert relay.saw(OutboxEventDeadLettered) == [OutboxEventDeadLettered("t", "too_large", True)]
 
 
@@ -54,7 +54,7 @@ def test_with_pass_the_key_goes_on_after_a_dead_event(rig: Rig) -> None:
     relay = rig.start(publish=Retry(attempts=3, first_s=0.01, factor=1.0, then="pass"))
     rig.until(lambda: rig.bodies("t") == [b"1", b"3", b"4"])
     rig.until(lambda: rig.held() == [(BAD, "dead", 3, "policy")])
-    assert [r.attempts for r in relay.saw(EventRejectedByBroker)] == [1, 2, 3]
+    assert [r.attempts for r in relay.saw(PublishRejectedNotice)] == [1, 2, 3]
     assert relay.saw(OutboxEventDeadLettered) == [OutboxEventDeadLettered("t", "policy", False)]
     rig.add("t", b"k", b"5")
     rig.until(lambda: rig.bodies("t") == [b"1", b"3", b"4", b"5"])
@@ -80,7 +80,7 @@ def test_a_key_keeps_its_order_over_retries_and_others_do_not_wait(rig: Rig, fai
     rig.until(rig.drained)
     assert rig.bodies("t", b"K") == [b"K1", b"K2", b"K3", b"K6"]
     assert rig.bodies("t", b"L") == [b"L4", b"L5"]
-    assert [r.attempts for r in relay.saw(EventRejectedByBroker)] == list(range(1, fails + 1))
+    assert [r.attempts for r in relay.saw(PublishRejectedNotice)] == list(range(1, fails + 1))
 
 
 def test_attempts_count_runs_alone_and_the_last_one_is_still_a_run(rig: Rig) -> None:
@@ -91,7 +91,7 @@ def test_attempts_count_runs_alone_and_the_last_one_is_still_a_run(rig: Rig) -> 
     relay = rig.start(publish=Retry(attempts=2, first_s=0.01, factor=1.0, then="hold"))
     rig.until(lambda: len(relay.saw(OutboxEventDeadLettered)) == 2)
     assert sorted(row[1:] for row in rig.held()) == [("dead", 2, "policy")] * 2
-    assert len(relay.saw(EventRejectedByBroker)) == 4
+    assert len(relay.saw(PublishRejectedNotice)) == 4
 
 
 def test_events_without_a_key_never_wait_for_each_other(rig: Rig) -> None:
@@ -109,14 +109,14 @@ def test_attempts_and_order_survive_a_restart(rig: Rig) -> None:
     rig.broker.judge = bad_only
     rig.add("t", b"k", BAD, b"2")
     first = rig.start(publish=Retry(attempts=1000, first_s=0.01, factor=1.0, then="hold"))
-    rig.until(lambda: len(first.saw(EventRejectedByBroker)) >= 2)
+    rig.until(lambda: len(first.saw(PublishRejectedNotice)) >= 2)
     first.stop()
     spent = rig.held()[0][2]
     assert rig.held()[0][:2] == (BAD, "retrying")
     rig.add("t", b"k", b"3")
     second = rig.start(publish=Retry(attempts=spent + 3, first_s=0.01, factor=1.0, then="hold"))
     rig.until(lambda: second.saw(OutboxEventDeadLettered))
-    assert [r.attempts for r in second.saw(EventRejectedByBroker)] == [spent + 1, spent + 2, spent + 3]
+    assert [r.attempts for r in second.saw(PublishRejectedNotice)] == [spent + 1, spent + 2, spent + 3]
     rig.until(lambda: [row[:2] for row in rig.held()] == [(BAD, "dead"), (b"2", "behind"), (b"3", "behind")])
     assert rig.bodies("t") == []
 
@@ -330,7 +330,8 @@ def test_a_body_of_hundreds_of_megabytes_is_rejected_without_being_read(rig: Rig
     rig.add("t", b"A", b"a1", bytes(BODY_MAX + 1), b"a3")
     rig.add("t", b"B", *(b"b%d" % n for n in range(200)))
     read = run(
-        rig.store.relay.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "")], limit=50), rig.store.relay.executor(rig.connection)
+        rig.store.relay.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, 0, "")], limit=50),
+        rig.store.relay.executor(rig.connection),
     )
     assert (read.rows[1][FLAG], read.rows[1][BODY], read.full) == (TOO_LARGE, None, True)
     assert len(read.rows) == 2, "the page ends with it, as it does in bytes"

@@ -13,7 +13,7 @@ import pytest
 from bothends.core.lanes import lane
 from bothends.core.relay_rules import EVERY_LANE, RelayCheckpoint
 from bothends.engine.relay import Relay
-from bothends.engine.relay.events import RecordsPublished, RelayLanesChanged, RelayLeaseLost, RelayRegistered
+from bothends.engine.relay.events import RecordsPublished, RelayLaneOwnershipNotice, RelayLeaseLostNotice, RelayRegistered
 from bothends.engine.relay.pipeline import RelayFencedOff
 from bothends.errors import ConfigError
 from bothends.stores import open_store
@@ -158,12 +158,12 @@ def test_order_is_kept_while_relays_come_and_go_under_load(rig: Rig) -> None:
 def test_a_relay_that_was_taken_for_dead_begins_anew_with_another_id(rig: Rig) -> None:
     rig.broker.create_topic("t", 1)
     relay = rig.start()
-    rig.until(lambda: relay.saw(RelayLanesChanged))
+    rig.until(lambda: relay.saw(RelayLaneOwnershipNotice))
     with_it = relay.saw(RelayRegistered)[0].relay
     rig.sql(f"delete from {rig.table('relays')} where id = {with_it} returning id")
     if rig.sqlite:
         rig.sql("update bothends_relay_lanes set relay = null returning lane")
-    rig.until(lambda: relay.saw(RelayLeaseLost))
+    rig.until(lambda: relay.saw(RelayLeaseLostNotice))
     rig.add("t", b"k", b"1")
     rig.until(rig.drained)
     assert [r.relay for r in relay.saw(RelayRegistered)] != [with_it]

@@ -12,9 +12,9 @@ from bothends.brokers.contract import Outgoing
 from bothends.core.backoff import Backoff
 from bothends.core.retry import Retry
 from bothends.engine.relay.events import (
-    EventRejectedByBroker,
     PublishingPausedNotice,
     PublishingResumed,
+    PublishRejectedNotice,
     RelayRegistered,
     TopicBecameAvailable,
     TopicBecameUnavailable,
@@ -45,7 +45,7 @@ def test_a_missing_topic_holds_only_its_own_events(rig: Rig) -> None:
     assert len(rig.records("gone")) == 4
     assert relay.saw(TopicBecameUnavailable)[0].topic == "gone"
     assert relay.saw(TopicBecameAvailable) == [TopicBecameAvailable("gone")]
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 def test_new_events_do_not_overtake_those_that_wait_for_their_topic(rig: Rig) -> None:
@@ -108,7 +108,7 @@ def test_a_topic_that_refuses_by_record_alone_is_probed_with_one(rig: Rig) -> No
     denied.clear()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"%d" % n for n in range(50)]
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 def test_an_outage_costs_no_attempt_and_keeps_the_order(rig: Rig) -> None:
@@ -133,7 +133,7 @@ def test_an_outage_costs_no_attempt_and_keeps_the_order(rig: Rig) -> None:
         bodies = list(dict.fromkeys(int(b or b"0") for b in rig.bodies("t", b"k%d" % n)))
         assert bodies == sorted(bodies)
         assert len(bodies) == 200
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Rig) -> None:
@@ -147,7 +147,7 @@ def test_a_broker_that_fails_records_opens_the_breaker_and_kills_nothing(rig: Ri
     failing.clear()
     rig.until(rig.drained)
     assert rig.bodies("t") == [b"1", b"2", b"3"]
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 def test_a_publisher_that_says_nothing_is_given_up(rig: Rig) -> None:
@@ -162,7 +162,7 @@ def test_a_publisher_that_says_nothing_is_given_up(rig: Rig) -> None:
     assert list(dict.fromkeys(bodies)) == [b"1", b"2"]
     ids = {value: {dict(r.headers)["ce_id"] for r in rig.records("t") if r.value == value} for value in (b"1", b"2")}
     assert all(len(found) == 1 for found in ids.values()), "published again under another id"
-    assert not relay.saw(EventRejectedByBroker)
+    assert not relay.saw(PublishRejectedNotice)
 
 
 @pytest.mark.parametrize("waiting", [240, 260, 1_100])

@@ -18,12 +18,12 @@ from bothends.brokers.embedded import EmbeddedBroker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.backoff import Backoff
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Command, Commands
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import Delivery, read
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.features import wiring
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
@@ -116,7 +116,7 @@ def go_on(commands: Commands[None], command: Command, runner: SyncHandlerRunner)
         return
 
 
-class Fenced(HandlerFencingCheck):
+class Fenced(RunAndCommitFencingCheck):
     """Forbids commits while ``fence()`` is true, as a worker's permit does when a partition was taken away."""
 
     def __init__(self, fence: Callable[[], bool]) -> None:
@@ -136,7 +136,7 @@ class Desk:
         self.connection: Connection = store.connect()
         self.consumer: Consumer = self.service.consumer("stock")
         self._offset = 0
-        self._config: ConsumerConfig | None = None
+        self._config: ConsumerRuntime | None = None
 
     def declare(self, handler: Callable[..., Any], *, effects: bool = False, event: type[Any] = Placed, **options: Any) -> Desk:
         self.service.consumers.clear()
@@ -152,7 +152,7 @@ class Desk:
         return self
 
     @property
-    def config(self) -> ConsumerConfig:
+    def config(self) -> ConsumerRuntime:
         if self._config is None or self._config.consumer is not self.consumer:
             registered = self.run(
                 self.store.inbox.register(
@@ -166,7 +166,7 @@ class Desk:
             self._config = self.new_config(registered.id)
         return self._config
 
-    def new_config(self, number: int, worker: str | None = None) -> ConsumerConfig:
+    def new_config(self, number: int, worker: str | None = None) -> ConsumerRuntime:
         config = wiring.configure_consumer(
             *(self.consumer, number, self.consumer.name, self.store),
             worker=worker or self.worker,
@@ -179,7 +179,7 @@ class Desk:
 
     def runner(
         self,
-        config: ConsumerConfig | None = None,
+        config: ConsumerRuntime | None = None,
         *,
         fence: Callable[[], bool] | None = None,
         **options: Any,
@@ -238,7 +238,7 @@ class Desk:
         done: list[tuple[str, str]] = []
         try:
             for lease in self.run(self.store.inbox.lease_due(self.config.number, "worker", lease_s=LEASE_S, most=100)):
-                retry = ParkedKeyRetryTransaction(self.config, lease)
+                retry = ParkedKeyRetrier(self.config, lease)
                 at.drive(retry.commands())
                 done += [(d.name[1], d.outcome.value) for d in retry.done if d.outcome]
         finally:

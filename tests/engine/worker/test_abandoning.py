@@ -14,7 +14,7 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
 from bothends.errors import StoreUnavailable
 from bothends.stores.guard import Guard
@@ -188,7 +188,7 @@ def is_open(driver: sqlite3.Connection) -> bool:
         return False
 
 
-class Ending(HandlerFencingCheck):
+class Ending(RunAndCommitFencingCheck):
     """Lets a test end the runner's session. The guard is not told, so only the cut protects."""
 
     def __init__(self, desk: Desk) -> None:

@@ -9,10 +9,10 @@ import pytest
 from bothends import Retry
 from bothends.brokers import open_broker
 from bothends.core.consuming import HandlerTimeout
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released, ThreadAbandoned
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.handling.transactions.verdict import UnattributedFailure
 from bothends.errors import StoreUnavailable
 from bothends.stores.inbox_types import UnfinishedHandlerRun
@@ -21,7 +21,7 @@ from tests.engine.worker.working import publish, time_out, working
 from tests.waiting import HANG_S, until
 
 
-class TooLate(HandlerFencingCheck):
+class TooLate(RunAndCommitFencingCheck):
     """Takes the work away at the end of each run of these messages."""
 
     def __init__(self, *ids):
@@ -123,7 +123,7 @@ def test_a_suspects_retry_whose_commit_landed_without_an_answer_is_no_dead_lette
     desk.config.suspects.load([UnfinishedHandlerRun(0, "dead", '[["orders","1"]]', False, 0, False)])
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1))
-    retry = ParkedKeyRetryTransaction(desk.config, lease)
+    retry = ParkedKeyRetrier(desk.config, lease)
     commit = retry._check_and_commit
 
     def unanswered(*arguments, **options):

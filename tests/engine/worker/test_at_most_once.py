@@ -14,8 +14,8 @@ import pytest
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Released
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
-from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
+from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
 from bothends.engine.worker.work import WorkStall
@@ -93,19 +93,19 @@ def test_a_parked_message_whose_commit_got_no_answer_is_no_dead_letter(desk: Des
     desk.declare(lambda event, ctx: fail(ctx))
     assert desk.deliver(desk.record("1", "a"), desk.record("2", "a")) == ["parked", "parked"]
     runs = counting(desk, fail)
-    commit, unanswered = ParkedKeyRetryTransaction._check_and_commit, [StoreUnavailable("the answer was lost")]
+    commit, unanswered = ParkedKeyRetrier._check_and_commit, [StoreUnavailable("the answer was lost")]
 
-    def commit_unanswered_once(self: ParkedKeyRetryTransaction, *args: Any, **options: Any) -> Any:
+    def commit_unanswered_once(self: ParkedKeyRetrier, *args: Any, **options: Any) -> Any:
         marker_id = self.marker.id
         yield from commit(self, *args, **options)
         if unanswered:
             self.marker.id = marker_id  # it is cleared only after an answer
             raise unanswered.pop()
 
-    monkeypatch.setattr(ParkedKeyRetryTransaction, "_check_and_commit", commit_unanswered_once)
+    monkeypatch.setattr(ParkedKeyRetrier, "_check_and_commit", commit_unanswered_once)
     desk.forward(400.0)
     [lease] = desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=LEASE_S, most=1))
-    retry = ParkedKeyRetryTransaction(desk.config, lease)
+    retry = ParkedKeyRetrier(desk.config, lease)
     with closing(desk.runner()) as runner:
         with pytest.raises(StoreUnavailable):
             runner.drive(retry.commands())
@@ -124,7 +124,7 @@ def kill_before_commit(monkeypatch: pytest.MonkeyPatch, work: Callable[[], objec
         raise Killed
 
     with monkeypatch.context() as patch:
-        patch.setattr(TransactionalWorkItem, "_check_and_commit", die)
+        patch.setattr(MessageProcessorBase, "_check_and_commit", die)
         with pytest.raises(Killed):
             work()
 

@@ -11,7 +11,7 @@ from bothends import Retry
 from bothends.engine.handling.running.runner import SyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import Commands
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from tests.engine.worker.conftest import Booked, Desk, Placed
 
 
@@ -87,7 +87,7 @@ def test_every_window_of_a_drain(desk: Desk) -> None:
     def retry(runner: SyncHandlerRunner) -> Commands[None]:
         desk.forward(400)  # the dead worker's lease ends, the next retry is due
         leases = desk.run(desk.store.inbox.lease_due(desk.config.number, "d", lease_s=4.0, most=10))
-        return ParkedKeyRetryTransaction(runner.config, leases[0]).commands() if leases else iter_nothing()
+        return ParkedKeyRetrier(runner.config, leases[0]).commands() if leases else iter_nothing()
 
     deaths = each_death(desk, retry)
     assert deaths > 0

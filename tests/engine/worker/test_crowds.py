@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
-from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, RunExclusivelyCommand
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
+from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, RunHandlerAloneCommand
 from bothends.engine.handling.transactions.crash_suspects import CROWD_MIN, CrashSuspects
 from bothends.stores.inbox_types import LAPSES_MAX, UnfinishedHandlerRun
 from tests.engine.worker.conftest import Desk
@@ -64,8 +64,8 @@ def test_the_last_of_a_crowd_stay_in_it_and_a_large_batch_is_none() -> None:
 @pytest.mark.parametrize("store", ["sqlite"], indirect=True)
 @pytest.mark.parametrize("lapses", [0, LAPSES_MAX])
 def test_a_crowd_asks_for_no_exclusive_run_and_counts_a_lapse(desk: Desk, lapses: int) -> None:
-    class Shared(HandlerFencingCheck):
-        def exclude(self, wanted: RunExclusivelyCommand) -> ExclusiveRunAnswer:
+    class Shared(RunAndCommitFencingCheck):
+        def exclude(self, wanted: RunHandlerAloneCommand) -> ExclusiveRunAnswer:
             raise AssertionError("it would keep the others waiting")
 
     def handler(event: Any, ctx: Any) -> None:

@@ -2,7 +2,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.clock_thread import DatabaseClock, PauseDetector
 
 
@@ -27,17 +27,17 @@ def time(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 @pytest.mark.parametrize(
     ("ticks", "answers", "silence"),
     [
-        (True, True, UnresponsiveWorkerOrDatabase.NONE),
-        (True, False, UnresponsiveWorkerOrDatabase.DATABASE),
-        (False, False, UnresponsiveWorkerOrDatabase.PROCESS),
-        (False, True, UnresponsiveWorkerOrDatabase.PROCESS),
+        (True, True, StalledConnectionSide.NONE),
+        (True, False, StalledConnectionSide.DATABASE),
+        (False, False, StalledConnectionSide.PROCESS),
+        (False, True, StalledConnectionSide.PROCESS),
     ],
 )
 def test_a_watch_tells_which_side_stood_still_since_it_began(
     time: SimpleNamespace,
     ticks: bool,
     answers: bool,
-    silence: UnresponsiveWorkerOrDatabase,
+    silence: StalledConnectionSide,
 ) -> None:
     """A frozen process hears no database either, so its own pause counts first."""
 
@@ -52,16 +52,16 @@ def test_a_watch_tells_which_side_stood_still_since_it_began(
     clock.start()
     watched = clock.watch_for_silence()
     second(ticks=ticks, answers=answers)
-    assert watched() is UnresponsiveWorkerOrDatabase.NONE
+    assert watched() is StalledConnectionSide.NONE
     second(ticks=ticks, answers=answers)
     assert watched() is silence, "it lasts"
     second()
     later = clock.watch_for_silence()
     second()
-    assert (watched(), later()) == (silence, UnresponsiveWorkerOrDatabase.NONE)
+    assert (watched(), later()) == (silence, StalledConnectionSide.NONE)
 
 
 def test_a_clock_that_was_not_started_knows_no_silence(time: SimpleNamespace) -> None:
     watched = DatabaseClock(2.0).watch_for_silence()
     time.now_s += 60.0
-    assert watched() is UnresponsiveWorkerOrDatabase.NONE
+    assert watched() is StalledConnectionSide.NONE

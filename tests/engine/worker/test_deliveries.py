@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from bothends import ForeignJson, Service
-from bothends.engine.handling.transactions.delivery import DecodeResult, read, read_stored
+from bothends.engine.handling.transactions.delivery import DecodeStatus, read, read_stored
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
 from bothends.stores.rows import OrderingKey, pack_headers, unpack_headers
@@ -40,23 +40,23 @@ def record(*headers: tuple[str, bytes], key: bytes | None = b"o1", body: bytes |
 
 def test_a_record_becomes_an_event_with_its_name_and_queue() -> None:
     delivery = read(consumer(), record())
-    assert (delivery.decoded, delivery.event, delivery.name) == (DecodeResult.RUN, Placed("o1"), ("orders", "1"))
+    assert (delivery.decoded, delivery.event, delivery.name) == (DecodeStatus.RUN, Placed("o1"), ("orders", "1"))
     assert delivery.queue == OrderingKey(TOPIC, True, b"o1")
     assert read(consumer(), record(key=None)).queue == OrderingKey(TOPIC, False, b"1")
     assert read(consumer(), record(key=b"")).queue == OrderingKey(TOPIC, True, b"")
 
 
 def test_a_record_runs_unless_its_version_is_newer_than_the_handlers() -> None:
-    run, newer = DecodeResult.RUN, DecodeResult.NEWER
+    run, newer = DecodeStatus.RUN, DecodeStatus.NEWER
     for version, verdict in ((b"1", run), (b"2", run), (b"3", newer), (b"99", newer)):
         assert read(consumer(), record(("ce_dataversion", version))).decoded is verdict
-    assert read(consumer(), record()).decoded is DecodeResult.RUN
+    assert read(consumer(), record()).decoded is DecodeStatus.RUN
 
 
 def test_fields_that_were_added_are_ignored_and_missing_ones_are_named() -> None:
     assert read(consumer(), record(body=b'{"order":"o1","colour":"red"}')).event == Placed("o1")
     missing = read(consumer(), record(body=b'{"amount":1}'))
-    assert missing.decoded is DecodeResult.BROKEN
+    assert missing.decoded is DecodeStatus.BROKEN
     assert missing.problem is not None
     assert missing.problem.reason == "schema"
 
@@ -64,7 +64,7 @@ def test_fields_that_were_added_are_ignored_and_missing_ones_are_named() -> None
 def test_headers_that_are_no_text_stop_nobody() -> None:
     raw = b"\xc3\x28".decode("utf-8", "surrogateescape")
     delivery = read(consumer(), record(("bad", b"\xc3\x28"), (raw, b"v"), ("name", "ø".encode())))
-    assert delivery.decoded is DecodeResult.RUN
+    assert delivery.decoded is DecodeStatus.RUN
     assert delivery.message is not None
     assert ("bad", b"\xc3\x28") in list(delivery.message.headers)
     stored = delivery.to_stored(reason="x", error="", fingerprint="")
@@ -76,13 +76,13 @@ def test_a_letter_is_read_by_todays_declarations() -> None:
     delivery.attempts = 3
     stored = delivery.to_stored(reason="handler_error", error="e", fingerprint="f")._replace(position=9)
     again = read_stored(consumer(), stored)
-    assert (again.decoded, again.name, again.attempts, again.queue) == (DecodeResult.RUN, delivery.name, 3, delivery.queue)
+    assert (again.decoded, again.name, again.attempts, again.queue) == (DecodeStatus.RUN, delivery.name, 3, delivery.queue)
     assert again.record == replace(delivery.record, headers=list(delivery.record.headers))
     none = Service("shop").consumer("other")
     gone = read_stored(none, stored)
-    assert (gone.decoded, gone.name) == (DecodeResult.BROKEN, delivery.name)
+    assert (gone.decoded, gone.name) == (DecodeStatus.BROKEN, delivery.name)
     broken = read_stored(consumer(), stored._replace(headers=pack_headers([])))
-    assert (broken.decoded, broken.name) == (DecodeResult.BROKEN, delivery.name)
+    assert (broken.decoded, broken.name) == (DecodeStatus.BROKEN, delivery.name)
 
 
 def test_foreign_json_gets_its_id_key_and_source_by_rule() -> None:

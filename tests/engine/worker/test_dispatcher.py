@@ -13,9 +13,9 @@ import pytest
 from bothends.brokers import open_broker
 from bothends.brokers.contract import Partition
 from bothends.engine.handling.running import async_runner
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
-from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency
+from bothends.engine.worker.dispatcher import SOON_S, SerialOrParallelChooser
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.engine.worker.work import WorkStall
 from bothends.message import Record, RecordPosition
@@ -173,7 +173,7 @@ def test_an_event_costs_no_more_with_many_places():
 def share_alone(alone_share, together_share, seconds=60, gain=4.0, **options):
     """Returns the share of the time in which one thread works alone, if the threads use these shares of a core, and all of
     them are ``gain`` times as fast as one."""
-    width, alone = AdaptiveConcurrency(**options), []
+    width, alone = SerialOrParallelChooser(**options), []
     for step in range(seconds * 20):
         alone.append(width.is_single_threaded)
         for _ in range(1 if alone[-1] else 4):
@@ -204,7 +204,7 @@ def test_threads_that_were_no_faster_than_one_are_tried_only_now_and_then():
 
 
 def test_a_short_dip_keeps_one_thread_however_long_the_worker_was_idle_before():
-    width = AdaptiveConcurrency()
+    width = SerialOrParallelChooser()
     width.note_batch(100, 0.0, 0.25, 0.2)
     width.note_batch(100, 0.25, 0.75, 0.4)
     width.note_batch(100, 0.75, 1.0, 0.2)
@@ -229,7 +229,7 @@ def test_handlers_that_hardly_compute_are_never_tried_alone():
 @pytest.mark.parametrize("keyed", [True, False])
 @fast_time
 def test_a_backlog_passes_a_handler_that_waits_although_one_thread_worked_alone(pg_store, monkeypatch, keyed):
-    monkeypatch.setattr(AdaptiveConcurrency, "note_batch", lambda self, *_: setattr(self, "is_single_threaded", True))
+    monkeypatch.setattr(SerialOrParallelChooser, "note_batch", lambda self, *_: setattr(self, "is_single_threaded", True))
     go_on, ids = threading.Event(), [str(n) for n in range(40)]
     with closing(Desk(pg_store)) as desk, closing(open_broker(f"memory://{uuid.uuid4().hex}")) as broker:
 
@@ -268,7 +268,7 @@ async def test_a_coroutine_that_gets_on_keeps_the_others_from_helping(desk):
     flight, now_s, helped = flight_with("abcdefgh", alone=True), [0.0], []
     work = flight.hand_out(0, 4, 0.0)
 
-    class Entering(HandlerFencingCheck):
+    class Entering(RunAndCommitFencingCheck):
         def enter(self, culprits):
             flight.enter(work, culprits, 100.0 + now_s[0])
             return True
@@ -291,7 +291,7 @@ def test_coroutines_get_help_sooner_than_threads():
 
 
 def test_batches_that_outlast_a_decision_give_way_to_one_thread_too():
-    width = AdaptiveConcurrency()
+    width = SerialOrParallelChooser()
     for second in range(3):
         for thread in range(4):
             width.note_batch(100, second + thread / 100, second + 1 + thread / 100, 0.2)

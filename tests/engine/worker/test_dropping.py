@@ -12,7 +12,7 @@ from bothends.admin.console import AdminDatabase
 from bothends.admin.keys import ConsumerReplyOutboxPair
 from bothends.base.codecs.requests import FailureReply
 from bothends.engine.handling.transactions.commands import Released
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.repairs.audit import AuditActor
 from bothends.features.limits.dropping import ParkedMessageDropper
 from bothends.service.sagas.machine import _status_after
@@ -104,7 +104,7 @@ def test_a_leased_key_stays_and_a_worker_whose_lease_has_run_out_cannot_commit(d
     desk.forward(2 * LEASE_S)
     assert drop(desk, "1") == (1, {})
     with closing(desk.runner()) as runner, pytest.raises(Released):
-        runner.drive(ParkedKeyRetryTransaction(desk.config, lease).commands())
+        runner.drive(ParkedKeyRetrier(desk.config, lease).commands())
     assert after(desk, HOUR_S) == ["b1"]
 
 

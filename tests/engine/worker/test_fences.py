@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from bothends import Retry, Transient
 from bothends.brokers.contract import Broker, Partition
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.commands import Released
 from bothends.engine.worker import Worker
 from bothends.engine.worker.in_flight import InFlightTracker
@@ -170,7 +170,7 @@ def test_a_message_without_a_key_waits_for_its_own_run_when_its_partition_return
 
 
 def test_a_late_run_does_not_commit_once_another_reader_has_found_the_topic_made_anew(desk: Desk) -> None:
-    class Late(HandlerFencingCheck):
+    class Late(RunAndCommitFencingCheck):
         is_owner = True
 
         def may_begin(self) -> bool:

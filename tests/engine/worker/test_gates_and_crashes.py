@@ -8,12 +8,12 @@ from dataclasses import replace
 import pytest
 
 from bothends import Permanent, Retry
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, NotBegun
-from bothends.engine.handling.transactions.delivery import ParkMessageDecision
+from bothends.engine.handling.transactions.delivery import ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import AdmissionGate
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.repairs.redrive import redrive
 from bothends.errors import StoreUnavailable
@@ -38,7 +38,7 @@ class Overtaken(Free):
     def set_aside(self, config, deliveries):
         yield from ()
         for delivery in deliveries if self.is_full else ():
-            delivery.waiting = ParkMessageDecision("full")
+            delivery.waiting = ParkInWaitQueueDecision("full")
 
     def confirm(self, config, part, marker):
         yield from ()
@@ -57,7 +57,7 @@ def survives(desk, number, records=(), gates=None):
         desk.forward(HOUR_S)
         desk.run(ParkedKeyScheduler(config).wake_all_lines())
         leases = desk.run(desk.store.inbox.lease_due(config.number, "worker", lease_s=LEASE_S, most=100))
-        works = [ParkedKeyRetryTransaction(config, lease) for lease in leases]
+        works = [ParkedKeyRetrier(config, lease) for lease in leases]
     with closing(Life(config)) as runner:
         runner.connect()
         try:
@@ -103,7 +103,7 @@ def test_a_suspect_that_loses_its_slot_before_each_run_does_not_kill_for_ever(de
     assert (deaths, desk.rows("reason, crashes", "dead_letters"), desk.rows("id", "runs")) == (3, [("worker_lost", 2)], [])
 
 
-class Stopping(HandlerFencingCheck):
+class Stopping(RunAndCommitFencingCheck):
     is_stopping = False
 
     def may_begin(self):

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun
+from bothends.engine.handling.transactions.commands import EndSuspectIsolationCommand, ExclusiveRunAnswer
 from bothends.engine.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 
-LAPSE = ExpireExclusiveRun(run=7, lapses=1)
+LAPSE = EndSuspectIsolationCommand(run=7, lapses=1)
 
 
 @pytest.fixture(autouse=True)

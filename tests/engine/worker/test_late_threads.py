@@ -19,7 +19,7 @@ from bothends import Retry
 from bothends.base.system.interrupts import Interrupted, interrupt
 from bothends.brokers.memory import MemoryBroker
 from bothends.engine.handling.running.middleware import wrap_in_middleware
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker import Worker
 from bothends.errors import StoreUnavailable
 from tests.engine.worker.conftest import TOPIC, Desk, Placed
@@ -236,8 +236,8 @@ def test_a_silent_database_uses_no_grace_and_excuses_no_stuck_run(
 ) -> None:
     handler, is_silent = Hanging(desk), [True]
 
-    def watch(_: object) -> Callable[[], UnresponsiveWorkerOrDatabase]:
-        found = UnresponsiveWorkerOrDatabase.DATABASE if is_silent else UnresponsiveWorkerOrDatabase.NONE
+    def watch(_: object) -> Callable[[], StalledConnectionSide]:
+        found = StalledConnectionSide.DATABASE if is_silent else StalledConnectionSide.NONE
         return lambda: found
 
     monkeypatch.setattr("bothends.engine.worker.clock_thread.DatabaseClock.watch_for_silence", watch)

@@ -26,7 +26,7 @@ from bothends.engine.worker.host import WorkerHost
 from bothends.errors import EffectNotAllowed, RetryAfter, StoreUnavailable
 from bothends.stores import Store, open_store, warnings
 from bothends.stores.postgresql.connection import PostgresqlAsyncConnection
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Sql
 from tests.engine.worker.conftest import LEASE_S, TOPIC, Booked, Desk
 from tests.engine.worker.working import Run, fast_time, join, publish, real_time, time_out
@@ -413,7 +413,7 @@ def test_a_lock_that_a_reading_takes_stays_with_its_run(process: Process) -> Non
 
 
 def test_an_extra_connection_in_steady_use_starves_no_other_kind() -> None:
-    loans = connection_loans.ConnectionAllocator[str](connection_loans.ConnectionLoanLimits(1, 9, 9))
+    loans = connection_loans.ConnectionAllocator[str](connection_loans.ConnectionLoanCountLimits(1, 9, 9))
     loans.opened(loans.ask("slow", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, 0.0), "first", 0.0)
     quick = loans.ask("quick", "plain", connection_loans.ConnectionLoanPurpose.BEGIN, 0.0)
     loans.tick(now_s := connection_loans.STARVED_S)
@@ -626,7 +626,7 @@ def test_calls_that_wait_for_leases_read_a_hundred_times_a_second_together(
             all_wait.set()
         await (all_wait if len(pauses) <= calls else go).wait()
 
-    def read_leased(effect: ExternalCallKey, **options: Any) -> Any:
+    def read_leased(effect: ExternalCallPrimaryKey, **options: Any) -> Any:
         row = yield from read(effect, **options)
         assert go.is_set() or 0 < row.left_s <= LEASE_S
         return row._replace(leased=not go.is_set(), left_s=min(left_s, row.left_s))
@@ -639,7 +639,7 @@ def test_calls_that_wait_for_leases_read_a_hundred_times_a_second_together(
     desk = process.consumer(handler, effects=True, concurrency=calls)
     process.stack.callback(process.loop.call_soon_threadsafe, go.set)  # before the worker stops
     for id in range(calls):
-        effect = ExternalCallKey(desk.config.number, "orders", str(id), "pay")
+        effect = ExternalCallPrimaryKey(desk.config.number, "orders", str(id), "pay")
         desk.run(desk.store.effects.start(effect, key="k", worker="dead", lease_s=LEASE_S))
     process.send(desk, calls)
     until(lambda: len(pauses) == 2 * calls)

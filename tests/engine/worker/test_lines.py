@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from bothends.engine.handling.transactions import wait_queue_waker
-from bothends.engine.handling.transactions.delivery import ParkMessageDecision
+from bothends.engine.handling.transactions.delivery import ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import AdmissionGate, ParkedKeyReleaseQuota
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.stores.schema import apply
@@ -28,7 +28,7 @@ class Door(AdmissionGate):
         yield from ()
         for delivery in deliveries:
             if delivery.name[1] in self.shut:
-                delivery.waiting = ParkMessageDecision(f"door:{delivery.name[1][0]}")
+                delivery.waiting = ParkInWaitQueueDecision(f"door:{delivery.name[1][0]}")
 
     def find_room(self, config, lines):
         yield from ()

@@ -9,12 +9,12 @@ import pytest
 
 from bothends import Limit, NotSent, Retry, Unavailable
 from bothends.features.limits.gate import limit_gates
-from bothends.stores.common.begun import UnfinishedMessageHistory, select_not_begun
+from bothends.stores.common.begun import WaitingMessageRunHistory, select_not_begun
 
 
 def not_begun(desk):
     rows = desk.rows("source, id, history, crashes, redrives", "parked")
-    waiting = [UnfinishedMessageHistory((source, id), *rest) for source, id, *rest in rows]
+    waiting = [WaitingMessageRunHistory((source, id), *rest) for source, id, *rest in rows]
     return sorted(id for _, id in desk.run(select_not_begun(desk.store, desk.config.number, waiting)))
 
 

@@ -18,7 +18,7 @@ from bothends.base.ids import derived_id
 from bothends.brokers import open_broker
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.running.runner import SyncHandlerRunner
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CallHandlerCommand, CommitCommand, ControlCommand, Released
 from bothends.engine.handling.transactions.on_dead import CRASHES_MAX
@@ -377,7 +377,7 @@ def test_a_commit_without_an_answer_neither_repeats_nor_loses_the_call(desk: Des
 
 
 def test_it_finishes_a_run_whose_partition_has_moved(desk: Desk) -> None:
-    class Moved(HandlerFencingCheck):
+    class Moved(RunAndCommitFencingCheck):
         def may_begin(self) -> bool:
             return not runs
 

@@ -23,7 +23,7 @@ from bothends.brokers.memory import MemoryBroker
 from bothends.demo.proxies import ProxyProcessController, TcpAddress
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.commands import CommitCommand
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.clock_thread import DatabaseClock
 from bothends.engine.worker.in_flight import InFlightTracker
 from bothends.errors import Blame, PublishError, StoreUnavailable
@@ -128,7 +128,7 @@ def test_a_transaction_that_the_server_ended_because_it_was_not_heard_is_nobodys
             proxies.silence("database", "requests")
             go.set()
             watched = clocks[-1].watch_for_silence()
-            until(lambda: watched() is UnresponsiveWorkerOrDatabase.DATABASE)
+            until(lambda: watched() is StalledConnectionSide.DATABASE)
             for _ in range(2):  # the second note of the process was begun in the silence
                 noted_s = clocks[-1]._process._last_s
                 until(lambda noted_s=noted_s: clocks[-1]._process._last_s > noted_s)

@@ -11,9 +11,9 @@ from bothends import Retry, event
 from bothends.base.codecs.resent import ResentEventHeader, encode
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
-from bothends.engine.handling.transactions.delivery import DecodeResult
+from bothends.engine.handling.transactions.delivery import DecodeStatus
 from bothends.engine.handling.transactions.gates import AdmissionGate
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.errors import Undecodable
 from bothends.features.limits.gate import limit_gates
 from tests.engine.worker.conftest import TOPIC
@@ -90,7 +90,7 @@ class Breaking(AdmissionGate):
         yield from ()
         for delivery in part:
             if delivery.name[1] == self.id:
-                delivery.decoded = DecodeResult.BROKEN
+                delivery.decoded = DecodeStatus.BROKEN
                 delivery.problem = Undecodable("it is broken", reason="schema")
         return part
 
@@ -124,7 +124,7 @@ MISTAKES = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-@pytest.mark.parametrize("work", [FetchedBatchProcessor, ParkedKeyRetryTransaction])
+@pytest.mark.parametrize("work", [FetchedBatchProcessor, ParkedKeyRetrier])
 def test_a_transaction_is_rolled_back_unless_each_message_has_one_outcome(desk, monkeypatch, work, mistake):
     record_success = work._record_success
 
@@ -133,8 +133,8 @@ def test_a_transaction_is_rolled_back_unless_each_message_has_one_outcome(desk, 
         if deliveries[0].name[1] == "c":
             MISTAKES[mistake](writes.outcomes)
 
-    park_behind_a_failure(desk, "abc" if work is ParkedKeyRetryTransaction else "a")
-    records = [] if work is ParkedKeyRetryTransaction else [desk.record(id, "other") for id in "bc"]
+    park_behind_a_failure(desk, "abc" if work is ParkedKeyRetrier else "a")
+    records = [] if work is ParkedKeyRetrier else [desk.record(id, "other") for id in "bc"]
     with closing(desk.runner()) as runner:
 
         def handle_all():

@@ -11,7 +11,7 @@ from bothends import Retry
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.commands import Released
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Sql
@@ -54,7 +54,7 @@ def test_live_messages_never_overtake_a_key_that_is_being_retried(desk: Desk) ->
         assert desk.deliver(desk.record(f"a{at}", "k"), desk.record(f"b{at}", "k")) == ["parked", "parked"]
         broken[0] = False
         desk.forward(400)
-        commands = ParkedKeyRetryTransaction(desk.config, lease(desk)[0]).commands()
+        commands = ParkedKeyRetrier(desk.config, lease(desk)[0]).commands()
         count, pending, ended = 0, [desk.record(f"c{at}", "k")], False
         command = next(commands)
         while not ended:
@@ -107,9 +107,9 @@ def test_a_worker_whose_lease_was_taken_commits_nothing(desk: Desk) -> None:
     assert second.epoch == first.epoch + 1
     runner = desk.runner()
     with pytest.raises(Released):
-        runner.drive(ParkedKeyRetryTransaction(desk.config, first).commands())
+        runner.drive(ParkedKeyRetrier(desk.config, first).commands())
     assert desk.effects() == []
-    retry = ParkedKeyRetryTransaction(desk.config, second)
+    retry = ParkedKeyRetrier(desk.config, second)
     runner.drive(retry.commands())
     runner.close()
     assert desk.effects() == ["1", "2"]

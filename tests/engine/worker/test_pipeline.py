@@ -18,7 +18,7 @@ from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.batch_sizer import BatchSizer
 from bothends.engine.handling.transactions.commands import ControlCommand, Released
 from bothends.stores import Store
-from bothends.stores.postgresql.pipeline import PipelinedWriteCursor
+from bothends.stores.postgresql.pipeline import QueuedWriteDummyCursor
 from tests.engine.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.engine.worker.working import move_loop_clock, publish, working
 from tests.waiting import HANG_S, until
@@ -343,7 +343,7 @@ def test_after_some_words_a_call_collects_no_more_writes(pg: Desk, word: str) ->
 
     declare(pg, handler)
     deliver(pg)
-    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors[2:]] == [True, False] * 11
+    assert [type(cursor) is QueuedWriteDummyCursor for cursor in cursors[2:]] == [True, False] * 11
 
 
 def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
@@ -355,7 +355,7 @@ def test_writes_after_an_emitted_event_are_collected(pg: Desk) -> None:
 
     declare(pg, handler)
     deliver(pg)
-    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors] == [False] + [True] * 11
+    assert [type(cursor) is QueuedWriteDummyCursor for cursor in cursors] == [False] + [True] * 11
 
 
 @pytest.mark.parametrize(
@@ -377,7 +377,7 @@ def test_which_writes_are_collected(pg: Desk, sql: str | bytes, options: dict[st
     cursors: list[Any] = []
     declare(pg, lambda event, ctx: cursors.append(ctx.connection.execute(sql, (pg.service.name, ctx.message.id, 1), **options)))
     deliver(pg)
-    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors] == [False] + [collected] * 11
+    assert [type(cursor) is QueuedWriteDummyCursor for cursor in cursors] == [False] + [collected] * 11
     assert pg.effects() == IDS
 
 
@@ -393,7 +393,7 @@ def test_at_most_a_megabyte_of_parameters_waits(pg: Desk) -> None:
         ),
     )
     deliver(pg)
-    assert [type(cursor) is PipelinedWriteCursor for cursor in cursors] == [False, True, True] * 4
+    assert [type(cursor) is QueuedWriteDummyCursor for cursor in cursors] == [False, True, True] * 4
     assert pg.effects() == IDS
 
 

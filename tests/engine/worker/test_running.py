@@ -25,9 +25,9 @@ from bothends.brokers.contract import Broker
 from bothends.brokers.memory import MemoryBroker
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.engine.worker import heartbeat
-from bothends.engine.worker.heartbeat import LongHandlerCallRecorder
+from bothends.engine.worker.heartbeat import SlowHandlerRecorder
 from bothends.service.application import observed
-from bothends.stores.common.running import RunningCallNote
+from bothends.stores.common.running import CurrentCallInBatch
 from tests.engine.worker.conftest import TOPIC, Desk
 from tests.engine.worker.working import publish, time_out, working
 from tests.waiting import HANG_S, until, until_none_left
@@ -150,9 +150,9 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
     gate = Gate()
     desk.declare(getattr(gate, kind), timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
-    turns, store = list[None](), LongHandlerCallRecorder.store_changes
+    turns, store = list[None](), SlowHandlerRecorder.store_changes
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(LongHandlerCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
+        patch.setattr(SlowHandlerRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
         with held(desk, broker, gate, **BATCHES):
             assert [len(json.loads(names)) for (names,) in desk.rows("messages", "runs")] == [3]
             turns.clear()
@@ -162,8 +162,8 @@ def test_of_a_batch_the_slow_message_is_named(desk: Desk, broker: Broker, kind: 
 
 
 def test_a_long_call_is_stored_once(desk: Desk, broker: Broker, notes: list[Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    gate, turns, store = Gate(), list[None](), LongHandlerCallRecorder.store_changes
-    monkeypatch.setattr(LongHandlerCallRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
+    gate, turns, store = Gate(), list[None](), SlowHandlerRecorder.store_changes
+    monkeypatch.setattr(SlowHandlerRecorder, "store_changes", lambda *given: (store(*given), turns.append(None)))
     desk.declare(gate.plain, timeout_s=HANG_S)
     publish(broker, desk, ONE_KEY)
     with held(desk, broker, gate, **BATCHES):
@@ -315,7 +315,7 @@ def test_the_age_is_the_databases_and_has_no_limit(desk: Desk, mark: Callable[..
 @on_postgresql
 def test_a_note_waits_for_no_row(desk: Desk, mark: Callable[..., int]) -> None:
     number, session = mark("a", "b"), desk.run(desk.store.sessions.open(desk.connection.driver, 60.0))
-    note = RunningCallNote(
+    note = CurrentCallInBatch(
         this_process(desk.store.dialect.has_server),
         number,
         session,

@@ -13,7 +13,7 @@ import pytest
 from bothends import NOT_DONE, event
 from bothends.engine.handling.running.async_runner import AsyncHandlerRunner
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from tests.engine.worker.conftest import TOPIC, Booked, Desk, Placed
 from tests.engine.worker.test_sessions import deliver_async
 
@@ -138,7 +138,9 @@ async def test_a_call_that_has_not_begun_when_its_handler_ends_is_not_made(desk:
     runner = AsyncHandlerRunner(desk.declare(handler, effects=True).config)
     [delivery] = desk.read(desk.record("1"))
     desk.run(
-        desk.store.effects.start(ExternalCallKey(desk.config.number, *delivery.name, "pay"), key="k", worker="dead", lease_s=0)
+        desk.store.effects.start(
+            ExternalCallPrimaryKey(desk.config.number, *delivery.name, "pay"), key="k", worker="dead", lease_s=0
+        )
     )
     await runner.drive(FetchedBatchProcessor(desk.config, [delivery]).commands())
     go.set()

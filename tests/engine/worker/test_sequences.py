@@ -17,7 +17,7 @@ from pika.adapters.thread_safe_connection import Connection
 from bothends import ConfigError, InvalidEvent, Permanent, Retry, Service, event
 from bothends.admin import consumers, keys
 from bothends.brokers import open_broker
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.repairs import redrive_jobs
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.dead_letters import DeadLetterFilter
@@ -253,7 +253,7 @@ def test_patience_does_not_end_while_the_next_version_waits_for_its_run(desk: De
     desk.deliver(*records(desk, "a1"))
     with closing(desk.runner()) as runner:  # one key at a time, the longest waiting first, as behind a slow handler
         while leases := desk.run(desk.store.inbox.lease_due(desk.config.number, "worker", lease_s=HANG_S, most=1)):
-            runner.drive(ParkedKeyRetryTransaction(desk.config, leases[0]).commands())
+            runner.drive(ParkedKeyRetrier(desk.config, leases[0]).commands())
     assert drain(desk, 901.0) == ["a1", "a2", "a3", "a4", "a5"]
     assert desk.rows("message_id", "dead_letters") == [("a7",)]
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from bothends.engine.handling.transactions.delivery import ParkMessageDecision
+from bothends.engine.handling.transactions.delivery import ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import AdmissionGate
 from tests.features.requests.test_expired_requests import Cancel
 
@@ -14,7 +14,7 @@ from tests.features.requests.test_expired_requests import Cancel
 class Closed(AdmissionGate):
     def set_aside(self, config, deliveries):
         for delivery in deliveries:
-            delivery.waiting = ParkMessageDecision("closed")
+            delivery.waiting = ParkInWaitQueueDecision("closed")
         yield from ()
 
 

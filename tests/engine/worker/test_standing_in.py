@@ -9,14 +9,14 @@ import pytest
 
 from bothends.core.consuming import HandlerTimeout
 from bothends.engine.handling.transactions.verdict import (
+    StalledConnectionSide,
     UnattributedFailure,
-    UnresponsiveWorkerOrDatabase,
     may_be_excused,
     verdict_at_end,
 )
 from bothends.runtime.lease_renewer import ChildProcessLeaseRenewer, WorkerLeaseLocation
 from bothends.stores.leased import renew_all
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Sql, run
 from bothends.testing.clock import earlier
 from tests.engine.worker.conftest import Desk
@@ -26,12 +26,12 @@ from tests.waiting import HANG_S, until
 LEASE_S = 4 * HANG_S
 
 
-def leased_by_a(desk: Desk) -> ExternalCallKey:
+def leased_by_a(desk: Desk) -> ExternalCallPrimaryKey:
     """Gives the worker ``a`` a key and a call."""
     failing_once(desk, "1", first_s=0.0)
     desk.deliver(desk.record("1", "k"))
     assert lease(desk, "a", LEASE_S)
-    effect = ExternalCallKey(consumer=desk.config.number, source="shop", message_id="1", name="charge")
+    effect = ExternalCallPrimaryKey(consumer=desk.config.number, source="shop", message_id="1", name="charge")
     desk.run(desk.store.effects.start(effect, key="k", worker="a", lease_s=LEASE_S))
     return effect
 
@@ -92,10 +92,10 @@ def test_a_workers_sessions_are_renewed_although_its_transaction_has_locked_its_
 
 
 @pytest.mark.parametrize(
-    ("silence", "excused"), [(UnresponsiveWorkerOrDatabase.COMPUTING, True), (UnresponsiveWorkerOrDatabase.PROCESS, False)]
+    ("silence", "excused"), [(StalledConnectionSide.COMPUTING, True), (StalledConnectionSide.PROCESS, False)]
 )
 def test_a_transaction_that_was_ended_while_a_handler_computed_is_a_timeout_that_may_be_excused(
-    silence: UnresponsiveWorkerOrDatabase, excused: bool
+    silence: StalledConnectionSide, excused: bool
 ) -> None:
     """As an outage it would cost nothing, and so be repeated for ever."""
     found = verdict_at_end(psycopg.OperationalError("server closed the connection unexpectedly"), silence)

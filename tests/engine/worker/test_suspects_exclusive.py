@@ -13,7 +13,7 @@ import pytest
 
 from bothends import Retry
 from bothends.brokers.memory import MemoryBroker
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer
 from bothends.engine.worker.suspect_isolation import EXCLUSIVE_S, CrashSuspectIsolation
 from bothends.stores import Store
@@ -132,7 +132,7 @@ def test_a_suspect_keeps_its_counts_if_another_writer_follows_its_marker(
     turn: ExclusiveRunAnswer,
     marker: tuple[int, int, int],
 ) -> None:
-    inbox, permit, seen = desk.store.inbox, HandlerFencingCheck(), []
+    inbox, permit, seen = desk.store.inbox, RunAndCommitFencingCheck(), []
     mark_start = type(inbox).mark_start
 
     def followed(*arguments: Any, **options: Any) -> Any:

@@ -6,7 +6,7 @@ import pytest
 
 from bothends import Retry
 from bothends.core.consuming import HandlerTimeout, decide_crash, decide_failure, fingerprint_of_reason
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, problem_failure
 from bothends.errors import Undecodable
 from bothends.message import Message, Record, RecordPosition
 
@@ -39,7 +39,7 @@ def conflicting(delivery: Delivery) -> str:
 def test_causes_are_by_task(fail: Callable[[Delivery], str], type_: str, count: int) -> None:
     record, causes = Record(RecordPosition("t", 0, 0), None, None, (), 0), set()
     for n, subject in enumerate(["shop.tasks.a", "shop.tasks.b", "shop.tasks.a"]):
-        delivery = Delivery(record, DecodeResult.RUN, Message(str(n), "shop", type_, subject=subject))
+        delivery = Delivery(record, DecodeStatus.RUN, Message(str(n), "shop", type_, subject=subject))
         logged = fail(delivery)
         assert delivery.to_stored(reason="", error="", fingerprint=logged).fingerprint == logged
         causes.add(logged)

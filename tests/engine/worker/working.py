@@ -14,7 +14,7 @@ from bothends.brokers.contract import Broker, Outgoing
 from bothends.engine.worker import Worker
 from bothends.engine.worker.maintenance import ConsumerMaintenance
 from bothends.engine.worker.slot import HandlerSlot
-from bothends.engine.worker.slots import HandlerSlotScheduler
+from bothends.engine.worker.slots import HandlerRunScheduler
 from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
 from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.features import wiring
@@ -54,7 +54,7 @@ def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
         threading.Event(),
         threading.Event(),
         HandlerSlot.abandon,
-        HandlerSlotScheduler._fail,
+        HandlerRunScheduler._fail,
     )
 
     def abandon_late(slot: HandlerSlot) -> None:
@@ -63,7 +63,7 @@ def return_when_abandoned(monkeypatch: pytest.MonkeyPatch) -> threading.Event:
         abandon(slot)
 
     monkeypatch.setattr(HandlerSlot, "abandon", abandon_late)
-    monkeypatch.setattr(HandlerSlotScheduler, "_fail", lambda *arguments: (fail(*arguments), has_returned.set()))
+    monkeypatch.setattr(HandlerRunScheduler, "_fail", lambda *arguments: (fail(*arguments), has_returned.set()))
     monkeypatch.setattr(ConsumerMaintenance, "_end_abandoned_sessions", lambda maintenance: None)
     return may_return
 

@@ -19,7 +19,7 @@ from bothends.brokers import open_broker
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
 from bothends.features.jobs.planning import plan
-from bothends.features.jobs.status_hooks import PeriodicJobStatusReportHooks, job_status
+from bothends.features.jobs.status_hooks import PeriodicJobStatusHooks, job_status
 from bothends.stores.common.sequences import JOB, EntityVersionSteps
 from bothends.stores.consumers import by_name, recorded
 from bothends.testing import Harness
@@ -68,7 +68,7 @@ def findings(desk: Desk) -> str:
     assert job.schedule is not None
     [row] = [row for row in desk.run(consumer_status(admin)) if row["consumer"] == job.name]
     status = row | {"worker_alive": True, "job": desk.run(job_status(admin, job.name, job.schedule))}
-    return str(of_consumer(status, PeriodicJobStatusReportHooks().problems(status)))
+    return str(of_consumer(status, PeriodicJobStatusHooks().problems(status)))
 
 
 def test_two_workers_take_over_from_a_killed_one(desk: Desk) -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from bothends.core.limits import AppliedLimit, Limit, RateLimit, text_of_value
 from bothends.errors import ConfigError
-from bothends.features.limits.slots import LimitAvailabilitySnapshot, LimitSlotRequest, RateSlotLatenessTracker, allot
+from bothends.features.limits.slots import LimitAvailability, LimitSlotRequest, RateSlotLatenessTracker, allot
 from bothends.stores.limits.counter_rows import SharedLimitTurns
 
 NOW = 1_800_000_000.0
@@ -66,9 +66,7 @@ def test_no_sliding_window_has_too_many_runs_although_they_begin_late(text, pace
     now_s, slot_at, runs = NOW, 0.0, []
     while len(runs) < 6 * rate.runs + 20:
         demands = [LimitSlotRequest(key, [API]) for key in range(chance.choice([1, 50]))]
-        found = allot(
-            demands, {API.counter: LimitAvailabilitySnapshot(rate, math.inf, slot_at, paces)}, now_s, pace_s=2.0, grace_s=0.0
-        )
+        found = allot(demands, {API.counter: LimitAvailability(rate, math.inf, slot_at, paces)}, now_s, pace_s=2.0, grace_s=0.0)
         slot_at = found.slots.get(API.counter, slot_at)
         runs += [found.start_s + chance.choice([0, rate.late_s * 0.99]) for _ in range(found.decided - len(found.refused))]
         now_s += chance.random() * rate.burst_s / 2
@@ -79,9 +77,9 @@ def test_no_sliding_window_has_too_many_runs_although_they_begin_late(text, pace
 
 def test_a_message_takes_all_its_slots_or_none_and_its_key_waits_with_it():
     counters = {
-        API.counter: LimitAvailabilitySnapshot(RateLimit(1000, 1.0), math.inf, 0.0),
-        ANNA.counter: LimitAvailabilitySnapshot(None, 0, 0.0),
-        BEN.counter: LimitAvailabilitySnapshot(None, 1, 0.0),
+        API.counter: LimitAvailability(RateLimit(1000, 1.0), math.inf, 0.0),
+        ANNA.counter: LimitAvailability(None, 0, 0.0),
+        BEN.counter: LimitAvailability(None, 1, 0.0),
     }
     demands = [LimitSlotRequest(1, [ANNA, API]), LimitSlotRequest(1, [BEN, API]), LimitSlotRequest(2, [BEN, API])]
     found = allot(demands, counters, NOW, pace_s=2.0, grace_s=0.0)
@@ -90,18 +88,18 @@ def test_a_message_takes_all_its_slots_or_none_and_its_key_waits_with_it():
 
 
 def test_no_slot_is_given_out_far_ahead():
-    counters = {API.counter: LimitAvailabilitySnapshot(RateLimit(1, 3600.0), math.inf, NOW, paces=True)}
+    counters = {API.counter: LimitAvailability(RateLimit(1, 3600.0), math.inf, NOW, paces=True)}
     found = allot([LimitSlotRequest(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0)
     assert (found.decided, found.slots) == (0, {})
     assert found.paced_by == (API, pytest.approx(NOW + 3600 * 1.04, abs=0.01))
 
 
 def test_a_clock_that_was_set_back_stops_nothing():
-    assert LimitAvailabilitySnapshot(RateLimit(10, 1.0), math.inf, NOW + 30 * 86_400).find_ready_time(NOW) == NOW
+    assert LimitAvailability(RateLimit(10, 1.0), math.inf, NOW + 30 * 86_400).find_ready_time(NOW) == NOW
 
 
 def test_a_free_slot_of_running_is_used_at_once():
-    counters = {API.counter: LimitAvailabilitySnapshot(None, 1, NOW, paces=True)}
+    counters = {API.counter: LimitAvailability(None, 1, NOW, paces=True)}
     assert (
         allot([LimitSlotRequest(1, [API]), LimitSlotRequest(2, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == NOW
     )
@@ -113,10 +111,10 @@ def test_a_slot_that_is_owed_is_not_taken_ahead_and_the_others_are_used():
             [LimitSlotRequest(key, [API]) for key in range(50)], {API.counter: counter}, NOW, pace_s=2.0, grace_s=0.0
         ).decided
 
-    slow, fast = (LimitAvailabilitySnapshot(RateLimit(runs, 1.0), math.inf, NOW - 0.05, paces=True) for runs in (10, 1000))
+    slow, fast = (LimitAvailability(RateLimit(runs, 1.0), math.inf, NOW - 0.05, paces=True) for runs in (10, 1000))
     assert (count_runs(slow), count_runs(slow._replace(owed=1))) == (1, 0)
     assert count_runs(fast._replace(owed=1)) == count_runs(fast) - 1 > 0
-    assert LimitAvailabilitySnapshot(None, 3, 0.0, owed=1).count_room(NOW, NOW) == 2
+    assert LimitAvailability(None, 3, 0.0, owed=1).count_room(NOW, NOW) == 2
 
 
 def test_a_delay_that_all_runs_have_soon_costs_no_slots():
@@ -138,7 +136,7 @@ def count_runs_beside_a_slow_consumer(shared, own, order):
     for step in range(6_000):
         now, consumer = NOW + step / 200, 1 + step % 2
         counters = {
-            use.counter: LimitAvailabilitySnapshot(
+            use.counter: LimitAvailability(
                 rates[use],
                 free[use] - sum(end > now for end in ends[use][-20:]),
                 slots[use],
@@ -164,12 +162,12 @@ def count_runs_beside_a_slow_consumer(shared, own, order):
 @pytest.mark.parametrize("order", [1, -1])
 @pytest.mark.parametrize(
     "own",
-    [LimitAvailabilitySnapshot(RateLimit(1, 1.0), math.inf, 0), LimitAvailabilitySnapshot(None, 1, 0)],
+    [LimitAvailability(RateLimit(1, 1.0), math.inf, 0), LimitAvailability(None, 1, 0)],
     ids=["rate", "running"],
 )
 @pytest.mark.parametrize(
     "shared",
-    [LimitAvailabilitySnapshot(RateLimit(20, 1.0), math.inf, 0), LimitAvailabilitySnapshot(None, 1, 0)],
+    [LimitAvailability(RateLimit(20, 1.0), math.inf, 0), LimitAvailability(None, 1, 0)],
     ids=["rate", "running"],
 )
 def test_a_consumer_that_waits_for_its_own_limit_leaves_a_shared_one_to_others(shared, own, order):
@@ -181,8 +179,8 @@ def test_a_consumer_that_waits_for_its_own_limit_leaves_a_shared_one_to_others(s
 @pytest.mark.parametrize(("is_shared", "start_s"), [(False, pytest.approx(NOW + 1.04, abs=0.001)), (True, None)])
 def test_a_shared_rate_is_not_moved_ahead_to_the_slot_of_a_slower_limit(is_shared, start_s):
     counters = {
-        API.counter: LimitAvailabilitySnapshot(RateLimit(20, 1.0), math.inf, NOW, paces=True, is_shared=is_shared),
-        ANNA.counter: LimitAvailabilitySnapshot(RateLimit(1, 1.0), math.inf, NOW, paces=True),
+        API.counter: LimitAvailability(RateLimit(20, 1.0), math.inf, NOW, paces=True, is_shared=is_shared),
+        ANNA.counter: LimitAvailability(RateLimit(1, 1.0), math.inf, NOW, paces=True),
     }
     assert allot([LimitSlotRequest(1, [API, ANNA])], counters, NOW, pace_s=2.0, grace_s=0.0).start_s == start_s
     assert allot([LimitSlotRequest(1, [API])], counters, NOW, pace_s=2.0, grace_s=0.0).decided == 1

@@ -11,11 +11,16 @@ import pytest
 
 from bothends.base.codecs import manifests
 from bothends.engine.relay import Relay
-from bothends.engine.relay.events import PublishingPausedNotice, RelayDatabaseUnavailable, RelayLanesChanged, RelaySourceChanged
+from bothends.engine.relay.events import (
+    PublishingPausedNotice,
+    RelayDatabaseUnavailable,
+    RelayLaneOwnershipNotice,
+    RelaySourceSwitchNotice,
+)
 from bothends.engine.relay.lease import LeasedRelayLoop
 from bothends.engine.relay.records import BODY
 from bothends.errors import StoreUnavailable
-from bothends.features.lost_events.event_archiver import RelayResendArchiveWriter
+from bothends.features.lost_events.event_archiver import ResendArchiveWriter
 from bothends.stores import open_store
 from bothends.stores.lost_events import kept_events
 from bothends.stores.steps import Sql, run
@@ -68,7 +73,9 @@ def test_events_are_kept_before_the_cursor_is_stored(failing, source, count):
     rig = failing
     relay = rig.start(source=source, keeps={"test": 3600.0}, batch_max=10)
     rig.until(
-        lambda: relay.ready.is_set() and (source == "poll" or "wal" in [one.source for one in relay.saw(RelaySourceChanged)])
+        lambda: (
+            relay.ready.is_set() and (source == "poll" or "wal" in [one.source for one in relay.saw(RelaySourceSwitchNotice)])
+        )
     )
     bodies = [b"%d" % n for n in range(count)]
     rig.add("orders", b"k", *bodies)
@@ -85,7 +92,7 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
     for name in ("STORE_BUSY_S", "STORE_IDLE_S"):
         rig.haste.setattr(f"bothends.engine.relay.wal.reader.{name}", 0.0)
     relay = rig.start(source="message", keeps={"test": 3600.0}, batch_max=10)
-    rig.until(lambda: "message" in [one.source for one in relay.saw(RelaySourceChanged)])
+    rig.until(lambda: "message" in [one.source for one in relay.saw(RelaySourceSwitchNotice)])
     rig.sql(  # at once: pages of a transaction that a poll has seen open store no cursor
         "insert into bothends.outbox (id, source, type, topic, key, body, time) "
         "select n, 'test', 't', 'orders', 'k', n::text::bytea, '' from generate_series(0, 34) n"
@@ -95,7 +102,7 @@ def test_a_refused_insert_is_not_forgotten_when_the_reader_of_the_log_meets_it_f
 
 
 def lanes_of(relay):
-    return [0, *(one.lanes for one in relay.saw(RelayLanesChanged))][-1]
+    return [0, *(one.lanes for one in relay.saw(RelayLaneOwnershipNotice))][-1]
 
 
 def wait_s(rig, seconds):
@@ -195,7 +202,7 @@ def test_keeping_ends_when_a_relay_has_itself_seen_no_declaration_for_a_minute(s
         monkeypatch.setattr(kept_events, "now_s", now_s)
         run(keeper.declare({"test": seconds}), sqlite.connection)
 
-    new, old = (RelayResendArchiveWriter(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
+    new, old = (ResendArchiveWriter(me, sqlite.store.admin, sqlite.store.relay.held, begin=None) for me in (1, 2))
     declare(new, 3600.0, 0)
     for at_s in looks_s:
         if at_s == declared_s:

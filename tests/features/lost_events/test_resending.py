@@ -365,7 +365,7 @@ def test_a_purge_that_stops_leaves_no_page_without_its_later_ones(ends):
             no=b"",
         )
     with closing(store.connect()) as connection:
-        run(kept_events.set_keep(store.admin, "shop", kept_events.PublishedEventRetention(60.0, True)), connection)
+        run(kept_events.set_keep(store.admin, "shop", kept_events.ResendRetentionPolicy(60.0, True)), connection)
         purge_kept(connection, store.admin, purged=PurgeStatistics(), keep_going=iter([True, False]).__next__)
     assert ends.sql("select min(id), max(id) from {s}.kept", 0) == [(11, 30)]
 

@@ -11,7 +11,7 @@ import pytest
 from bothends import NOT_DONE, ConfigError, Limit, NotSent, Retry, Unavailable
 from bothends.admin import consumers, health, keys, status
 from bothends.core.times import rfc3339
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.handling.transactions.wait_queue_waker import ParkedKeyScheduler
 from bothends.engine.repairs.audit import AuditActor
 from bothends.features.limits.gate import limit_gates
@@ -71,7 +71,7 @@ class Shop:
                 self.now_s += seconds
                 self.desk.forward(seconds)
                 for lease in self.lease():
-                    runner.drive(ParkedKeyRetryTransaction(self.config, lease).commands())
+                    runner.drive(ParkedKeyRetrier(self.config, lease).commands())
 
     def dead(self):
         return self.desk.rows("message_id, reason, attempts", "dead_letters")
@@ -291,7 +291,7 @@ def test_a_key_that_loses_the_race_to_be_the_probe_keeps_its_slot(desk):
     for id in "abcdexy":
         shop.deliver(id)
     desk.forward(2)
-    loser = ParkedKeyRetryTransaction(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
+    loser = ParkedKeyRetrier(shop.config, next(one for one in shop.lease() if one.key.key == b"y"))
     commands = loser.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects
@@ -335,7 +335,7 @@ def test_no_second_probe_begins_until_the_first_has_lost_its_lease(desk):
     shop = Shop(desk)
     shop.deliver(*"abcdefg")
     desk.forward(2)
-    retry = ParkedKeyRetryTransaction(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
+    retry = ParkedKeyRetrier(shop.config, next(one for one in shop.lease() if one.key.key == b"g"))
     commands = retry.commands()
     with closing(desk.runner(shop.config)) as runner:
         runner.drive(command for command in ())  # connects

@@ -11,7 +11,7 @@ from bothends import Service
 from bothends.base.codecs.requests import FailureReply
 from bothends.explorer import explore, explore_saga
 from bothends.features.sagas.search import search_from_samples
-from bothends.service.sagas.machine import CARRIED_OUT, SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, advance
+from bothends.service.sagas.machine import CARRIED_OUT, IncomingStepReplySignal, SagaDeadlineSignal, SagaEventSignal, advance
 from bothends.stores.sagas.instance import SagaInstanceState
 from tests.features.sagas.trips import HOUR, Book, Booked, Cancelled, Ended, Free, Full, Wanted, declare, trips
 
@@ -91,8 +91,8 @@ def test_in_every_order_and_with_copies_a_step_is_undone_once_if_it_was_done_and
         signals = [SagaEventSignal(Cancelled("t"))]
         for step, answer in zip(instance.steps, [Booked(), second], strict=True):
             replies = [answer, FailureReply("permanent", ""), FailureReply("outcome_unknown", "")]
-            signals += [SagaDeadlineSignal(step.name), *(SagaReplySignal(step, reply) for reply in replies)]
-            signals += [SagaReplySignal(step, reply, True) for reply in (CARRIED_OUT, replies[1]) if step.name in undos]
+            signals += [SagaDeadlineSignal(step.name), *(IncomingStepReplySignal(step, reply) for reply in replies)]
+            signals += [IncomingStepReplySignal(step, reply, True) for reply in (CARRIED_OUT, replies[1]) if step.name in undos]
         changes = [advance(saga, "t", instance, signal) for signal in signals]
         reached = {(one.instance, (*undos, *(sent.step for sent in one.outgoing if sent.role == "undo"))) for one in changes}
         assert instance.is_closed == (reached == {(instance, undos)})

@@ -11,7 +11,7 @@ import pytest
 from bothends import ForeignJson, Service, event, running
 from bothends.base.codecs import resent
 from bothends.base.codecs.cloudevents import from_record
-from bothends.engine.relay.events import PublishingPausedNotice, RelayLanesChanged
+from bothends.engine.relay.events import PublishingPausedNotice, RelayLaneOwnershipNotice
 from bothends.features.timers.firing import SWEEP_S, TimerFiringSchedule
 from bothends.stores import open_store, restores
 from bothends.stores.schema import apply
@@ -52,7 +52,7 @@ def none_waits(rig):
 def test_two_relays_publish_each_timer_once_in_the_order_of_due_times(rig):
     rig.broker.create_topic("t", 1)
     relays = [rig.start(name=name) for name in "ab"]
-    rig.until(lambda: sum(bool(one.saw(RelayLanesChanged)) for one in relays) >= 1)
+    rig.until(lambda: sum(bool(one.saw(RelayLaneOwnershipNotice)) for one in relays) >= 1)
     ids = set_timers(rig, **{f"t{n}": SOON * (n + 1) for n in range(5)})
     rig.until(lambda: len(set(published(rig))) == 5)
     assert list(dict.fromkeys(published(rig))) == ids
@@ -81,7 +81,7 @@ def test_a_timer_fires_at_its_time_and_not_with_the_next_renewal(sqlite):
 def test_timers_fire_while_the_broker_is_away(sqlite):
     sqlite.broker.create_topic("t", 1)
     relay = sqlite.start()
-    sqlite.until(lambda: relay.saw(RelayLanesChanged))
+    sqlite.until(lambda: relay.saw(RelayLaneOwnershipNotice))
     sqlite.broker.down.set()
     sqlite.add("t", b"k", b"{}")
     sqlite.until(lambda: relay.saw(PublishingPausedNotice))
@@ -92,7 +92,7 @@ def test_timers_fire_while_the_broker_is_away(sqlite):
 def test_a_timer_that_appears_long_after_its_time_is_found_by_a_sweep(sqlite):
     sqlite.broker.create_topic("t", 1)
     relay = sqlite.start()
-    sqlite.until(lambda: relay.saw(RelayLanesChanged))
+    sqlite.until(lambda: relay.saw(RelayLaneOwnershipNotice))
     ids = set_timers(sqlite, t=timedelta(hours=1))
     run(clock_forward(sqlite.store, 7_200), sqlite.connection)
     sqlite.until(lambda: published(sqlite) == ids)

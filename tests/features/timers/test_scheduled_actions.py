@@ -13,7 +13,7 @@ import pytest
 from bothends.admin.console import AdminDatabase
 from bothends.admin.outbox_numbers import outbox_status
 from bothends.admin.trace import trace
-from bothends.core.relay_rules import DELAYED, EVERY_LANE, LaneGroupCursor
+from bothends.core.relay_rules import DELAYED, EVERY_LANE, OutboxLaneGroupCursor
 from bothends.engine.relay.records import FLAG
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.errors import OperatorCommandRefused
@@ -218,7 +218,7 @@ def test_a_fetch_that_stalls_judges_by_the_time_at_which_it_began(pg: Rig) -> No
             "create schema later; set local search_path = later, pg_catalog; "
             "create function later.clock_timestamp() returns timestamptz return 'infinity'::timestamptz"
         )
-        page = run(pg.store.relay.rows.fetch([LaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=10), stalled)
+        page = run(pg.store.relay.rows.fetch([OutboxLaneGroupCursor(EVERY_LANE, 0, "1:1:")], limit=10), stalled)
     assert [row[FLAG] for row in page.rows] == [DELAYED]
 
 

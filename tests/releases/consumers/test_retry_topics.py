@@ -10,11 +10,11 @@ from bothends.engine.handling.running.once import effect_key
 from bothends.engine.repairs.audit import AuditActor
 from bothends.engine.repairs.redrive import redrive
 from bothends.errors import Blame, PositionLost, PublishError
-from bothends.features.first_release.carry_over import FirstReleaseConsumerUpgrade
+from bothends.features.first_release.carry_over import LegacyConsumerUpgrade
 from bothends.message import Record, RecordPosition
 from bothends.stores.consumers import by_name, recorded
 from bothends.stores.operations.audit_log import audit_rows
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.transactions import in_transaction
 from tests.engine.worker.working import Run, fast_time
 from tests.releases.consumers.conftest import append, body, both_brokers, cloud_event
@@ -31,7 +31,7 @@ def declare(old, **options):
 
 def carry_over(old, connection):
     row = by_name(old.run(recorded(old.store.admin.table)), old.group)
-    return FirstReleaseConsumerUpgrade(old.consumer, old.group, row, old.store, connection, old.broker).steps()
+    return LegacyConsumerUpgrade(old.consumer, old.group, row, old.store, connection, old.broker).steps()
 
 
 @both_brokers
@@ -133,7 +133,7 @@ def test_a_call_of_an_earlier_run_is_not_repeated(old, called_in):
     old.forwarded("a", 0)
     old.migrated(position=1)
     name = f"topic:{getattr(old, called_in)}", f"{getattr(old, called_in)}:0:0", "charge"
-    effect = ExternalCallKey(old.number, *name)
+    effect = ExternalCallPrimaryKey(old.number, *name)
     old.run(old.store.effects.start(effect, key=effect_key(old.consumer.name, *name), worker="w", lease_s=1.0))
     old.run(old.store.effects.complete(effect, result=b'"first"'))
     old.work()

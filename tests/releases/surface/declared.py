@@ -158,7 +158,7 @@ def routes() -> Surface:
                 surface.setdefault(f"route {method} {route.path}", set())
         # A forecast needs a trend of ten seconds, so no story shows one.
         forecasting = _module("admin.forecasting")
-        forecast = forecasting.CapacityForecast if forecasting else _module("admin.outlook").Forecast
+        forecast = forecasting.TimeToLimitForecast if forecasting else _module("admin.outlook").Forecast
         surface |= {f"route GET /api/status .forecasts[].{name}": set() for name in forecast._fields}
     return surface
 

@@ -6,7 +6,7 @@ import pytest
 
 from bothends.stores import open_store, schema
 from bothends.stores.erasure import key_search
-from bothends.stores.erasure.key_search import ErasureSearchCriteria
+from bothends.stores.erasure.key_search import ErasureCriteria
 from bothends.stores.steps import Sql, run
 from tests.stores.plans import filling, meter
 
@@ -14,7 +14,7 @@ FEW = 1_000
 
 
 def scans(admin):
-    wanted = ErasureSearchCriteria({b"nobody"}, b"nobody")
+    wanted = ErasureCriteria({b"nobody"}, b"nobody")
     return [
         *(key_search.event_scan(admin, table, wanted) for table in ("timers", "outbox", "delayed", "held")),
         *(key_search.received_scan(admin, table, wanted, ()) for table in ("parked", "dead_letters")),

@@ -13,7 +13,7 @@ from starlette.testclient import TestClient
 from bothends import Service, event, running
 from bothends.service.application import of
 from bothends.stores import open_store, schema
-from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
+from bothends.stores.postgresql.log_tables import PostgresqlBrokerClient
 from bothends.web.access import DashboardAuthenticator, User
 from bothends.web.backend import DashboardBackend
 from bothends.web.dashboard import Dashboard
@@ -66,7 +66,7 @@ def test_no_statement_of_a_hundred_consumers_is_compiled(request, monkeypatch, s
 @pytest.mark.parametrize("server", SERVERS)
 def test_no_statement_in_the_brokers_functions_is_compiled(request, monkeypatch, server):
     url, names = request.getfixturevalue(server), [f"topic{n}" for n in range(WIDTH)]
-    with closing(PostgresqlBrokerTables(url, lambda most_s: HANG_S)) as tables, psycopg.connect(url, autocommit=True) as db:
+    with closing(PostgresqlBrokerClient(url, lambda most_s: HANG_S)) as tables, psycopg.connect(url, autocommit=True) as db:
         for name in names:
             tables.create(name, 12, 86_400.0)
         tables.append([(names[0], 0, None, b"", b"")] * 1_000)

@@ -5,7 +5,7 @@ from contextlib import closing
 import pytest
 
 from bothends.stores import open_store, schema
-from bothends.stores.operations.consumer_rows import SAMPLE, FutureWorkKind, find_owed
+from bothends.stores.operations.consumer_rows import SAMPLE, FutureWorkCountKey, find_owed
 from bothends.stores.steps import Sql, run
 from tests.stores.plans import filling, meter
 from tests.stores.plans.test_recurring import BLOCKS_MAX, ROWS_MAX, STEPS_MAX
@@ -18,7 +18,7 @@ def test_a_partial_search_is_bounded_and_a_whole_one_misses_nothing(request, tmp
     schema.apply(store)
     if store.dialect.has_server:
         filling.keep_autovacuum_away(store)
-    timer, delayed = (FutureWorkKind(kind, "orders", "order.placed", 1) for kind in ("timer", "delayed event"))
+    timer, delayed = (FutureWorkCountKey(kind, "orders", "order.placed", 1) for kind in ("timer", "delayed event"))
     with closing(store.connect()) as connection:
         filling.add_rows(store, connection, "timers", filling.ROWS["timers"][0], rows)
         filling.add_rows(store, connection, "delayed", filling.DELAYED, 10_000)

@@ -16,8 +16,8 @@ import pytest
 from bothends import Service
 from bothends.base.events import event
 from bothends.core.consuming import DeliveryOutcome
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
-from bothends.engine.relay.events import EventRejectedByBroker, OutboxEventDeadLettered, RecordsPublished
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery
+from bothends.engine.relay.events import OutboxEventDeadLettered, PublishRejectedNotice, RecordsPublished
 from bothends.engine.worker.events import BatchHandled
 from bothends.message import Message, Record, RecordPosition
 from bothends.runtime import probes as probing
@@ -66,7 +66,7 @@ def test_made_up_topics_share_a_label() -> None:
     for n in range(2 * TOPICS_MAX):
         for record in (
             RecordsPublished(2, ((f"t{n}", 2),)),
-            EventRejectedByBroker(f"t{n}", "no", 1),
+            PublishRejectedNotice(f"t{n}", "no", 1),
             OutboxEventDeadLettered(f"t{n}", "no", True),
         ):
             meter.observe(record)
@@ -97,7 +97,7 @@ def test_made_up_tasks_and_too_many_share_a_label(monkeypatch: pytest.MonkeyPatc
 @pytest.mark.parametrize(("time", "count"), [(None, 0), ("noon", 0), ("0001-01-01T00:00:00", 0), ("9999-01-01T00:00:00Z", 1)])
 def test_no_time_of_an_event_breaks_the_latency(time: str | None, count: int) -> None:
     meter, record = MetricsRecorder(), Record(RecordPosition("t", 0, 0), None, None, (), 0)
-    one = Delivery(record, DecodeResult.RUN, Message("1", "s", "t", time=time), outcome=DeliveryOutcome.PROCESSED)
+    one = Delivery(record, DecodeStatus.RUN, Message("1", "s", "t", time=time), outcome=DeliveryOutcome.PROCESSED)
     meter.observe(BatchHandled("c", {"processed": 1, "duplicate": 4}, 0.0, [one]))
     found = samples(text(meter.read()))
     assert found["delivery_latency_seconds_count{consumer=c}"] == count

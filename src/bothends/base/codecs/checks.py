@@ -38,20 +38,20 @@ _FLOAT_EXACT = 2**53
 _OFFSET = "a UTC offset with seconds, which RFC 3339 cannot write; convert it with astimezone(timezone.utc)"
 
 
-class AnnotationMismatch(Exception):
+class ValueTypeMismatch(Exception):
     """A value does not match its type annotation. ``path`` says where, from the outside in (``.lines[2].price``)."""
 
     def __init__(self, problem: str) -> None:
         super().__init__(problem)
         self.path = ""
 
-    def inside(self, step: str) -> AnnotationMismatch:
+    def inside(self, step: str) -> ValueTypeMismatch:
         self.path = step + self.path
         return self
 
 
-def _wrong(value: Any, wanted: str) -> AnnotationMismatch:
-    return AnnotationMismatch(f"{wanted} is declared, got {type(value).__name__}")
+def _wrong(value: Any, wanted: str) -> ValueTypeMismatch:
+    return ValueTypeMismatch(f"{wanted} is declared, got {type(value).__name__}")
 
 
 def _exactly(cls: type, wanted: str) -> Check:
@@ -74,24 +74,24 @@ def _check_int(value: Any) -> None:
     if not isinstance(value, int) or isinstance(value, (bool, Enum)):
         raise _wrong(value, "int")
     if not _INT_MIN <= value <= _INT_MAX:
-        raise AnnotationMismatch("an integer of more than 64 bits; declare Decimal or str")
+        raise ValueTypeMismatch("an integer of more than 64 bits; declare Decimal or str")
 
 
 def _check_float(value: Any) -> None:
     if type(value) is int:
         if abs(value) > _FLOAT_EXACT:
-            raise AnnotationMismatch("an int that a float cannot hold exactly")
+            raise ValueTypeMismatch("an int that a float cannot hold exactly")
     elif not isinstance(value, float):
         raise _wrong(value, "float")
     elif not math.isfinite(value):
-        raise AnnotationMismatch("NaN and infinity are no JSON")
+        raise ValueTypeMismatch("NaN and infinity are no JSON")
 
 
 def _check_decimal(value: Any) -> None:
     if not isinstance(value, Decimal):
         raise _wrong(value, "Decimal")
     if not value.is_finite():
-        raise AnnotationMismatch("NaN and infinity are no JSON")
+        raise ValueTypeMismatch("NaN and infinity are no JSON")
 
 
 def _check_datetime(value: Any) -> None:
@@ -99,9 +99,9 @@ def _check_datetime(value: Any) -> None:
         raise _wrong(value, "datetime")
     offset = value.utcoffset()
     if offset is None:
-        raise AnnotationMismatch("a datetime without a time zone; use datetime.now(timezone.utc)")
+        raise ValueTypeMismatch("a datetime without a time zone; use datetime.now(timezone.utc)")
     if offset.seconds % 60 or offset.microseconds:
-        raise AnnotationMismatch(_OFFSET)
+        raise ValueTypeMismatch(_OFFSET)
 
 
 def _check_time(value: Any) -> None:
@@ -109,14 +109,14 @@ def _check_time(value: Any) -> None:
         raise _wrong(value, "time")
     offset = value.utcoffset()
     if value.tzinfo is not None and offset is None:
-        raise AnnotationMismatch("a time whose zone has no offset without a date; use a fixed offset or none")
+        raise ValueTypeMismatch("a time whose zone has no offset without a date; use a fixed offset or none")
     if offset is not None and (offset.seconds % 60 or offset.microseconds):
-        raise AnnotationMismatch(_OFFSET)
+        raise ValueTypeMismatch(_OFFSET)
 
 
 def check_plain(value: Any, depth: int = 0) -> None:
     """Checks a value that has no declared type. Accepts JSON's own types, and types with an exact JSON form, such as Decimal,
-    UUID and datetime. Raises AnnotationMismatch for anything else."""
+    UUID and datetime. Raises ValueTypeMismatch for anything else."""
     cls = type(value)
     if cls is str or cls is bool or value is None:
         return
@@ -130,7 +130,7 @@ def check_plain(value: Any, depth: int = 0) -> None:
     elif (base := _base_kind(value)) is not None:
         _PLAIN[base](value)
     else:
-        raise AnnotationMismatch(f"{cls.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
+        raise ValueTypeMismatch(f"{cls.__name__} has no JSON form; use dicts, lists, text, numbers and the exact types")
 
 
 def _check_json_only(value: Any, depth: int = 0) -> None:
@@ -143,19 +143,19 @@ def _check_json_only(value: Any, depth: int = 0) -> None:
     elif cls is dict or cls is list:
         _each(value, _check_json_only, depth)
     else:
-        raise AnnotationMismatch(f"{cls.__name__} under Any would arrive as something else; declare its type")
+        raise ValueTypeMismatch(f"{cls.__name__} under Any would arrive as something else; declare its type")
 
 
 def _each(value: Any, check: Callable[[Any, int], None], depth: int) -> None:
     if depth >= _DEPTH_MAX:
-        raise AnnotationMismatch(f"nested more than {_DEPTH_MAX} deep, or contains itself")
+        raise ValueTypeMismatch(f"nested more than {_DEPTH_MAX} deep, or contains itself")
     named = isinstance(value, dict)
     for name, item in value.items() if named else enumerate(value):
         if named and type(name) is not str:
-            raise AnnotationMismatch(f"the name {name!r:.40} is of type {type(name).__name__}, JSON's names are text")
+            raise ValueTypeMismatch(f"the name {name!r:.40} is of type {type(name).__name__}, JSON's names are text")
         try:
             check(item, depth + 1)
-        except AnnotationMismatch as problem:
+        except ValueTypeMismatch as problem:
             raise problem.inside(f".{name}" if named else f"[{name}]") from None
 
 
@@ -330,7 +330,7 @@ class _TypeCheckCompiler:
         def check(name: Any) -> None:
             declared(name)
             if isinstance(name, bool | tuple | None):
-                raise AnnotationMismatch(
+                raise ValueTypeMismatch(
                     f"JSON's names are text, so this {type(name).__name__} could not be read; use text or a number"
                 )
 
@@ -343,11 +343,11 @@ class _TypeCheckCompiler:
         def check(value: Any) -> None:
             if value is None and nullable:
                 return
-            nearest: AnnotationMismatch | None = None
+            nearest: ValueTypeMismatch | None = None
             for member in checks:
                 try:
                     return member(value)
-                except AnnotationMismatch as problem:
+                except ValueTypeMismatch as problem:
                     if nearest is None or len(problem.path) > len(nearest.path):
                         nearest = problem
             if nearest is not None:
@@ -375,12 +375,12 @@ class _TypeCheckCompiler:
             if type(value) is not dict:
                 raise _wrong(value, "dict")
             for name in value.keys() - plan.keys():
-                raise AnnotationMismatch("this name is not declared and would be lost").inside(f".{name}")
+                raise ValueTypeMismatch("this name is not declared and would be lost").inside(f".{name}")
             for name, (required, test) in plan.items():
                 if name in value:
                     _at(f".{name}", test, value[name])
                 elif required:
-                    raise AnnotationMismatch("is missing").inside(f".{name}")
+                    raise ValueTypeMismatch("is missing").inside(f".{name}")
 
         return check
 
@@ -394,7 +394,7 @@ def _unsupported(info: mi.Type, path: str) -> str:
 def _at(step: str, check: Check, value: Any) -> None:
     try:
         check(value)
-    except AnnotationMismatch as problem:
+    except ValueTypeMismatch as problem:
         raise problem.inside(step) from None
 
 
@@ -418,10 +418,10 @@ def _fields(cls: type, plan: list[tuple[str, type | None, Check]]) -> Check:
                 item = getattr(value, name)
                 if type(item) is not simple and item is not msgspec.UNSET:
                     test(item)
-        except AnnotationMismatch as problem:
+        except ValueTypeMismatch as problem:
             raise problem.inside(f".{name}") from None
         except AttributeError:
-            raise AnnotationMismatch("is not set").inside(f".{name}") from None
+            raise ValueTypeMismatch("is not set").inside(f".{name}") from None
 
     return check
 
@@ -431,7 +431,7 @@ def _literal(values: tuple[Any, ...]) -> Check:
 
     def check(value: Any) -> None:
         if not isinstance(value, str | int | None) or (type(value), value) not in allowed:
-            raise AnnotationMismatch(f"is none of {', '.join(map(repr, values))}")
+            raise ValueTypeMismatch(f"is none of {', '.join(map(repr, values))}")
 
     return check
 
@@ -444,7 +444,7 @@ def _items(classes: tuple[Any, ...], wanted: str, item_check: Check) -> Check:
         try:
             for position, item in enumerate(value):  # noqa: B007 - names the place of a mismatch
                 item_check(item)
-        except AnnotationMismatch as problem:
+        except ValueTypeMismatch as problem:
             raise problem.inside(f"[{position}]") from None
 
     return check
@@ -455,7 +455,7 @@ def _positions(cls: Any, checks: list[Check]) -> Check:
         if type(value) is not cls:
             raise _wrong(value, cls.__qualname__)
         if len(value) != len(checks):
-            raise AnnotationMismatch(f"has {len(value)} items, {len(checks)} are declared")
+            raise ValueTypeMismatch(f"has {len(value)} items, {len(checks)} are declared")
         for position, (item, test) in enumerate(zip(value, checks, strict=True)):
             _at(f"[{position}]", test, item)
 

@@ -18,8 +18,8 @@ from typing import Any, Protocol
 import msgspec
 
 from bothends.base.codecs.checks import (
-    AnnotationMismatch,
     CompiledTypeCheck,
+    ValueTypeMismatch,
     as_base,
     check_plain,
     checker_for,
@@ -151,7 +151,7 @@ class _JsonCodec:
                 body = self._encode(self._with_sets_as_lists(value))
             if self._must_read_back:
                 self._decode(body)
-        except AnnotationMismatch as problem:
+        except ValueTypeMismatch as problem:
             raise InvalidEvent(f"{self._name}{problem.path}: {problem}") from None
         except UnicodeEncodeError:
             raise InvalidEvent(f"{self._name}{find_unencodable(value)}: a lone surrogate is no text; clean it first") from None

@@ -422,7 +422,7 @@ def check_text(field: str, value: object, limit: int) -> None:
         raise InvalidEvent(f"{field} holds a control character (NUL for one) or a lone surrogate, which is no text")
 
 
-class BrokerSizeLimitChecker:
+class BrokerSizeChecker:
     """Checks events against the message size limit of a service's broker. ``url`` is called once, for the first event that is
     not small."""
 

@@ -53,7 +53,7 @@ class SharedDeadlineMemory:
         self.times[_VOUCHED] = now_s
 
 
-class _HandlerDeadlineTracker:
+class _HandlerDeadlines:
     """Tracks the deadlines of the handlers that run in this process, and shares the latest with the supervisor. Thread-safe."""
 
     def __init__(self, page: SharedDeadlineMemory) -> None:
@@ -150,14 +150,14 @@ class _HandlerDeadlineTracker:
         self._publish()
 
 
-_runs: _HandlerDeadlineTracker | None = None
+_runs: _HandlerDeadlines | None = None
 
 
 def attach(page: SharedDeadlineMemory) -> None:
     """Starts sharing the handlers' deadlines with the supervisor. From now on ``beat`` must be called more often than every
     ``QUIET_S`` seconds."""
     global _runs
-    _runs = _HandlerDeadlineTracker(page)
+    _runs = _HandlerDeadlines(page)
 
 
 def detach() -> None:

@@ -103,7 +103,7 @@ class HasFileDescriptor(Protocol):
     def fileno(self) -> int: ...
 
 
-class RelayWakeUpListener:
+class RelayWakeUpSocket:
     """Receives notifications for one relay, through a socket in the runtime directory."""
 
     def __init__(self, database: str, runtime_dir: str | None = None) -> None:

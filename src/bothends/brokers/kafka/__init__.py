@@ -59,7 +59,7 @@ from bothends.brokers.kafka.records import record_of
 from bothends.brokers.kafka.risks import topic_risks, window_of
 from bothends.brokers.kafka.subscription import KafkaSubscription
 from bothends.brokers.log.log import check_claim
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.core.thread_context import empty_context
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError
@@ -268,8 +268,8 @@ class KafkaBroker:
                 )
             time.sleep(0.02)
 
-    def window(self, name: str) -> TopicRetentionWindow:
-        return TopicRetentionWindow(name, None) if self._is_hub else window_of(name, self._topic_settings(name))
+    def window(self, name: str) -> TopicRetention:
+        return TopicRetention(name, None) if self._is_hub else window_of(name, self._topic_settings(name))
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         if self._is_hub:  # it has no settings to show, and Azure keeps the replicas

@@ -287,7 +287,7 @@ class KafkaGroupOffsetClient:
         return {partition: (stored | positions).get(partition, 0) for partition in missing}
 
 
-class _KafkaLagClientCacheEntry(NamedTuple):
+class _CachedKafkaLagClient(NamedTuple):
     client: Consumer
     partitions: frozenset[Partition]
     """The partitions whose metadata this client is known to have."""
@@ -304,7 +304,7 @@ class ConsumerLagReader:
     def __init__(self, connect: Callable[[str], Consumer]) -> None:
         self._connect, self._lock = connect, threading.Lock()
         self._asked: set[str] = set()
-        self._idle: dict[str, _KafkaLagClientCacheEntry] = {}
+        self._idle: dict[str, _CachedKafkaLagClient] = {}
 
     def read(self, group: str, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         """Raises KafkaException if the broker does not answer."""
@@ -317,11 +317,9 @@ class ConsumerLagReader:
                 LOG.debug("kafka_error", group=group, error=error)
         elif cached is not None:
             cached.client.close()
-        return self._ask(group, _KafkaLagClientCacheEntry(self._connect(group), frozenset(partitions)), partitions, timeout_s)
+        return self._ask(group, _CachedKafkaLagClient(self._connect(group), frozenset(partitions)), partitions, timeout_s)
 
-    def _ask(
-        self, group: str, cached: _KafkaLagClientCacheEntry, partitions: Sequence[Partition], timeout_s: float
-    ) -> list[Lag]:
+    def _ask(self, group: str, cached: _CachedKafkaLagClient, partitions: Sequence[Partition], timeout_s: float) -> list[Lag]:
         client, keep_open = cached.client, False
         try:
             if cached.used:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping
 
 from bothends.brokers.log.log import size_risk
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 
 _WINDOW = ("retention.ms", "segment.ms", "cleanup.policy")
@@ -11,13 +11,13 @@ _EVENT_BYTES = 910_000
 """The largest event that ``add`` allows, with its envelope."""
 
 
-def window_of(topic: str, settings: Mapping[str, str]) -> TopicRetentionWindow:
+def window_of(topic: str, settings: Mapping[str, str]) -> TopicRetention:
     """Returns how long a topic with these settings can still deliver a record. There is no limit if a setting is missing. A
     limit by size can only shorten the time."""
     keep_ms, segment_ms, policy = map(settings.get, _WINDOW)
     if not (keep_ms and segment_ms and policy) or int(keep_ms) < 0 or int(segment_ms) < 0 or "compact" in policy:
-        return TopicRetentionWindow(topic, None)
-    return TopicRetentionWindow(topic, int(keep_ms) / 1000, int(segment_ms) / 1000)
+        return TopicRetention(topic, None)
+    return TopicRetention(topic, int(keep_ms) / 1000, int(segment_ms) / 1000)
 
 
 def topic_risks(settings: Mapping[str, str], replicas: int) -> Iterator[ConfigurationRisk]:

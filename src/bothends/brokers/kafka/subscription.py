@@ -69,7 +69,7 @@ _REFUSED = frozenset(
 )
 
 
-class _PartitionFetchBuffer:
+class _PartitionBuffer:
     """Keeps messages of one partition that were fetched and not delivered yet. They become records only when they are
     delivered, since a record takes several times their memory. ``log`` is the id of their topic."""
 
@@ -120,7 +120,7 @@ class KafkaSubscription(OffsetSubscription):
         self._commit_every_s, self._commit_at = commit_every_s, 0.0
         self._away, self._ask_at = False, 0.0
         """Whether the client has lost every connection, and when the broker is asked again."""
-        self._buffers: dict[Partition, _PartitionFetchBuffer] = {}
+        self._buffers: dict[Partition, _PartitionBuffer] = {}
         self._header_bytes = _BUFFER_BYTES_MAX // _BUFFER_RECORDS_MIN
         """The size of the last delivered record's headers. It is the estimate for buffered messages, whose headers are not read
         yet."""
@@ -269,7 +269,7 @@ class KafkaSubscription(OffsetSubscription):
                     except BothendsError as trouble:
                         self._trouble = self._trouble or trouble
             elif partition in self._offsets and partition not in self._without_position:
-                self._buffers.setdefault(partition, _PartitionFetchBuffer(self._topics.known.get(partition.topic, ""))).put(run)
+                self._buffers.setdefault(partition, _PartitionBuffer(self._topics.known.get(partition.topic, ""))).put(run)
 
     def _hand_out(self, wanted: int) -> list[Record]:
         counts: dict[Partition, int] = {}
@@ -294,7 +294,7 @@ class KafkaSubscription(OffsetSubscription):
         records, failure = records_of(partition, messages, self._settings, buffer.log)
         if failure is not None:
             LOG.warning("record_not_read", error=failure, effect="the record is fetched again")
-            buffer = _PartitionFetchBuffer(buffer.log)
+            buffer = _PartitionBuffer(buffer.log)
             self._seek(RecordPosition(*partition, int(messages[len(records)].offset() or 0)))
         if records:
             self._header_bytes = sum([len(name) + len(value) for name, value in records[-1].headers])
@@ -305,7 +305,7 @@ class KafkaSubscription(OffsetSubscription):
         self._offsets.hand_out(partition, *[record.origin.offset for record in records])
         return records
 
-    def _fill(self, buffer: _PartitionFetchBuffer) -> float:
+    def _fill(self, buffer: _PartitionBuffer) -> float:
         """Returns the part of a buffer's limit that is used; 1 is full."""
         count, most = len(buffer.messages), min(_BUFFER_RECORDS_MAX, _BUFFERS_RECORDS // len(self._offsets))
         return max(count / max(_BUFFER_RECORDS_MIN, most), (buffer.size + count * self._header_bytes) / _BUFFER_BYTES_MAX)

@@ -45,7 +45,7 @@ from bothends.brokers.log.log import (
 )
 from bothends.brokers.log.memberships import GroupMembershipManager
 from bothends.brokers.log.subscription import LogSubscription
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
@@ -278,10 +278,10 @@ class LogBroker(ABC):
         with self._using:
             self._records.delete(name)
 
-    def window(self, topic: str) -> TopicRetentionWindow:
+    def window(self, topic: str) -> TopicRetention:
         with self._using:
             metadata = self._records.topic(topic)
-            return TopicRetentionWindow(topic, metadata.keep_s if metadata else None)
+            return TopicRetention(topic, metadata.keep_s if metadata else None)
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         return []

@@ -23,7 +23,7 @@ from bothends.message import RecordPosition
 from bothends.stores import Store, schema
 from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of
-from bothends.stores.groups import BrokerTopicInfo, GroupPartitionOffset, GroupRows, MemberPartitionAssignment
+from bothends.stores.groups import BrokerTopicInfo, GroupPartitionOffset, GroupRows, MemberPartitions
 from bothends.stores.steps import Steps, run
 
 __all__ = [
@@ -42,7 +42,7 @@ _CLOSE_S = 0.5
 
 
 def assignment_of(
-    member: ConsumerGroupMember, logs: Sequence[BrokerTopicInfo], share: MemberPartitionAssignment, shift: int = 0
+    member: ConsumerGroupMember, logs: Sequence[BrokerTopicInfo], share: MemberPartitions, shift: int = 0
 ) -> PartitionAssignment:
     """Converts the database's answer to a heartbeat into the member's assignment. ``shift`` is added to the stored epochs."""
     topics = {log: topic for topic, log, _ in logs}
@@ -97,7 +97,7 @@ class SqlConsumerGroupStore(ABC):
             share = self._share(member, logs)
         return assignment_of(member, logs, share)
 
-    def _share(self, member: ConsumerGroupMember, logs: Sequence[BrokerTopicInfo]) -> MemberPartitionAssignment:
+    def _share(self, member: ConsumerGroupMember, logs: Sequence[BrokerTopicInfo]) -> MemberPartitions:
         share = self._run(self._rows.beat(member.group, member.name, member.token, logs, member.topics, lease_s=LEASE_S))
         if share is None:
             raise fenced(member)

@@ -92,7 +92,7 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[MqttConnectionSetti
     )
 
 
-class _MqttSessionQueues(ConsumerQueueManager):
+class _MqttQueueManager(ConsumerQueueManager):
     def __init__(self, url: str, open_server: Callable[[], MqttAdmin], store: Store | None, lease_s: int) -> None:
         super().__init__(url, open_server)
         self._open_mqtt, self._lease_s = open_server, lease_s
@@ -122,7 +122,7 @@ class MqttBroker(QueueBroker):
     def __init__(self, url: str, **options: Any) -> None:
         super().__init__(url)
         self._address, self._probe, self._lease_s = _settings_of(url, options)
-        self.queues = _MqttSessionQueues(url, self.open_server, None, self._lease_s)
+        self.queues = _MqttQueueManager(url, self.open_server, None, self._lease_s)
         self._grouped: dict[int, MqttBroker] = {}
 
     def open_server(self) -> MqttAdmin:
@@ -137,7 +137,7 @@ class MqttBroker(QueueBroker):
     def grouped(self, store: Store) -> MqttBroker:
         """Returns this broker with its memberships in ``store``. The same store gives the same object."""
         broker = copy.copy(self)
-        broker.queues, broker._grouped = _MqttSessionQueues(self.url, self.open_server, store, self._lease_s), {}
+        broker.queues, broker._grouped = _MqttQueueManager(self.url, self.open_server, store, self._lease_s), {}
         return self._grouped.setdefault(id(store), broker)
 
     def create_topic(self, name: str, partitions: int) -> bool:

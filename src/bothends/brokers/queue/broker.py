@@ -24,7 +24,7 @@ from bothends.brokers.contract import (
 from bothends.brokers.queue.contract import ConsumerQueueId, SendBatchSettings, Sender, Server
 from bothends.brokers.queue.publisher import QueuePublisher
 from bothends.brokers.queue.subscription import QueueSubscription
-from bothends.core.retention import TopicRetentionWindow
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
 from bothends.message import Record, RecordPosition
@@ -193,8 +193,8 @@ class QueueBroker(ABC):
         with self.queues.server() as server:
             server.delete_topic(name)
 
-    def window(self, topic: str) -> TopicRetentionWindow:
-        return TopicRetentionWindow(topic, self.keep_s)
+    def window(self, topic: str) -> TopicRetention:
+        return TopicRetention(topic, self.keep_s)
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         with self.queues.server() as server:

@@ -265,7 +265,7 @@ class QueueSubscription:
             self._server.close()
 
 
-class _ConsumerRequirements(Protocol):
+class _ConsumerSettingsProtocol(Protocol):
     @property
     def name(self) -> str: ...
     @property
@@ -280,7 +280,7 @@ class _ConsumerRequirements(Protocol):
     built_in: bool
 
 
-def check_consumer(consumer: _ConsumerRequirements, broker: Broker) -> None:
+def check_consumer(consumer: _ConsumerSettingsProtocol, broker: Broker) -> None:
     """Raises ConfigError if the consumer needs a feature that this broker lacks. Makes no request to the broker."""
     name, url, format = consumer.name, mask(broker.url), consumer.format
     foreign = [topic for topic in consumer.topics if queue_of(topic) is not None]

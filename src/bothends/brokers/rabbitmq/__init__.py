@@ -21,8 +21,8 @@ from bothends.brokers.log.broker import RecordsBroker, keep_s_of
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector
 from bothends.brokers.rabbitmq.queues import ExternalRabbitQueues
 from bothends.brokers.rabbitmq.records import RabbitRecordLog, has_had
-from bothends.brokers.rabbitmq.topics import RabbitStreamRetentionSettings
-from bothends.core.retention import TopicRetentionWindow
+from bothends.brokers.rabbitmq.topics import RabbitStreamRetention
+from bothends.core.retention import TopicRetention
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
@@ -30,14 +30,14 @@ from bothends.message import Record, RecordPosition
 _HEARTBEAT_S = 15
 
 
-def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnector, RabbitStreamRetentionSettings]:
+def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnector, RabbitStreamRetention]:
     """Parses an AMQP URL into a connector for its nodes and the retention of new topics. ``options`` override the URL's
     query."""
     address, _, query = url.partition("?")
     settings = {"heartbeat": _HEARTBEAT_S} | dict(parse_qsl(query)) | options
     keep_s = keep_s_of(settings, url)
     try:
-        retention = RabbitStreamRetentionSettings(keep_s, float(settings.pop("segment_mb", 100)))
+        retention = RabbitStreamRetention(keep_s, float(settings.pop("segment_mb", 100)))
         if not 0 < retention.segment_mb < math.inf:
             raise ValueError("segment_mb is more than 0")
         _, hosts, path, _ = parts_of(address)
@@ -83,16 +83,14 @@ class RabbitBroker(RecordsBroker):
         with closing(self._nodes.connect()) as connection:
             return has_had(connection, self.cluster_id(), earlier)
 
-    def window(self, topic: str) -> TopicRetentionWindow:
+    def window(self, topic: str) -> TopicRetention:
         """Returns how long the topic can still deliver a record. There is no upper limit, because a stream keeps its last
         segment for ever. If the topic's metadata has no retention, the URL's is assumed as the minimum."""
         with self._using:
             metadata = None if queue_of(topic) is not None else self._records.topic(topic)
         if metadata is None:
-            return TopicRetentionWindow(topic, None)
-        return TopicRetentionWindow(
-            topic, None, (self._retention.keep_s or 0.0) if metadata.least_s is None else metadata.least_s
-        )
+            return TopicRetention(topic, None)
+        return TopicRetention(topic, None, (self._retention.keep_s or 0.0) if metadata.least_s is None else metadata.least_s)
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
         return (

@@ -135,7 +135,7 @@ class RabbitConnection:
         """Requests without an answer, each with its channel."""
         opened: Future[object] = Future()
         self._waiting[opened] = None
-        self._pika = FastDeliveryPikaConnection(
+        self._pika = FastPikaConnection(
             parameters,
             on_open_callback=partial(_settle, opened),
             on_open_error_callback=lambda _, error: self._end(error),
@@ -318,7 +318,7 @@ def _settle(future: Future[Any], answer: object) -> None:
         future.set_result(answer)
 
 
-class FastDeliveryPikaConnection(DeepHeaderTolerantConnection):
+class FastPikaConnection(DeepHeaderTolerantConnection):
     """A pika connection that passes complete deliveries straight to a callback, without pika's slower frame decoding. It relies
     on pika's buffer holding only the start of an incomplete frame.
 

@@ -31,7 +31,7 @@ _SHIFT = 1
 """The difference between a stream's offsets and a partition's. The first message of a stream only describes the stream."""
 
 
-class RabbitMessageArrivalWaiter:
+class RabbitMessageWaiter:
     """Counts messages as they arrive, and wakes up the one thread that waits for more. Counting takes no lock until enough
     have arrived."""
 
@@ -80,7 +80,7 @@ def ends_of(connection: RabbitConnection, topic: str, numbers: Sequence[int]) ->
     """Returns the first offset and the next offset of each of these partitions. AMQP has no request for that, so this reads the
     first message of each stream and all messages of its last chunk. The server sends a chunk as a whole, so it arrives before
     the answer to the next request."""
-    firsts, lasts, arrivals = dict[int, int](), dict[int, int](), RabbitMessageArrivalWaiter()
+    firsts, lasts, arrivals = dict[int, int](), dict[int, int](), RabbitMessageWaiter()
     channels: list[Channel] = []
 
     def begin(at: str, credit: int, note: Callable[[int, int], object]) -> Channel:
@@ -157,7 +157,7 @@ class RabbitStreamReader(RabbitChannelReceiver):
     """
 
     def __init__(
-        self, connection: RabbitConnection, partition: Partition, offset: int, log: str, arrivals: RabbitMessageArrivalWaiter
+        self, connection: RabbitConnection, partition: Partition, offset: int, log: str, arrivals: RabbitMessageWaiter
     ) -> None:
         self.next, self.log, self._partition, self._unpaid = offset, log, partition, 0
         self.read_at_s = self._paid_at_s = time.monotonic()

@@ -16,10 +16,10 @@ from bothends.brokers.log.log import TopicMetadata, not_sent, refusals, refused_
 from bothends.brokers.notes import identity_in
 from bothends.brokers.rabbitmq.connection import RabbitClusterConnector, RabbitConnection, unavailable
 from bothends.brokers.rabbitmq.publishing import ExchangeDeletionDetector, PublisherConfirmChannel
-from bothends.brokers.rabbitmq.reading import RabbitMessageArrivalWaiter, RabbitStreamReader, ends_of
+from bothends.brokers.rabbitmq.reading import RabbitMessageWaiter, RabbitStreamReader, ends_of
 from bothends.brokers.rabbitmq.topics import (
     RabbitMetadataStore,
-    RabbitStreamRetentionSettings,
+    RabbitStreamRetention,
     RabbitTopicManager,
     decoded,
     refusal_of,
@@ -100,9 +100,9 @@ class RabbitRecordLog:
     member, broker) has its own instance and connection: while RabbitMQ is short of memory or disk, it stops reading from
     connections that publish, and consumers must go on."""
 
-    def __init__(self, nodes: RabbitClusterConnector, retention: RabbitStreamRetentionSettings) -> None:
+    def __init__(self, nodes: RabbitClusterConnector, retention: RabbitStreamRetention) -> None:
         self._nodes, self._retention = nodes, retention
-        self._arrivals = RabbitMessageArrivalWaiter()
+        self._arrivals = RabbitMessageWaiter()
         self._last: _RabbitConnectionState | None = None
 
     def _session(self) -> _RabbitConnectionState:

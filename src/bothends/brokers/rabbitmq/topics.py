@@ -251,7 +251,7 @@ class RabbitMetadataStore:
                 self._connection.close_channel(channel)
 
 
-class RabbitStreamRetentionSettings(NamedTuple):
+class RabbitStreamRetention(NamedTuple):
     """Says how long new topics keep their messages. RabbitMQ removes whole segments of a stream, and never the last one."""
 
     keep_s: float | None
@@ -276,7 +276,7 @@ class RabbitTopicManager:
     once, because the server notifies the readers of its metadata note. A topic that has lost a stream or an exchange leaves it
     within ``_CHECK_S``."""
 
-    def __init__(self, connection: RabbitConnection, retention: RabbitStreamRetentionSettings) -> None:
+    def __init__(self, connection: RabbitConnection, retention: RabbitStreamRetention) -> None:
         self._connection, self._notes, self._retention = connection, RabbitMetadataStore(connection), retention
         self._known: dict[str, TopicMetadata] = {}
         self._check_at: dict[str, float] = {}

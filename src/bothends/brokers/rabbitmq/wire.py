@@ -55,7 +55,7 @@ class EncodedAmqpMessage(NamedTuple):
     """Whether the message goes straight to another program's queue."""
 
 
-class _AmqpHeaderLayout(NamedTuple):
+class _AmqpHeaderTemplate(NamedTuple):
     """The encoded parts that all AMQP messages with the same header names share."""
 
     fields: list[bytes]
@@ -66,12 +66,12 @@ class _AmqpHeaderLayout(NamedTuple):
 
 
 @lru_cache(_LAYOUTS_MAX)
-def _layout(names: tuple[str, ...]) -> _AmqpHeaderLayout | None:
+def _layout(names: tuple[str, ...]) -> _AmqpHeaderTemplate | None:
     if len(set(names)) < len(names) or not all(map(_is_plain, names)) or REPLY_TO in names or REQUEST_ID in names:
         return None
     present: dict[str, Any] = {field: "" for field, name in ATTRIBUTES if name in names}
     flags = BasicProperties(headers={}, delivery_mode=2, timestamp=0, **present).encode()[0]
-    return _AmqpHeaderLayout(
+    return _AmqpHeaderTemplate(
         [_short(name.encode()) + b"S" for name in names],
         flags,
         [names.index(name) if name in names else None for _, name in ATTRIBUTES],

@@ -89,7 +89,7 @@ def connect(url: str, timeout_s: float | None = None) -> Any:
     return client
 
 
-class InterruptibleBlockingCommand:
+class InterruptibleRedisRead:
     """Runs a blocking Redis command that another thread can interrupt. An interruption drops the connection, and the next
     command opens another. CLIENT UNBLOCK would need a second connection and an administrator's permission."""
 

@@ -14,7 +14,7 @@ from bothends.base.config.urls import mask
 from bothends.brokers.contract import DatabaseId, Outgoing, Partition
 from bothends.brokers.log.log import Partitions, Seconds, TopicMetadata, refusals, refused_topics
 from bothends.brokers.notes import NoteId, identity_in, read_note
-from bothends.brokers.redis.client import InterruptibleBlockingCommand, connect, errors, errors_of, info_of, server_ms
+from bothends.brokers.redis.client import InterruptibleRedisRead, connect, errors, errors_of, info_of, server_ms
 from bothends.brokers.redis.entries import (
     FOREIGN,
     RedisStreamInfo,
@@ -61,7 +61,7 @@ class RedisRecordLog:
         self._client = connect(url)
         self._removals, self._blocking = (
             RedisStreamTrimmer(self._client),
-            InterruptibleBlockingCommand(self._client.connection_pool),
+            InterruptibleRedisRead(self._client.connection_pool),
         )
         self._tails = StreamChangeDetector(self._client)
         self._counts: dict[Partition, tuple[str, int, int]] = {}

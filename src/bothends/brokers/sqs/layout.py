@@ -106,14 +106,14 @@ def resources(topic: str, groups: Sequence[str], arn: Callable[[str, str], str])
     return required
 
 
-class SqsSendPermission(NamedTuple):
+class SqsPolicySendVerdict(NamedTuple):
     """Whether a queue's policy allows a topic to send, and whether it denies that. None means that only AWS can tell."""
 
     allowed: _Applies
     denied: _Applies
 
 
-def judge_policy(policy: str, topic_arn: str, queue_arn: str) -> SqsSendPermission:
+def judge_policy(policy: str, topic_arn: str, queue_arn: str) -> SqsPolicySendVerdict:
     """Evaluates whether a queue's JSON policy lets the SNS topic send to it. Never raises: for a policy that it cannot parse,
     both results are None."""
     try:
@@ -123,8 +123,8 @@ def judge_policy(policy: str, topic_arn: str, queue_arn: str) -> SqsSendPermissi
             for effect in ("Allow", "Deny")
         )
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
-        return SqsSendPermission(None, None)
-    return SqsSendPermission(allowed, denied)
+        return SqsPolicySendVerdict(None, None)
+    return SqsPolicySendVerdict(allowed, denied)
 
 
 def with_statement(policy: str, statement: Mapping[str, Any]) -> str:

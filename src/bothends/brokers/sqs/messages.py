@@ -37,7 +37,7 @@ class _Base64Value(msgspec.Struct):
     base64: bytes
 
 
-class _PackedKeyAndHeaders(msgspec.Struct):
+class _SqsKeyAndHeadersAttribute(msgspec.Struct):
     headers: list[tuple[str, str | _Base64Value]]
     key: str | _Base64Value | None = None
     body: Literal["text", "base64", "empty", "none"] = "text"
@@ -48,7 +48,7 @@ class _SnsMessageAttribute(msgspec.Struct, rename="pascal"):
     value: str
 
 
-class _SnsNotificationEnvelope(msgspec.Struct, rename="pascal"):
+class _SnsEnvelope(msgspec.Struct, rename="pascal"):
     """The JSON envelope that SNS puts around a message if the subscription has no raw delivery."""
 
     type: Literal["Notification"]
@@ -162,7 +162,7 @@ def record_of(partition: Partition, message: Mapping[str, Any]) -> Record:
 def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
     """Returns id, body and attributes if ``body`` is a notification of SNS."""
     try:
-        notification = msgspec.json.decode(body, type=_SnsNotificationEnvelope)
+        notification = msgspec.json.decode(body, type=_SnsEnvelope)
         return (
             notification.message_id,
             _bytes(notification.message),
@@ -178,7 +178,7 @@ def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
 def _unpacked(attribute: bytes, body: bytes) -> tuple[bytes | None, bytes | None, list[tuple[str, bytes]]] | None:
     """Returns key, value and headers, or None if bothends has not written the attribute."""
     try:
-        packed = msgspec.json.decode(attribute, type=_PackedKeyAndHeaders)
+        packed = msgspec.json.decode(attribute, type=_SqsKeyAndHeadersAttribute)
         value = _from_base64(body) if packed.body == "base64" else {"text": body, "empty": b"", "none": None}[packed.body]
     except _UNREADABLE:
         return None

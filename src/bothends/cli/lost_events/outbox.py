@@ -12,7 +12,7 @@ from bothends.cli.options import AppOption, By, Json, Reason, ServiceOption, Yes
 from bothends.cli.output import as_json, ask, note, progress, say, table
 from bothends.core.display import amount
 from bothends.features.lost_events import resend_request
-from bothends.features.lost_events.resend import RATE, ResendOptions, resend
+from bothends.features.lost_events.resend import RATE, ResendDeliveryOptions, resend
 
 app = typer.Typer(no_args_is_help=True)
 _TIME = "a time with its zone, or a duration before now such as 2h"
@@ -61,7 +61,7 @@ def resend_(
     """Publish kept events again, with their ids. A consumer handles those that it has never had; one that it may have had, or
     whose key has gone on, becomes a dead letter. Needs Service(outbox_keep=...). Exit 1 if an id, key or manifest is not
     kept."""
-    options = ResendOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
+    options = ResendDeliveryOptions(resend_request.addressees(to or [], everyone=everyone), rate, first)
     request = resend_request.OperatorResendInput(service, source, topic, since, until, keys or [], ids or [], manifests)
     with console(app_) as app_console, ExitStack() as stack:
         with progress("searching the kept events", None) as searched:

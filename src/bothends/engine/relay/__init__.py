@@ -10,12 +10,12 @@ import time
 from functools import partial
 
 from bothends.base.system.processes import this_process
-from bothends.base.system.wakeup import RelayWakeUpListener, database_of
+from bothends.base.system.wakeup import RelayWakeUpSocket, database_of
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import Backoff
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
-from bothends.engine.relay.events import Observe, PublishingPausedNotice, RelayDatabaseUnavailable, RelayLeaseLost
-from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.events import Observe, PublishingPausedNotice, RelayDatabaseUnavailable, RelayLeaseLostNotice
+from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.engine.relay.lease import LeasedRelayLoop, MakeHooks
 from bothends.engine.relay.pipeline import RelayFencedOff
 from bothends.engine.relay.settings import RelaySettings
@@ -28,7 +28,7 @@ from bothends.stores.faults import fault_of
 from bothends.stores.meta import BROKER, IDENTITY
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor, run
-from bothends.stores.troubles import OUTBOX, PermanentErrorReporter, clear_stops, note_stop
+from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, clear_stops, note_stop
 from bothends.telemetry import logs, outages
 
 _log = logs.get("relay")
@@ -51,7 +51,7 @@ class Relay:
         name: str = "relay",
         settings: RelaySettings | None = None,
         observe: Observe = lambda _: None,
-        hooks: MakeHooks = lambda _store, _pipeline: RelayHooks(),
+        hooks: MakeHooks = lambda _store, _pipeline: RelayFeatureHooks(),
     ) -> None:
         self._make_hooks = hooks
         self._store = store
@@ -60,7 +60,7 @@ class Relay:
         self._observe = observe
         self._settings = settings or RelaySettings()
         self._receipts = BrokerReceiptRecorder(store, broker)
-        self._refusals = PermanentErrorReporter(store, OUTBOX, name, "a relay")
+        self._refusals = ServerErrorHealthReporter(store, OUTBOX, name, "a relay")
         self._previous_id: int | None = None
         """The id of this relay's last registration. None if that registration ended with a clean shutdown."""
         self._has_registered = False
@@ -77,7 +77,7 @@ class Relay:
         Raises ConfigError if the database records another broker for this outbox, or its tables do not fit. Outages of the
         database or the broker don't end the relay: it tries again until they are over.
         """
-        wake_up = RelayWakeUpListener(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
+        wake_up = RelayWakeUpSocket(database_of(self._store.url, self._store.schema), self._settings.runtime_dir)
         try:
             self._publish_until_stopped(stop, stop_timeout_s, wake_up, ready)
         except Exception as error:
@@ -87,7 +87,7 @@ class Relay:
             wake_up.close()
 
     def _publish_until_stopped(
-        self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpListener, ready: threading.Event | None = None
+        self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpSocket, ready: threading.Event | None = None
     ) -> None:
         """Registers and publishes until ``stop`` is set. After an outage or a lost lease, backs off and registers again."""
         failures = 0
@@ -104,7 +104,7 @@ class Relay:
                     relay=self._previous_id,
                     effect="its lease ran out, so other relays took over its lanes; it registers again",
                 )
-                self._observe(RelayLeaseLost(self._previous_id or 0))
+                self._observe(RelayLeaseLostNotice(self._previous_id or 0))
             except Exception as error:
                 if not isinstance(error, StoreUnavailable | PublishError) and fault_of(error) is None:
                     raise
@@ -126,7 +126,7 @@ class Relay:
         stop.wait(pause_s)
 
     def _register_and_publish(
-        self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpListener, ready: threading.Event
+        self, stop: threading.Event, stop_timeout_s: float, wake_up: RelayWakeUpSocket, ready: threading.Event
     ) -> None:
         """Registers, and publishes until ``stop`` is set or the registration is lost."""
         steps = self._store.relay

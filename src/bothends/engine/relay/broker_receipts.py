@@ -6,7 +6,7 @@ import uuid
 
 from bothends.brokers.contract import Broker
 from bothends.stores import Store, receipts
-from bothends.stores.receipts import KEPT_S, BrokerPublishReceipt, BrokerWithPublishReceipts
+from bothends.stores.receipts import KEPT_S, BrokerPublishReceipt, BrokerWithFailoverCheck
 from bothends.stores.steps import Steps
 
 _SUPERSEDED_S = 60.0
@@ -18,7 +18,7 @@ class BrokerReceiptRecorder:
     nothing if the broker issues no receipts or needs none."""
 
     def __init__(self, store: Store, broker: Broker) -> None:
-        self._broker = broker if isinstance(broker, BrokerWithPublishReceipts) and broker.add_outbox(store.url) else None
+        self._broker = broker if isinstance(broker, BrokerWithFailoverCheck) and broker.add_outbox(store.url) else None
         self._texts = store.admin
         self._relay_token = uuid.uuid4().hex
         self._latest_receipt = self._broker.receipt() if self._broker else None

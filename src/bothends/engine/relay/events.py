@@ -11,14 +11,14 @@ class RelayRegistered(NamedTuple):
     relay: int
 
 
-class RelayLanesChanged(NamedTuple):
+class RelayLaneOwnershipNotice(NamedTuple):
     """The relay has taken or given up lanes, and now owns ``lanes`` of them."""
 
     relay: int
     lanes: int
 
 
-class RelaySourceChanged(NamedTuple):
+class RelaySourceSwitchNotice(NamedTuple):
     """The relay has switched to another source of events: ``poll``, ``wal``, ``message``, or ``standby`` (another relay reads
     the write-ahead log)."""
 
@@ -28,7 +28,7 @@ class RelaySourceChanged(NamedTuple):
     """Why the relay does not use the configured source. Must not contain event data."""
 
 
-class RelayLeaseLost(NamedTuple):
+class RelayLeaseLostNotice(NamedTuple):
     """The relay's lease ran out, so other relays took over its lanes. It registers again."""
 
     relay: int
@@ -42,7 +42,7 @@ class RecordsPublished(NamedTuple):
     """The number of published records by topic. Empty unless the setting ``count_topics`` is on."""
 
 
-class EventRejectedByBroker(NamedTuple):
+class PublishRejectedNotice(NamedTuple):
     """The broker refused an event that was sent alone. ``attempts`` includes this attempt."""
 
     topic: str

@@ -22,7 +22,7 @@ _WARNING = HealthProblem(
 )
 
 
-class FrozenWorkerSessionKiller:
+class FrozenSessionKiller:
     """Ends the database sessions of workers whose heartbeats have stopped. Runs in the relay's thread, on one connection."""
 
     def __init__(self, sessions: SessionSteps, texts: SqlBuilder, run: StepFunctionRunner, lease_s: float) -> None:

@@ -30,7 +30,7 @@ class RelaySchedulerHook:
         """Receives what a renewal has found."""
 
 
-class RelayHooks:
+class RelayFeatureHooks:
     """Base class of a relay's hooks. The defaults do nothing, and a feature overrides them. One instance serves one
     registration of the relay, and any hook may raise RelayFencedOff."""
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from bothends.base.system.processes import lives
-from bothends.base.system.wakeup import RelayWakeUpListener
+from bothends.base.system.wakeup import RelayWakeUpSocket
 from bothends.brokers.contract import Broker
 from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.relay_rules import RelayLingerPolicy, fair_share, lanes_of, mask_of, surplus
@@ -22,12 +22,12 @@ from bothends.engine.relay.events import (
     PublishingPausedNotice,
     PublishingResumed,
     RecordsPublished,
-    RelayLanesChanged,
+    RelayLaneOwnershipNotice,
     RelayRegistered,
     RelayStopped,
 )
-from bothends.engine.relay.frozen_workers import FrozenWorkerSessionKiller
-from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.frozen_workers import FrozenSessionKiller
+from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.engine.relay.pipeline import PublishPipeline, RelayFencedOff
 from bothends.engine.relay.records import LANE, NOT_SENT, TOPIC, OutboxRowBatch
 from bothends.engine.relay.retries import BROKER_TIMEOUT_S, HeldEventPublisher
@@ -38,17 +38,17 @@ from bothends.stores import Store
 from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import is_pooled
 from bothends.stores.contract import RelaySteps
-from bothends.stores.receipts import BrokerWithPublishReceipts
+from bothends.stores.receipts import BrokerWithFailoverCheck
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor
-from bothends.stores.troubles import PermanentErrorReporter
+from bothends.stores.troubles import ServerErrorHealthReporter
 from bothends.telemetry import logs, outages
 
 if TYPE_CHECKING:
     from bothends.stores.postgresql.wal.replication import ReplicationConnection
 
 
-MakeHooks = Callable[[Store, PublishPipeline], RelayHooks]
+MakeHooks = Callable[[Store, PublishPipeline], RelayFeatureHooks]
 
 _log = logs.get("relay")
 
@@ -71,12 +71,12 @@ class LeasedRelayLoop:
         broker: Broker,
         settings: RelaySettings,
         name: str,
-        wake_up: RelayWakeUpListener,
+        wake_up: RelayWakeUpSocket,
         observe: Observe,
         me: int,
         replicate: Callable[[], ReplicationConnection] | None,
         receipts: BrokerReceiptRecorder,
-        refusals: PermanentErrorReporter,
+        refusals: ServerErrorHealthReporter,
         restores: Sequence[DatabaseRestoreRecord],
         make_hooks: MakeHooks,
     ) -> None:
@@ -89,7 +89,7 @@ class LeasedRelayLoop:
         self._observe = observe
         self._breaker = BrokerCircuitBreaker()
         self._linger = RelayLingerPolicy(settings.batch_max)
-        self._may_linger = isinstance(broker, BrokerWithPublishReceipts)
+        self._may_linger = isinstance(broker, BrokerWithFailoverCheck)
         """Whether the relay may wait briefly to collect fuller pages. That pays off only if the broker is a database server:
         the clients of other brokers batch by themselves, or a page costs them little."""
         self.me = me
@@ -100,7 +100,7 @@ class LeasedRelayLoop:
         self._run = self._pipeline.run
         self._pipeline.restores = restores
         self._retries = HeldEventPublisher(self._pipeline, observe)
-        self._frozen_workers = FrozenWorkerSessionKiller(store.sessions, store.admin, self._run, settings.lease_s)
+        self._frozen_workers = FrozenSessionKiller(store.sessions, store.admin, self._run, settings.lease_s)
         self._pipeline.hooks = make_hooks(store, self._pipeline)
         self._schedule = self._pipeline.hooks.schedule
         self._source = OutboxTableSource(self._pipeline)
@@ -110,9 +110,9 @@ class LeasedRelayLoop:
             self._source = WalSource(self._pipeline, replicate, observe, pooled=is_pooled(executor))
         self._watch_unused_slot: Callable[[float], None] = lambda now: None
         if steps.dialect.has_log and settings.source != "wal":
-            from bothends.engine.relay.wal.source import UnusedReplicationSlotDropper
+            from bothends.engine.relay.wal.source import UnusedWalSlotDropper
 
-            self._watch_unused_slot = UnusedReplicationSlotDropper(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
+            self._watch_unused_slot = UnusedWalSlotDropper(steps, self._run, settings.wal_budget_mb).drop_if_over_budget
         self._renewed_at = time.monotonic()
         self._stored_source = ""
         """The name of the event source that the last lease renewal stored."""
@@ -349,7 +349,7 @@ class LeasedRelayLoop:
         self._pipeline.hooks.on_lanes_gained()
         self._retries.on_lanes_gained()
         self._source.request_fetch()
-        self._observe(RelayLanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
+        self._observe(RelayLaneOwnershipNotice(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     def _give_up_leaving_lanes(self) -> None:
         self._pipeline.hooks.before_settling()
@@ -357,7 +357,7 @@ class LeasedRelayLoop:
         self._retries.reset_cached_work()
         self._leaving_lanes = 0
         self._leaving_batches = []
-        self._observe(RelayLanesChanged(self.me, self._pipeline.fetcher.lanes.bit_count()))
+        self._observe(RelayLaneOwnershipNotice(self.me, self._pipeline.fetcher.lanes.bit_count()))
 
     # Failures
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from bothends.core.lanes import lane
-from bothends.core.relay_rules import BLOCKED, FetchedOutboxPage, LaneGroupCursor, OutboxCursor, merge
+from bothends.core.relay_rules import BLOCKED, FetchedOutboxPage, OutboxCursor, OutboxLaneGroupCursor, merge
 from bothends.engine.relay.records import FLAG, KEY, TOPIC, Row
 from bothends.engine.relay.settings import RelaySettings
 from bothends.stores.contract import RelaySteps
@@ -24,11 +24,11 @@ class OutboxPageFetcher:
         self._steps = steps
         self._executor = executor
         self._settings = settings
-        self.streams: list[LaneGroupCursor] = []
+        self.streams: list[OutboxLaneGroupCursor] = []
         self.caught_up = False
         """Whether the last page reached the end of the table."""
-        self._streams_before_page: list[LaneGroupCursor] = []
-        self._prefetched: tuple[list[LaneGroupCursor], Callable[[], FetchedOutboxPage]] | None = None
+        self._streams_before_page: list[OutboxLaneGroupCursor] = []
+        self._prefetched: tuple[list[OutboxLaneGroupCursor], Callable[[], FetchedOutboxPage]] | None = None
         """The prefetched page, with the streams at the time of the request. The page is used only if the streams are
         unchanged."""
 
@@ -38,7 +38,9 @@ class OutboxPageFetcher:
 
     def add_lanes(self, cursors: dict[int, OutboxCursor]) -> None:
         self.caught_up = False
-        self.streams = merge([*self.streams, *(LaneGroupCursor(1 << lane, c.hwm, c.snapshot) for lane, c in cursors.items())])
+        self.streams = merge(
+            [*self.streams, *(OutboxLaneGroupCursor(1 << lane, c.hwm, c.snapshot) for lane, c in cursors.items())]
+        )
 
     def remove_lanes(self, lanes: int) -> None:
         self.streams = merge([s._replace(lanes=s.lanes & ~lanes) for s in self.streams])

@@ -17,7 +17,7 @@ from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import BLOCKED, DELAYED, TOO_LARGE, UNREADABLE, OutboxCursor, RelayCheckpoint, newest
 from bothends.engine.relay.broker_receipts import BrokerReceiptRecorder
-from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.engine.relay.page_fetcher import OutboxPageFetcher, RelayBlockedKeyFinder
 from bothends.engine.relay.records import (
     FLAG,
@@ -92,7 +92,7 @@ class PublishPipeline:
         self._last_batch_number = 0
         self.fetcher = OutboxPageFetcher(steps, executor, settings)
         self.policies = PublishRetryPolicies(steps.leases, self.run, settings)
-        self.hooks = RelayHooks()
+        self.hooks = RelayFeatureHooks()
         self.restores: Sequence[DatabaseRestoreRecord] = ()
         """The most recent restores of this database. Events that were waiting in a restored backup get a header that says
         so."""

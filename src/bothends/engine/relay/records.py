@@ -57,7 +57,7 @@ _REGISTRY_WAIT_S = 0.5
 """The longest time that one batch waits for the registry. The lease is renewed before the wait, and must outlast it."""
 
 
-class _HeaderCache(dict[Any, tuple[str, bytes]]):
+class _EncodedHeaderCache(dict[Any, tuple[str, bytes]]):
     """Caches the encoded ``(name, value)`` pairs of one header by value. Holds at most ``_CACHED_MAX`` entries."""
 
     def __init__(self, name: str, encode: Callable[[Any], bytes]) -> None:
@@ -72,10 +72,10 @@ class _HeaderCache(dict[Any, tuple[str, bytes]]):
         return pair
 
 
-_source_headers = _HeaderCache("ce_source", str.encode)
-_type_headers = _HeaderCache("ce_type", str.encode)
-_content_type_headers = _HeaderCache("content-type", str.encode)
-_version_headers = _HeaderCache("ce_dataversion", lambda version: str(version).encode())
+_source_headers = _EncodedHeaderCache("ce_source", str.encode)
+_type_headers = _EncodedHeaderCache("ce_type", str.encode)
+_content_type_headers = _EncodedHeaderCache("content-type", str.encode)
+_version_headers = _EncodedHeaderCache("ce_dataversion", lambda version: str(version).encode())
 
 
 def rows_to_records(rows: Sequence[Row]) -> Checked:

@@ -11,9 +11,9 @@ from bothends.core.backoff import BrokerCircuitBreaker
 from bothends.core.error_texts import uncut
 from bothends.core.relay_rules import TOO_LARGE
 from bothends.engine.relay.events import (
-    EventRejectedByBroker,
     Observe,
     OutboxEventDeadLettered,
+    PublishRejectedNotice,
     TopicBecameAvailable,
     TopicBecameUnavailable,
 )
@@ -294,7 +294,7 @@ class HeldEventPublisher:
                     error=uncut(str(error)),
                 )
             )
-            self._observe(EventRejectedByBroker(row[TOPIC], error.reason, attempts))
+            self._observe(PublishRejectedNotice(row[TOPIC], error.reason, attempts))
             if dead:
                 self._observe(OutboxEventDeadLettered(row[TOPIC], error.reason, not passed and row[KEY] is not None))
         self._next_release_at = 0.0

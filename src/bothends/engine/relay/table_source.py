@@ -3,7 +3,7 @@
 import time
 from collections.abc import Sequence
 
-from bothends.base.system.wakeup import RelayWakeUpListener
+from bothends.base.system.wakeup import RelayWakeUpSocket
 from bothends.core.relay_rules import pause_s
 from bothends.engine.relay.pipeline import PublishPipeline
 
@@ -80,7 +80,7 @@ class OutboxTableSource:
         """Makes the next poll due at once, because there may be new events or new lanes."""
         self.next_fetch_at = 0.0
 
-    def wait_for_events(self, wake_up: RelayWakeUpListener, until: float) -> bool:
+    def wait_for_events(self, wake_up: RelayWakeUpSocket, until: float) -> bool:
         """Waits for events or for ``wake_up``, at most until ``until``. Returns False at once if this source cannot wait
         for events; the caller then waits for ``wake_up`` alone."""
         return False

@@ -17,11 +17,11 @@ from functools import partial
 
 from bothends.base.system.interrupts import interrupt
 from bothends.core.consuming import HandlerStuck, HandlerTimeout
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.engine.worker.host_state import StuckThreadKeyLease
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.work import TimedOutWorkItem, WorkStall
-from bothends.stores.rows import ExternalCallKey, OrderingKey
+from bothends.stores.rows import ExternalCallPrimaryKey, OrderingKey
 from bothends.telemetry import logs
 
 ABANDONED_MAX = 4
@@ -46,7 +46,7 @@ class AbandonedThread:
     thread_id: int
     key: OrderingKey | None
     """The key whose retry must not overlap the thread. None if the run has a transaction."""
-    effects: Set[ExternalCallKey]
+    effects: Set[ExternalCallPrimaryKey]
     """The ``ctx.once`` calls that the thread is making now."""
     cause: str
     checked_at_s: float
@@ -79,7 +79,9 @@ class AbandonedThreadWatcher:
         self._host = shared.host
         self._retire_process = retire_process
 
-    def add(self, slot: object, thread_id: int, effects: Set[ExternalCallKey], timed_out: TimedOutWorkItem) -> AbandonedThread:
+    def add(
+        self, slot: object, thread_id: int, effects: Set[ExternalCallPrimaryKey], timed_out: TimedOutWorkItem
+    ) -> AbandonedThread:
         """Starts watching a thread whose handler has timed out, and interrupts it. Like ``note_ended``, this must be called
         under the host's lock. That guarantees that the thread is still alive, and that its id has not been reused."""
         culprit = timed_out.culprits[0]
@@ -118,7 +120,7 @@ class AbandonedThreadWatcher:
         """Interrupts each abandoned thread once, and adds the elapsed time to its grace period. Time does not count if this
         process was frozen, or if the database, which the threads may be waiting for, did not answer."""
         now_s = time.monotonic()
-        is_silent = self._host.clock.watch_for_silence()() is not UnresponsiveWorkerOrDatabase.NONE
+        is_silent = self._host.clock.watch_for_silence()() is not StalledConnectionSide.NONE
         for late in self.by_slot.values():
             late.is_interrupted = late.is_interrupted or interrupt(late.thread_id)  # only once, so that it can clean up
             late.waited_s += 0.0 if is_silent else min(now_s - late.checked_at_s, _STEP_MAX_S)

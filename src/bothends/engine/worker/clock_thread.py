@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 
 from bothends.base.system import deadline
 from bothends.core.thread_context import empty_context
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
-from bothends.engine.worker.in_flight_lock import WorkerHostLock
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide
+from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 
 
 class PauseDetector:
@@ -77,23 +77,17 @@ class DatabaseClock:
         """Notes that the database has answered the heartbeat or the maintenance thread, which ask regularly."""
         self._answers.beat(time.monotonic())
 
-    def watch_for_silence(self) -> Callable[[], UnresponsiveWorkerOrDatabase]:
+    def watch_for_silence(self) -> Callable[[], StalledConnectionSide]:
         """Returns a function that reports which side, this process or the database, has had a long pause since this call. It
         reports none unless ``start`` was called."""
         since_s = time.monotonic()
 
-        def silence() -> UnresponsiveWorkerOrDatabase:
+        def silence() -> StalledConnectionSide:
             now_s = time.monotonic()
             if self._process.has_paused_since(since_s, now_s):
-                return (
-                    UnresponsiveWorkerOrDatabase.COMPUTING
-                    if deadline.computed_since(since_s)
-                    else UnresponsiveWorkerOrDatabase.PROCESS
-                )
+                return StalledConnectionSide.COMPUTING if deadline.computed_since(since_s) else StalledConnectionSide.PROCESS
             return (
-                UnresponsiveWorkerOrDatabase.DATABASE
-                if self._answers.has_paused_since(since_s, now_s)
-                else UnresponsiveWorkerOrDatabase.NONE
+                StalledConnectionSide.DATABASE if self._answers.has_paused_since(since_s, now_s) else StalledConnectionSide.NONE
             )
 
         return silence
@@ -103,7 +97,7 @@ class TimeoutClockThread:
     """A thread that periodically calls the registered checks, such as those for handler timeouts. It runs as long as any check
     is registered. Its methods must be called under the host's lock."""
 
-    def __init__(self, lock: WorkerHostLock) -> None:
+    def __init__(self, lock: CrossWorkerStateLock) -> None:
         self._lock = lock
         self._checks: list[Callable[[], None]] = []
         self._is_running = False

@@ -19,10 +19,10 @@ from bothends.engine.handling.running.runner_connections import LendableConnecti
 from bothends.engine.handling.running.sqlalchemy_orm import orm_kind
 from bothends.engine.worker.connection_lender import PooledConnection
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slot_permit import WorkerHandlerRunPermit
+from bothends.engine.worker.slot_permit import WorkerFencingCheck
 from bothends.errors import StoreUnavailable
 from bothends.service import Consumer
-from bothends.stores.connection import DatabaseMaxConnectionsRecord, is_pooled
+from bothends.stores.connection import DatabaseConnectionLimits, is_pooled
 from bothends.stores.steps import Steps
 
 _FRESH_S = 0.05
@@ -49,7 +49,7 @@ class ConnectionBorrower:
     """Borrows pooled connections for the runner of one slot; implements ``ConnectionBorrowerProtocol``. Only the runner uses
     it, except for ``write_off`` and ``spare_loan``."""
 
-    def __init__(self, shared: WorkerSharedState, permit: WorkerHandlerRunPermit) -> None:
+    def __init__(self, shared: WorkerSharedState, permit: WorkerFencingCheck) -> None:
         consumer = shared.config.consumer
         self.spare_loan: ConnectionLoan[PooledConnection] | None = None
         """A loan that the slot has but its runner is not using: at the start of a work item, and at its end. Guarded by the
@@ -145,7 +145,7 @@ class ConnectionBorrower:
         assert self._loan is not None
         # The clients of a pooler are no connections of the server.
         limit = (
-            DatabaseMaxConnectionsRecord()
+            DatabaseConnectionLimits()
             if is_pooled(opened.connection)
             else (yield from self._shared.config.store.connection_limit())
         )

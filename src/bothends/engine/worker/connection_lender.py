@@ -16,18 +16,18 @@ from bothends.core.connection_loans import (
     WITH_OWN_ORM_CONNECTION,
     ConnectionAllocator,
     ConnectionLoan,
-    ConnectionLoanLimits,
+    ConnectionLoanCountLimits,
     ConnectionLoanPurpose,
     ConnectionLoanState,
     budget,
 )
 from bothends.engine.handling.running.runner_connections import LendableConnection
-from bothends.engine.worker.in_flight_lock import WorkerHostLock
+from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.telemetry import logs
 
-_FIRST_BUDGET = ConnectionLoanLimits(1, 1, 1)
+_FIRST_BUDGET = ConnectionLoanCountLimits(1, 1, 1)
 """The connection budget until the first connection has read the role's limit. Waiting for a refusal instead would take the
 server's last connection first."""
 _CLOSE_S = 2.0
@@ -49,7 +49,7 @@ class ConnectionLender:
     """Lends connections to the handlers of all consumers of one host. Any thread may call any method, and only
     ``remove_worker`` blocks. ``request``, ``is_waiting`` and ``end`` must be called under the host's lock."""
 
-    def __init__(self, lock: WorkerHostLock) -> None:
+    def __init__(self, lock: CrossWorkerStateLock) -> None:
         self.first_server: str | None = None
         """The identity of the database server that the pool's first connection reached."""
         self._lock = lock

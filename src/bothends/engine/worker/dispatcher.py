@@ -261,7 +261,7 @@ def _keys_of(work: HandlerWorkItem) -> list[DispatchKey | InFlightRecord]:
     return [item.key or item for item in work.items] if work.lease is None else [_key_of(work.lease)]
 
 
-class AdaptiveConcurrency:
+class SerialOrParallelChooser:
     """Decides from the timing of finished batches whether handlers should run on one thread or on several. Until the first
     batch has finished, handlers are assumed to be slow and I/O-bound.
 

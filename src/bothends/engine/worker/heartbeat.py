@@ -23,12 +23,12 @@ from bothends.engine.worker.host_connections import ANSWER_S, ConnectionPriority
 from bothends.engine.worker.host_state import SharedWorkerResources
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.stores import Store
-from bothends.stores.common.running import RunningCallNote
+from bothends.stores.common.running import CurrentCallInBatch
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.inbox_types import BlockedKeyLease
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Sql, SqlResult, Steps, drive, run
 from bothends.telemetry import logs
 
@@ -36,12 +36,12 @@ _UNSURE_MAX = 10_000
 
 
 _NoteKey = tuple[str, int, Session | None]
-"""The first fields of a ``RunningCallNote``."""
+"""The first fields of a ``CurrentCallInBatch``."""
 _TICK_S, _OUTAGE_S = 1.0, 0.5
 _log = logs.get("worker")
 
 
-class LongHandlerCallRecorder:
+class SlowHandlerRecorder:
     """Stores which long-running handler call each batch is in, for ``bothends running``. Only the heartbeat thread uses it."""
 
     def __init__(self, store: Store) -> None:
@@ -77,8 +77,8 @@ class LongHandlerCallRecorder:
             _log.warning("long_run_not_noted", error=error, effect="`bothends running` names only its batch")
 
 
-def _build_note(key: _NoteKey, call: RunningHandlerCall | None) -> RunningCallNote:
-    return RunningCallNote(*key, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
+def _build_note(key: _NoteKey, call: RunningHandlerCall | None) -> CurrentCallInBatch:
+    return CurrentCallInBatch(*key, None if call is None else call_of(call.deliveries, call.began_s - call.marked_s))
 
 
 def _find_long_calls(workers: Sequence[WorkerSharedState]) -> dict[_NoteKey, RunningHandlerCall]:
@@ -106,7 +106,7 @@ class HeartbeatThread:
         self._ended = ended
         self._every_s = host.shortest_lease_s / 4
         self._session_watch = FrozenSessionDetector(host.shortest_lease_s)
-        self._long_calls = LongHandlerCallRecorder(host.store)
+        self._long_calls = SlowHandlerRecorder(host.store)
         self._beat_at_s = self._tick_at_s = -math.inf
         self.error: Exception | None = None
         """Why the last heartbeat has failed. The maintenance thread reads and reports it."""
@@ -151,7 +151,7 @@ class HeartbeatThread:
         # Group by ``lease_s``. Services may differ in it, and other workers do not trust a lease that is longer than the
         # service's.
         keys: dict[float, dict[int, list[BlockedKeyLease]]] = defaultdict(lambda: defaultdict(list))
-        calls: dict[tuple[str, float], list[ExternalCallKey]] = defaultdict(list)
+        calls: dict[tuple[str, float], list[ExternalCallPrimaryKey]] = defaultdict(list)
         for worker in self._workers():
             config = worker.config
             with worker.in_flight_lock as in_flight:

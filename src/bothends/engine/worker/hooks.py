@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from bothends.brokers.contract import Broker
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy
 from bothends.message import Record
 from bothends.service import Consumer
@@ -20,7 +20,7 @@ from bothends.stores.steps import Steps
 
 
 @dataclass(frozen=True)
-class PriorReleaseConsumerSettings:
+class LegacyMessageIdScheme:
     """Describes how an earlier release read and named a consumer's messages, so that their stored ids stay the same."""
 
     consumer: Consumer
@@ -36,12 +36,12 @@ class ConsumerUpgradeHook(Protocol):
     def steps(self) -> Iterator[None]:
         """Does the remaining migration work, and yields at each point where the worker may stop."""
 
-    def inherited(self) -> PriorReleaseConsumerSettings | None:
+    def inherited(self) -> LegacyMessageIdScheme | None:
         """Returns the settings that the consumer inherits from the earlier release, or None if there are none. Called after the
         last step."""
 
 
-class ScheduledMessagePlanner(Protocol):
+class JobMessageGenerator(Protocol):
     """Creates the messages of a consumer that reads no broker, as parked messages. The maintenance thread calls it."""
 
     def is_due(self, state: PolledConsumerState) -> bool:
@@ -76,6 +76,6 @@ class WorkerFeatureHooks(Protocol):
         now: Callable[[], str],
         random: Callable[[], float],
         is_stopping: Callable[[], bool] | None,
-    ) -> ConsumerConfig: ...
+    ) -> ConsumerRuntime: ...
 
-    def make_planner(self, config: ConsumerConfig, now_s: Callable[[], float]) -> ScheduledMessagePlanner | None: ...
+    def make_planner(self, config: ConsumerRuntime, now_s: Callable[[], float]) -> JobMessageGenerator | None: ...

@@ -62,7 +62,7 @@ class _BackgroundPoolConnection:
     """The connection's database session. If the connection is given up while it waits for a lock, the session is ended like a
     frozen one."""
     has_session: bool = False
-    borrower: _PooledConnectionProxy | None = None
+    borrower: _AutoBorrowingConnection | None = None
     since_s: float = 0.0
     must_close: bool = False
     """Set after an error that a new connection may not have, for example after a failover."""
@@ -86,8 +86,8 @@ class BackgroundConnectionPool:
         """Guards all fields below."""
         self._connections: list[_BackgroundPoolConnection] = []
         """The open connections. The one that has been idle longest comes first, so that a broken one is found soon."""
-        self._borrowers: set[_PooledConnectionProxy] = set()
-        self._waiting: dict[ConnectionPriority, list[_PooledConnectionProxy]] = {rank: [] for rank in ConnectionPriority}
+        self._borrowers: set[_AutoBorrowingConnection] = set()
+        self._waiting: dict[ConnectionPriority, list[_AutoBorrowingConnection]] = {rank: [] for rank in ConnectionPriority}
         """The waiting borrowers by priority. Only the first of each priority can get a connection, so a change wakes only that
         one."""
         self._last_served_rank: ConnectionPriority | None = None
@@ -112,7 +112,7 @@ class BackgroundConnectionPool:
         """
         lender = self if self.store.dialect.has_server else BackgroundConnectionPool(self.store)
         most_s = _PATIENT_S if rank is ConnectionPriority.PATIENT else ANSWER_S
-        borrower = _PooledConnectionProxy(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), while_waiting)
+        borrower = _AutoBorrowingConnection(lender, rank, may_wait or (lambda waited_s: waited_s < most_s), while_waiting)
         borrower.needs_name = needs_name
         with lender._lock:
             lender._borrowers.add(borrower)
@@ -124,7 +124,7 @@ class BackgroundConnectionPool:
 
     # For borrowers
 
-    def take(self, borrower: _PooledConnectionProxy) -> _BackgroundPoolConnection:
+    def take(self, borrower: _AutoBorrowingConnection) -> _BackgroundPoolConnection:
         with self._lock:
             self._waiting[borrower.rank].append(borrower)
         try:
@@ -157,7 +157,7 @@ class BackgroundConnectionPool:
                 "fewer_connections", error=refusal, effect="heartbeats and maintenance take turns on those that are open"
             )
 
-    def leave(self, borrower: _PooledConnectionProxy) -> None:
+    def leave(self, borrower: _AutoBorrowingConnection) -> None:
         with self._lock:
             self._borrowers.discard(borrower)
             while self._connections and not self._borrowers:
@@ -165,7 +165,7 @@ class BackgroundConnectionPool:
 
     # Under the lock
 
-    def _wait_for_connection(self, borrower: _PooledConnectionProxy) -> _BackgroundPoolConnection | None:
+    def _wait_for_connection(self, borrower: _AutoBorrowingConnection) -> _BackgroundPoolConnection | None:
         """Waits for the borrower's turn, and lends it a connection. Returns None if the caller must open another connection
         first."""
         now_s = time.monotonic()
@@ -196,7 +196,7 @@ class BackgroundConnectionPool:
         for waiting in filter(None, self._waiting.values()):
             waiting[0].woken.notify()
 
-    def _lend_connection(self, shared: _BackgroundPoolConnection, borrower: _PooledConnectionProxy, now_s: float) -> None:
+    def _lend_connection(self, shared: _BackgroundPoolConnection, borrower: _AutoBorrowingConnection, now_s: float) -> None:
         if borrower.rank is not ConnectionPriority.HEARTBEAT:
             self._surplus_needed_at = now_s if self._list_lent_except_to_heartbeat() else self._surplus_needed_at
             self._last_served_rank = borrower.rank
@@ -206,7 +206,7 @@ class BackgroundConnectionPool:
         shared.since_s = now_s
         shared.cancelled = False
 
-    def _choose_next_borrower(self, now_s: float) -> _PooledConnectionProxy | None:
+    def _choose_next_borrower(self, now_s: float) -> _AutoBorrowingConnection | None:
         """Returns the borrower that gets the next connection, or None if all must wait. The heartbeat goes first, the two other
         priorities alternate, and borrowers of one priority are served in order."""
         if heartbeats := self._waiting[ConnectionPriority.HEARTBEAT]:
@@ -219,7 +219,7 @@ class BackgroundConnectionPool:
             waiting = [borrower for borrower in waiting if borrower.rank is not ConnectionPriority.PATIENT]
         return min(waiting, key=lambda borrower: borrower.rank is self._last_served_rank, default=None)
 
-    def _needs_new_connection(self, borrower: _PooledConnectionProxy, now_s: float) -> bool:
+    def _needs_new_connection(self, borrower: _AutoBorrowingConnection, now_s: float) -> bool:
         """Returns whether this borrower should open another connection. Connecting may take seconds, so the heartbeat thread
         does it only if no connection is open, or all are stuck."""
         if borrower.rank is not ConnectionPriority.HEARTBEAT:
@@ -293,7 +293,7 @@ class BackgroundConnectionPool:
         return shared.borrower.may_wait(silent_s)
 
 
-class _PooledConnectionProxy:
+class _AutoBorrowingConnection:
     """Implements ``Connection`` by borrowing a real connection from the pool for each statement or transaction."""
 
     driver: Any = None

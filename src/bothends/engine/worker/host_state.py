@@ -9,7 +9,7 @@ from typing import NamedTuple
 from bothends.engine.worker.clock_thread import DatabaseClock, TimeoutClockThread
 from bothends.engine.worker.connection_lender import ConnectionLender
 from bothends.engine.worker.host_connections import BackgroundConnectionPool, ConnectionPriority
-from bothends.engine.worker.in_flight_lock import WorkerHostLock
+from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 from bothends.engine.worker.thread_pool import HandlerThreadPool
 from bothends.stores import Store
 from bothends.stores.connection import Connection
@@ -31,7 +31,7 @@ class SharedWorkerResources:
 
     def __init__(self, store: Store) -> None:
         self.store = store
-        self.lock = WorkerHostLock()
+        self.lock = CrossWorkerStateLock()
         self.lender = ConnectionLender(self.lock)
         self.threads = HandlerThreadPool(self.lock)
         self.clock_thread = TimeoutClockThread(self.lock)

@@ -26,10 +26,10 @@ from typing import Literal
 from bothends.brokers.contract import Partition
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.worker.dispatcher import SOON_S, AdaptiveConcurrency, KeyOrderDispatcher
+from bothends.engine.worker.dispatcher import SOON_S, KeyOrderDispatcher, SerialOrParallelChooser
 from bothends.engine.worker.fetch_limits import FetchBufferLimiter, QueuePrefetchSizer, size_of
 from bothends.engine.worker.outcome_counts import OutcomeCounts
-from bothends.engine.worker.priority_bands import TopicPriorityDispatcher
+from bothends.engine.worker.priority_bands import PriorityDispatcher
 from bothends.engine.worker.work import DispatchKey, HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.message import Record, RecordPosition
 from bothends.stores.common.sessions import Session
@@ -90,22 +90,22 @@ class InFlightTracker:
     ) -> None:
         self.phase = WorkerPhase.RUNNING
         self.has_news = False
-        """Whether work may be ready, the phase has changed, or ``needs_poll`` is set. ``HandlerSlotScheduler`` resets both
+        """Whether work may be ready, the phase has changed, or ``needs_poll`` is set. ``HandlerRunScheduler`` resets both
         flags."""
         self.needs_poll = False
         """Whether partitions must be paused or resumed, or more messages may be taken from a queue."""
         self.must_rejoin = False
         """Whether the worker must join its group anew, and read from the stored positions."""
         self.leaves_work_to_others = False
-        """Whether all slots are in long runs while another worker is free. ``WorkerLoadReporter`` sets it."""
+        """Whether all slots are in long runs while another worker is free. ``ConsumerGroupBusyNotifier`` sets it."""
         self.slot_count = threads
         self.counts = OutcomeCounts()
         self._acknowledged_first = acknowledged_first
         self._positions_in_database = positions_in_database
         self._server: str | None = None
-        self._bands = TopicPriorityDispatcher(bands, threads) if bands else None
+        self._bands = PriorityDispatcher(bands, threads) if bands else None
         self._dispatcher = KeyOrderDispatcher() if self._bands is None else self._bands
-        self._concurrency = AdaptiveConcurrency(coroutines=coroutines, singly=batch_max == 1)
+        self._concurrency = SerialOrParallelChooser(coroutines=coroutines, singly=batch_max == 1)
         self.prefetch = None if soon_s is None else QueuePrefetchSizer(soon_s)
         self._has_backlog = False
         """Whether records waited at the last ``has_lasting_backlog``, and no new ones have found the queue empty since."""

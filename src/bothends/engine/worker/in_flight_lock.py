@@ -7,7 +7,7 @@ from collections.abc import Callable
 from bothends.engine.worker.in_flight import InFlightTracker
 
 
-class WorkerHostLock:
+class CrossWorkerStateLock:
     """The lock that all workers of a host share. It is not reentrant. Code under the lock must not wait, do I/O or run user
     code; it appends such calls to ``afterwards`` instead."""
 
@@ -37,7 +37,7 @@ class InFlightTrackerLock:
     """``with in_flight_lock as in_flight:`` takes the host's lock for a block of calls on one consumer's
     ``InFlightTracker``."""
 
-    def __init__(self, in_flight: InFlightTracker, lock: WorkerHostLock) -> None:
+    def __init__(self, in_flight: InFlightTracker, lock: CrossWorkerStateLock) -> None:
         self.on_news: Callable[[], None] = lambda: None
         """Called under the lock at the end of each block that leaves ``has_news`` set."""
         self.in_flight = in_flight

@@ -23,9 +23,9 @@ _RECORDS_ARRIVE_S = 1.0
 _CHECK_EVERY_S = 0.2
 
 
-class WorkerLoadReporter:
+class ConsumerGroupBusyNotifier:
     """Reports to the consumer group whether this worker is free, or occupied by long runs. The check runs on the clock thread,
-    so it adds nothing to the cost of a delivery. ``HandlerSlotScheduler`` keeps that thread ticking while work runs."""
+    so it adds nothing to the cost of a delivery. ``HandlerRunScheduler`` keeps that thread ticking while work runs."""
 
     def __init__(self, shared: WorkerSharedState) -> None:
         self._shared = shared

@@ -22,14 +22,14 @@ from bothends.core.capacity import ParkedMessageLimits
 from bothends.core.consuming import SHARED_CONSUMER_REMEDY
 from bothends.engine.worker.application_identity import application_of
 from bothends.engine.worker.claims import OtherWorkersClaims
-from bothends.engine.worker.hooks import ScheduledMessagePlanner
+from bothends.engine.worker.hooks import JobMessageGenerator
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.stall_detector import ConnectionWaitMonitor, StallDetector
+from bothends.engine.worker.stall_detector import PoolWaitMonitor, StallDetector
 from bothends.engine.worker.wait_queue_maintenance import ParkedKeyMaintenance
 from bothends.errors import ConfigError
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import schema
-from bothends.stores.common.hosts import ConsumerProgressReport, PendingHourlyCounts, PolledConsumerState
+from bothends.stores.common.hosts import PendingHourlyCounts, PolledConsumerState, ProcessedCountReport
 from bothends.stores.common.sequences import wait_longer
 from bothends.stores.common.sessions import Session
 from bothends.stores.connection import Connection
@@ -113,7 +113,7 @@ class ConsumerMaintenance:
     problems. ``room`` is the limit for parked messages. Only the maintenance thread uses the methods and attributes, unless
     they say otherwise."""
 
-    def __init__(self, shared: WorkerSharedState, room: ParkedMessageLimits, planner: ScheduledMessagePlanner | None) -> None:
+    def __init__(self, shared: WorkerSharedState, room: ParkedMessageLimits, planner: JobMessageGenerator | None) -> None:
         self._planner = planner
         self.shared = shared
         self._config = shared.config
@@ -129,7 +129,7 @@ class ConsumerMaintenance:
         self.due_at = 0.0
         self.stall_detector = StallDetector(shared)
         self._gap_patience = SequenceGapWaitExtender(shared)
-        self._connection_waits = ConnectionWaitMonitor(shared)
+        self._connection_waits = PoolWaitMonitor(shared)
         self._claims = OtherWorkersClaims(shared)
         self._lines = ParkedKeyMaintenance(shared, room.for_waiting())
         self._news = PolledConsumerState(paused=False, full=False, has_parked=False, due_s=None, planned_s=0, unseen_s=0.0)
@@ -190,12 +190,12 @@ class ConsumerMaintenance:
         self.due_at = max(time.monotonic(), self._backoff_until)
         self._report_failure(error, misfit)
 
-    def pending_report(self) -> ConsumerProgressReport | None:
+    def pending_report(self) -> ProcessedCountReport | None:
         """Returns the consumer's progress report if it is due or will be soon, and otherwise None. Reporting early lets the
         reports of idle consumers be written together."""
         joined = self._membership is not None
         is_soon = joined and self._news.unseen_s > self._config.store.hosts.seen_every_s / 2
-        return ConsumerProgressReport(self.number, self._processed, joined) if self.owes_report or is_soon else None
+        return ProcessedCountReport(self.number, self._processed, joined) if self.owes_report or is_soon else None
 
     def mark_reported(self) -> None:
         self._processed = 0

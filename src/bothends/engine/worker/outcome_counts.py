@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from bothends.base.events import TYPE_MAX
 from bothends.brokers.contract import Partition
 from bothends.core.consuming import DeliveryOutcome
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery
 from bothends.engine.worker.work import InFlightRecord
 from bothends.stores.common.hosts import PendingHourlyCounts
 from bothends.stores.consumers import SEEN_MAX
@@ -58,7 +58,7 @@ class OutcomeCounts:
         handlers = {
             delivery.message.type: delivery.handler
             for delivery in deliveries
-            if delivery.message is not None and (delivery.handler is not None or delivery.decoded is DecodeResult.IGNORE)
+            if delivery.message is not None and (delivery.handler is not None or delivery.decoded is DecodeStatus.IGNORE)
         }
         for name, handler in handlers.items():
             types = self._types.setdefault("ignored" if handler is None else "received", set())

@@ -15,7 +15,7 @@ PASSES = 9
 _COOLDOWN_MAX_S = 3600.0
 
 
-class TopicPriorityDispatcher:
+class PriorityDispatcher:
     """A replacement for ``KeyOrderDispatcher`` that serves several priorities (bands), with one dispatcher for each. A key
     includes its topic, so there is no ordering between bands.
 

@@ -12,7 +12,7 @@ from typing import Protocol
 from bothends.brokers.log.shared_poller import SharedPoller
 from bothends.brokers.log.subscription import LogSubscription
 from bothends.core.thread_context import empty_context
-from bothends.engine.worker.in_flight_lock import WorkerHostLock
+from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 from bothends.message import Record
 
 _CHECK_EVERY_S = 0.1
@@ -20,7 +20,7 @@ _ROUND_EVERY = 5
 """At every fifth check, all workers acknowledge and poll, even if they have not asked for a poll."""
 
 
-class SharedPollThreadClient(Protocol):
+class SharedPollWorkerProtocol(Protocol):
     """The interface of a worker for which the shared poll thread polls."""
 
     needs_poll: bool
@@ -42,16 +42,16 @@ class SharedPollThreadClient(Protocol):
 class SharedPollThread:
     """Polls the broker for several workers on one thread. The thread runs as long as it has any worker."""
 
-    def __init__(self, lock: WorkerHostLock, poller: SharedPoller | None) -> None:
+    def __init__(self, lock: CrossWorkerStateLock, poller: SharedPoller | None) -> None:
         self._lock = lock
         self._poller = poller
-        self._members: dict[SharedPollThreadClient, tuple[LogSubscription | None, Callable[[], None]]] = {}
+        self._members: dict[SharedPollWorkerProtocol, tuple[LogSubscription | None, Callable[[], None]]] = {}
         """The subscription and the ``resume`` callback of each worker. The dict is replaced under the lock and never changed,
         so the thread reads it without the lock."""
         self._is_running = False
         self._woken = threading.Event()
 
-    def add(self, member: SharedPollThreadClient, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
+    def add(self, member: SharedPollWorkerProtocol, subscription: LogSubscription | None, resume: Callable[[], None]) -> None:
         """Polls for a worker until that worker needs a thread of its own, and then calls ``resume``."""
         member.on_wake = self._wake
         if self._poller is not None and subscription is not None:
@@ -96,7 +96,7 @@ class SharedPollThread:
             self._is_running = bool(self._members)
             return self._is_running
 
-    def _poll(self, due: list[SharedPollThreadClient]) -> None:
+    def _poll(self, due: list[SharedPollWorkerProtocol]) -> None:
         subscriptions = {member: self._members[member][0] for member in due}
         limits = {member: member.prepare_poll() for member in due}
         wanted = {subscription: limits[member] for member, subscription in subscriptions.items() if subscription is not None}
@@ -104,7 +104,7 @@ class SharedPollThread:
         for member, subscription in subscriptions.items():
             member.take_records([] if subscription is None else records.get(subscription, []))
 
-    def _release(self, members: Iterable[SharedPollThreadClient]) -> None:
+    def _release(self, members: Iterable[SharedPollWorkerProtocol]) -> None:
         for member in members:
             subscription, resume = self._members[member]
             with self._lock:

@@ -23,7 +23,7 @@ from bothends.engine.handling.running.sqlalchemy_orm import check_factory
 from bothends.engine.repairs.inbox_retention import keep_of, note_purgeable
 from bothends.engine.repairs.topic_records import has_unread
 from bothends.engine.worker.handler_coverage import HandlerActivePeriodRecorder, former_types
-from bothends.engine.worker.hooks import PriorReleaseConsumerSettings, WorkerFeatureHooks
+from bothends.engine.worker.hooks import LegacyMessageIdScheme, WorkerFeatureHooks
 from bothends.engine.worker.maintenance import process_name
 from bothends.engine.worker.moved_handlers import check_moves, handler_names
 from bothends.engine.worker.stall_detector import note_start
@@ -36,7 +36,7 @@ from bothends.stores.common.sequences import after_absence
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import StoredConsumer, by_name, has_inbox_rows, recorded
 from bothends.stores.coverage import LostOffsetReplayRange, has_unverified_events, note_no_inbox, note_recovery, recoveries
-from bothends.stores.inbox_types import RegisteredConsumerRow
+from bothends.stores.inbox_types import ConsumerRow
 from bothends.stores.steps import run
 from bothends.telemetry import logs
 
@@ -121,9 +121,9 @@ def _changed_prefix_error(consumer: Consumer, prefix: str, known: str) -> Config
 class ConsumerRegistrationResult:
     """What a worker learns from the database when it registers its consumer at the start."""
 
-    row: RegisteredConsumerRow
+    row: ConsumerRow
     database: DatabaseId
-    inherited: PriorReleaseConsumerSettings | None
+    inherited: LegacyMessageIdScheme | None
     now_s: float
     """The database's time, in Unix seconds."""
     recovered: dict[str, LostOffsetReplayRange]
@@ -233,7 +233,7 @@ def register(
 
 
 def _record_declaration(
-    consumer: Consumer, store: Store, connection: Connection, row: RegisteredConsumerRow, periods: HandlerActivePeriodRecorder
+    consumer: Consumer, store: Store, connection: Connection, row: ConsumerRow, periods: HandlerActivePeriodRecorder
 ) -> None:
     """Records the handlers and options with which the consumer starts. Must be called in the registration's transaction."""
     if consumer.topics:
@@ -252,9 +252,9 @@ def _load_registration(
     consumer: Consumer,
     store: Store,
     connection: Connection,
-    row: RegisteredConsumerRow,
+    row: ConsumerRow,
     database: DatabaseId,
-    inherited: PriorReleaseConsumerSettings | None,
+    inherited: LegacyMessageIdScheme | None,
 ) -> ConsumerRegistrationResult:
     """Reads what the worker needs to know about a registered consumer, and writes its first progress report."""
     recovered = run(recoveries(store.admin, row.id), connection)

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from bothends.core.message_names import SUBTYPE_LABEL
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.worker.host_state import SharedWorkerResources
 from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
 from bothends.engine.worker.suspect_isolation import CrashSuspectIsolation
@@ -64,7 +64,7 @@ class DeadlockRateMonitor:
 class WorkerSharedState:
     """The state that the poll, handler, clock and maintenance threads share for one consumer's worker."""
 
-    config: ConsumerConfig
+    config: ConsumerRuntime
     """Immutable, except for ``suspects`` (the maintenance thread loads them, and handler threads settle them) and
     ``batch_sizer`` (estimates by the handler threads, where a lost update does no harm)."""
     group: str

@@ -28,15 +28,15 @@ from bothends.engine.handling.transactions.commands import Commands, ControlComm
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery, log_fields, read_envelope, with_body
 from bothends.engine.handling.transactions.handler_calls import DEADLOCK
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
-from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
+from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.handling.transactions.writer_schemas import without_schema
 from bothends.engine.worker.abandoned_threads import AbandonedThread
 from bothends.engine.worker.connection_borrower import ConnectionBorrower, call_on_loop
 from bothends.engine.worker.events import BatchHandled, failed_of, failed_together, failure_of
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slot_permit import WorkerHandlerRunPermit
+from bothends.engine.worker.slot_permit import WorkerFencingCheck
 from bothends.engine.worker.work import HandlerWorkItem, InFlightRecord, TimedOutWorkItem, WorkStall
 from bothends.errors import RegistryError, StoreUnavailable
 from bothends.service import name_of
@@ -106,7 +106,7 @@ class HandlerSlot:
         self._expects_duplicates = False
         """Whether the last batch had duplicates and ran no handler, as after a crash. More duplicates are likely to follow."""
         self._outage_reporter = f"{shared.group} {index}"
-        self.permit = WorkerHandlerRunPermit(shared, index, self._decode_ahead if config.consumer.format is None else None)
+        self.permit = WorkerFencingCheck(shared, index, self._decode_ahead if config.consumer.format is None else None)
         self.borrower = ConnectionBorrower(shared, self.permit)
         runner_class = AsyncHandlerRunner if config.consumer.is_async else SyncHandlerRunner
         self.runner: SyncHandlerRunner | AsyncHandlerRunner = runner_class(
@@ -129,9 +129,7 @@ class HandlerSlot:
     def process_work(self, work: HandlerWorkItem) -> Waits[None]:
         """Handles a work item: builds its batch, or the retry of its key, and executes it."""
         self.permit.set_work(work)
-        transaction = (
-            (yield from self._build_batch(work)) if work.lease is None else ParkedKeyRetryTransaction(self._config, work.lease)
-        )
+        transaction = (yield from self._build_batch(work)) if work.lease is None else ParkedKeyRetrier(self._config, work.lease)
         work.transaction = transaction
         if work.items or work.lease is not None:
             yield from self._execute_with_retries(work, transaction)
@@ -250,7 +248,7 @@ class HandlerSlot:
     # Executing it
 
     def _execute_with_retries(
-        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction
+        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetrier
     ) -> Waits[None]:
         """Executes a work item to its end, and tries again after database outages. Stops early if the work item may no longer
         commit."""
@@ -300,7 +298,7 @@ class HandlerSlot:
         transaction.discarded_runs.given_back(lambda: self.permit.refusal() or released)
         yield from self._report(work, transaction, began_s)
 
-    def _execute_unless_suspect_runs(self, transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction) -> Waits[None]:
+    def _execute_unless_suspect_runs(self, transaction: FetchedBatchProcessor | ParkedKeyRetrier) -> Waits[None]:
         """Executes the transaction's commands, after waiting until no crash suspect is running exclusively."""
         try:
             while not self.permit.isolation.begin_shared_run(self.permit, self.wake):
@@ -338,7 +336,7 @@ class HandlerSlot:
     # Ending it
 
     def _report(
-        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction, began_s: float
+        self, work: HandlerWorkItem, transaction: FetchedBatchProcessor | ParkedKeyRetrier, began_s: float
     ) -> Waits[None]:
         deliveries = transaction.deliveries if isinstance(transaction, FetchedBatchProcessor) else transaction.done
         outcomes = [delivery.outcome for delivery in deliveries]
@@ -396,7 +394,7 @@ def _describe_without_message_data(error: Exception) -> str:
 
 def report_outcomes(
     shared: WorkerSharedState,
-    transaction: TransactionalWorkItem,
+    transaction: MessageProcessorBase,
     deliveries: Sequence[Delivery],
     counts: Counter[str],
     seconds: float,
@@ -425,7 +423,7 @@ def report_outcomes(
         _warn_of_slow_sqlite_handler(shared, *slowest)
 
 
-def log_discarded_runs(shared: WorkerSharedState, transaction: TransactionalWorkItem) -> None:
+def log_discarded_runs(shared: WorkerSharedState, transaction: MessageProcessorBase) -> None:
     """Logs the runs that were thrown away since the last call, in one line for each transaction."""
     for deliveries, reason, is_routine in transaction.discarded_runs.take():
         fields = log_fields(shared.group, deliveries) | {"reason": reason, "effect": _DISCARDED}

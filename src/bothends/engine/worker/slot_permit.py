@@ -5,12 +5,12 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, ExitStack
 
 from bothends.base.system import deadline
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck
+from bothends.engine.handling.running.runner_connections import RunAndCommitFencingCheck
 from bothends.engine.handling.transactions.commands import (
+    EndSuspectIsolationCommand,
     ExclusiveRunAnswer,
-    ExpireExclusiveRun,
     Released,
-    RunExclusivelyCommand,
+    RunHandlerAloneCommand,
 )
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.worker.in_flight import WorkerPhase
@@ -21,7 +21,7 @@ from bothends.errors import StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores.common.sessions import Session
 from bothends.stores.guard import Guard
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Steps
 
 _CHECK_EVERY_S = 0.5
@@ -29,7 +29,7 @@ _HALTED_WAIT_S = 0.3
 """Seconds for which a statement or a connection is still waited for after the stop timeout has expired."""
 
 
-class WorkerHandlerRunPermit(HandlerFencingCheck):
+class WorkerFencingCheck(RunAndCommitFencingCheck):
     """Tells the runner of slot ``index`` whether it may begin handlers and commit, according to the worker's
     ``InFlightTracker``. ``meanwhile`` does optional work while the database is answering, as in ``Guard``."""
 
@@ -159,7 +159,7 @@ class WorkerHandlerRunPermit(HandlerFencingCheck):
     def void(self) -> str | None:
         return self.work.void
 
-    def calling(self, effect: ExternalCallKey) -> AbstractContextManager[object]:
+    def calling(self, effect: ExternalCallPrimaryKey) -> AbstractContextManager[object]:
         """Returns a context manager that registers a running ``ctx.once`` call, so that the heartbeat renews its lease.
         ``contextmanager`` is not used, because it assigns to the traceback of the call's exception, which may be a frozen
         dataclass."""
@@ -168,18 +168,18 @@ class WorkerHandlerRunPermit(HandlerFencingCheck):
         ending.callback(self._call_under_lock, self.work.effects.discard, effect)
         return ending
 
-    def _call_under_lock(self, change: Callable[[ExternalCallKey], None], effect: ExternalCallKey) -> None:
+    def _call_under_lock(self, change: Callable[[ExternalCallPrimaryKey], None], effect: ExternalCallPrimaryKey) -> None:
         with self._lock:
             change(effect)
 
     # Crash suspects
 
-    def exclude(self, wanted: RunExclusivelyCommand) -> ExclusiveRunAnswer:
+    def exclude(self, wanted: RunHandlerAloneCommand) -> ExclusiveRunAnswer:
         if self._config.consumer.built_in:
             return ExclusiveRunAnswer.SHARED
         return self.isolation.request_exclusive_run(self, whole=wanted.whole)
 
-    def lapse_later(self, lapse: ExpireExclusiveRun) -> None:
+    def lapse_later(self, lapse: EndSuspectIsolationCommand) -> None:
         self.isolation.schedule_lapse(self, self._shared, lapse)
 
     def share(self) -> None:

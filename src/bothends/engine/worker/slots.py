@@ -23,7 +23,7 @@ from bothends.engine.worker.connection_lender import PooledConnection
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot import HandlerSlot, Waits
-from bothends.engine.worker.tasks import AsyncioTaskLauncher
+from bothends.engine.worker.tasks import AsyncHandlerTaskRunner
 from bothends.engine.worker.thread_pool import HandlerThreadPool
 from bothends.engine.worker.work import TimedOutWorkItem
 from bothends.stores.steps import drive
@@ -35,7 +35,7 @@ is met exactly."""
 _log = logs.get("worker")
 
 
-class HandlerSlotScheduler:
+class HandlerRunScheduler:
     """Starts a consumer's ready work items on slots, and replaces slots whose handler has timed out.
 
     For ``retire_process`` see ``AbandonedThreadWatcher``. ``wake_poller`` is called when ``InFlightTracker.needs_poll`` is set.
@@ -55,7 +55,7 @@ class HandlerSlotScheduler:
         self._wake_poller = wake_poller
         self._kind = connection_kind_of(consumer)
         self._first_need = None if shared.has_own_connection() else first_need_of(consumer)
-        self._tasks = AsyncioTaskLauncher(shared, self._finish, self._fail) if consumer.is_async else None
+        self._tasks = AsyncHandlerTaskRunner(shared, self._finish, self._fail) if consumer.is_async else None
         self._threads = (
             HandlerThreadPool(self._host.lock, keeps_threads=True) if shared.has_own_thread() else self._host.threads
         )

@@ -208,7 +208,7 @@ class StallDetector:
         return outage if fault_of(error) in (None, DatabaseErrorKind.OTHER) else None
 
 
-class ConnectionWaitMonitor:
+class PoolWaitMonitor:
     """Stores a warning for ``health`` when a consumer's handlers keep waiting for database connections. Only the maintenance
     thread uses it."""
 

@@ -13,7 +13,7 @@ from bothends.engine.worker.stall_detector import StallDetector
 from bothends.message import Record, RecordPosition
 
 
-class SubscriptionExtras:
+class SubscriptionExtraMethods:
     """The optional abilities of a broker subscription. This class is for one that has none, such as Kafka's."""
 
     membership: GroupMembership | None = None
@@ -50,7 +50,7 @@ class SubscriptionExtras:
         return False
 
 
-class _LogSubscriptionExtras(SubscriptionExtras):
+class _LogSubscriptionExtras(SubscriptionExtraMethods):
     def __init__(self, subscription: LogSubscription) -> None:
         self._subscription = self.shareable = subscription
         self.membership = subscription.membership
@@ -59,7 +59,7 @@ class _LogSubscriptionExtras(SubscriptionExtras):
         return self._subscription.rest(most_s, is_needed)
 
 
-class _QueueSubscriptionExtras(SubscriptionExtras):
+class _QueueSubscriptionExtras(SubscriptionExtraMethods):
     def __init__(self, subscription: QueueSubscription) -> None:
         self._subscription = subscription
         self.wake = subscription.wake
@@ -92,7 +92,7 @@ class _QueueSubscriptionExtras(SubscriptionExtras):
         return True
 
 
-def extras_of(subscription: Subscription) -> SubscriptionExtras:
+def extras_of(subscription: Subscription) -> SubscriptionExtraMethods:
     if isinstance(subscription, LogSubscription):
         return _LogSubscriptionExtras(subscription)
-    return _QueueSubscriptionExtras(subscription) if isinstance(subscription, QueueSubscription) else SubscriptionExtras()
+    return _QueueSubscriptionExtras(subscription) if isinstance(subscription, QueueSubscription) else SubscriptionExtraMethods()

@@ -5,7 +5,7 @@ import time
 from collections.abc import Callable
 from typing import NamedTuple
 
-from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun
+from bothends.engine.handling.transactions.commands import EndSuspectIsolationCommand, ExclusiveRunAnswer
 
 EXCLUSIVE_S = 3.0
 """Seconds for which a crash suspect waits for other runs to end, and for which it then blocks new runs."""
@@ -16,7 +16,7 @@ class ScheduledIsolationEnd(NamedTuple):
     start marker first."""
 
     worker: object
-    lapse: ExpireExclusiveRun
+    lapse: EndSuspectIsolationCommand
     at_s: float
 
 
@@ -86,7 +86,7 @@ class CrashSuspectIsolation:
             ):
                 self._admit_waiting_runners()
 
-    def schedule_lapse(self, runner: object, worker: object, lapse: ExpireExclusiveRun) -> None:
+    def schedule_lapse(self, runner: object, worker: object, lapse: EndSuspectIsolationCommand) -> None:
         with self._lock:
             if self._exclusive_runner is runner:
                 self._scheduled_lapse = ScheduledIsolationEnd(worker, lapse, time.monotonic() + EXCLUSIVE_S)

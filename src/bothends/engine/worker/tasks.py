@@ -23,7 +23,7 @@ from bothends.engine.worker.shared_state import WorkerSharedState
 from bothends.engine.worker.slot import HandlerSlot, ReleaseConnectionAndSleep, Waits
 
 
-class AsyncioTaskLauncher:
+class AsyncHandlerTaskRunner:
     """Runs the work items of a consumer with coroutine handlers as asyncio tasks, and their blocking steps on a pool thread.
     ``finish`` ends a slot's work item under the host's lock. ``fail`` ends it with an error, without the lock."""
 

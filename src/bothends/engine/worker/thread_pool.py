@@ -14,7 +14,7 @@ from typing import TypeAlias
 
 from bothends.base.system.thread_end import end_thread
 from bothends.core.thread_context import empty_context
-from bothends.engine.worker.in_flight_lock import WorkerHostLock
+from bothends.engine.worker.in_flight_lock import CrossWorkerStateLock
 
 IDLE_S = 30.0
 """Seconds without work after which a thread ends."""
@@ -38,7 +38,7 @@ class HandlerThreadPool:
     """An unbounded pool of threads that run handlers. All methods must be called under the host's lock. With ``keeps_threads``,
     idle threads do not time out as long as a worker is registered."""
 
-    def __init__(self, lock: WorkerHostLock, *, keeps_threads: bool = False) -> None:
+    def __init__(self, lock: CrossWorkerStateLock, *, keeps_threads: bool = False) -> None:
         self._lock = lock
         self._keeps_threads = keeps_threads
         self._worker_count = 0

@@ -11,11 +11,11 @@ from bothends.brokers.contract import Partition
 from bothends.engine.handling.transactions.batch import FetchedBatchProcessor
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.message import Record
 from bothends.stores.common.sessions import Session
 from bothends.stores.inbox_types import BlockedKeyLease
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 
 DispatchKey = tuple[str, bytes]
 """(topic, key). Messages of a partition that have the same value must run in order."""
@@ -49,7 +49,7 @@ class HandlerWorkItem:
     lease: BlockedKeyLease | None = None
     assignments: frozenset[tuple[Partition, int]] = frozenset()
     """The partitions of ``items``, with their assignments."""
-    transaction: FetchedBatchProcessor | ParkedKeyRetryTransaction | None = None
+    transaction: FetchedBatchProcessor | ParkedKeyRetrier | None = None
     """The object that handles the messages. The thread sets it before it runs anything, and only the thread that owns the work
     item may change that object."""
     culprits: Sequence[Delivery] = ()
@@ -64,7 +64,7 @@ class HandlerWorkItem:
     """The database server that the work item's latest connection reached."""
     waits_since_s: float | None = None
     """Set while the work item waits for a connection. That time does not count towards its timeout or its duration."""
-    effects: set[ExternalCallKey] = field(default_factory=set)
+    effects: set[ExternalCallPrimaryKey] = field(default_factory=set)
     """The calls of ``ctx.once`` that run now."""
     stall: WorkStall | None = None
     names: Sequence[Name] = ()

@@ -25,7 +25,7 @@ from bothends.base.events import queue_of
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.base.system.processes import this_process
 from bothends.base.versions import chain
-from bothends.brokers.contract import Broker, Partition, StartAt, SubscribesByTopic, Subscription, queues_for
+from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, SupportsPerTopicBalancing, queues_for
 from bothends.brokers.log.broker import RecordsBroker
 from bothends.brokers.time_limit import stopping_when
 from bothends.core.capacity import ParkedMessageLimits
@@ -42,12 +42,12 @@ from bothends.engine.worker.hooks import WorkerFeatureHooks
 from bothends.engine.worker.host import WorkerHost
 from bothends.engine.worker.in_flight import InFlightTracker, WorkerPhase
 from bothends.engine.worker.in_flight_lock import InFlightTrackerLock
-from bothends.engine.worker.load_reporter import WorkerLoadReporter
+from bothends.engine.worker.load_reporter import ConsumerGroupBusyNotifier
 from bothends.engine.worker.maintenance import ConsumerMaintenance
 from bothends.engine.worker.registration import ConsumerRegistrationResult, check_configuration, claim_group, register
 from bothends.engine.worker.shared_state import WorkerSharedState
-from bothends.engine.worker.slots import HandlerSlotScheduler
-from bothends.engine.worker.subscription_extras import SubscriptionExtras, extras_of
+from bothends.engine.worker.slots import HandlerRunScheduler
+from bothends.engine.worker.subscription_extras import SubscriptionExtraMethods, extras_of
 from bothends.engine.worker.suspect_isolation import PROCESS, CrashSuspectIsolation
 from bothends.engine.worker.work import DispatchKey
 from bothends.errors import Blame, ConfigError, PositionLost, PublishError, StoreUnavailable
@@ -56,7 +56,7 @@ from bothends.service import Consumer
 from bothends.stores import Store, schema
 from bothends.stores.faults import fault_of
 from bothends.stores.rows import queue_key
-from bothends.stores.troubles import PermanentErrorReporter, note_stop
+from bothends.stores.troubles import ServerErrorHealthReporter, note_stop
 from bothends.telemetry import logs, outages
 
 T = TypeVar("T")
@@ -108,8 +108,8 @@ class Worker:
     """Set in ``_start_threads``, like the next four attributes."""
     _shared: WorkerSharedState
     _maintenance: ConsumerMaintenance
-    _slots: HandlerSlotScheduler
-    _load_reporter: WorkerLoadReporter
+    _slots: HandlerRunScheduler
+    _load_reporter: ConsumerGroupBusyNotifier
 
     def __init__(
         self,
@@ -180,7 +180,7 @@ class Worker:
         self._has_key_function = consumer.format is not None and consumer.format.key is not None
         self._stop = threading.Event()
         self._subscription: Subscription | None = None
-        self._extras = SubscriptionExtras()
+        self._extras = SubscriptionExtraMethods()
         self._fetched_at = 0.0
         self._denied_until: float | None = None
         """The time at which the broker's latest denial of access counts as over. An assignment does not show that, because a
@@ -276,7 +276,7 @@ class Worker:
     def _retry_until_servers_answer(self, action: Callable[[], T], *used: str) -> T | None:
         """Calls ``action`` until the database and the broker are available for it, and returns its result. Returns None if the
         worker stops first. On success, records that any outage of the URLs in ``used`` is over."""
-        refusals = PermanentErrorReporter(self.store, self.group, self.group, "the start of a worker", self.host.connect)
+        refusals = ServerErrorHealthReporter(self.store, self.group, self.group, "the start of a worker", self.host.connect)
         while self._count_loop_and_continue():
             try:
                 result = action()
@@ -331,8 +331,8 @@ class Worker:
         self._shared = WorkerSharedState(
             config, self.group, self.in_flight_lock, self._isolation, self._loop, self._resources, self._observe, self.host
         )
-        self._slots = HandlerSlotScheduler(self._shared, self._retire_process, self.request_poll)
-        self._load_reporter = WorkerLoadReporter(self._shared)
+        self._slots = HandlerRunScheduler(self._shared, self._retire_process, self.request_poll)
+        self._load_reporter = ConsumerGroupBusyNotifier(self._shared)
         planner = self._features.make_planner(config, clock.now_s)
         self._maintenance = ConsumerMaintenance(self._shared, self._parking_limit, planner)
         with self.in_flight_lock as in_flight:
@@ -364,7 +364,7 @@ class Worker:
             )
         else:
             subscribe: Callable[..., Subscription] = self.broker.subscribe
-            if consumer.reads_bands and isinstance(self.broker, SubscribesByTopic):
+            if consumer.reads_bands and isinstance(self.broker, SupportsPerTopicBalancing):
                 subscribe = partial(self.broker.subscribe_by_topic, usual=consumer.bands[1])
             self._subscription = subscribe(
                 group,
@@ -668,7 +668,7 @@ class Worker:
 
     def _leave_group(self) -> None:
         subscription, self._subscription = self._subscription, None
-        self._extras = SubscriptionExtras()
+        self._extras = SubscriptionExtraMethods()
         if subscription is not None:
             self._acknowledge_settled(subscription)
             subscription.close()

@@ -9,9 +9,9 @@ from typing import Any, Protocol, TypeVar
 
 from bothends.base.config.resolving import resolve
 from bothends.base.config.urls import normal_database
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot
-from bothends.explorer.world.brokers import FaultInjectingBroker
+from bothends.explorer.world.brokers import FaultyBroker
 from bothends.service import Consumer, Service
 from bothends.stores import Store
 from bothends.stores.connection import Connection
@@ -88,13 +88,13 @@ class ScratchDatabase(Protocol):
     def saved_state(
         self,
         consumers: Sequence[Consumer],
-        broker: FaultInjectingBroker,
+        broker: FaultyBroker,
         calls: Iterable[RecordedExternalCall],
     ) -> CheckerStateSnapshot: ...
 
 
 @contextmanager
-def opened(services: Sequence[Service], url: str, scene: CheckerDbContextProtocol, token: str) -> Iterator[ScratchDatabase]:
+def opened(services: Sequence[Service], url: str, scene: DbSimulationStateProtocol, token: str) -> Iterator[ScratchDatabase]:
     """Opens a database for ``url``, with the tables of bothends.
 
     An SQLite database is used itself. On PostgreSQL, another database is created on the same server, with ``token`` in its
@@ -107,9 +107,9 @@ def opened(services: Sequence[Service], url: str, scene: CheckerDbContextProtoco
         with SqliteScratchDatabase(services, where, scene).opened() as sqlite_database:
             yield sqlite_database
         return
-    from bothends.explorer.databases.postgresql.database import PostgresqlScratchDatabase
+    from bothends.explorer.databases.postgresql.database import PgScratchDatabase
 
-    with PostgresqlScratchDatabase(services, where, scene, token).opened() as database:
+    with PgScratchDatabase(services, where, scene, token).opened() as database:
         yield database
 
 

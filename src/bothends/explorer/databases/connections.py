@@ -15,29 +15,29 @@ from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import kind_of, writes
 from bothends.stores.steps import Sql, SqlResult
-from bothends.testing.guard import SideEffectGuard
+from bothends.testing.guard import SideEffectGuardForTests
 
 SETTING_UP = ContextVar("setting_up", default=False)
 """True while a pool sets up a new connection. No fault is injected at those statements: they change nothing, and the pool holds
 a lock during the first of them, at which a second call would wait."""
 
 
-class CheckerDbContextProtocol(Protocol):
+class DbSimulationStateProtocol(Protocol):
     """The parts of a simulation that the replaced connections need: the recording and clock of the current run, and the guard
     that refuses other connections."""
 
     recording: FaultInjectingRunRecorder
     clock: SimulatedClock
-    guard: SideEffectGuard
+    guard: SideEffectGuardForTests
 
     def run_async(self, coroutine: Coroutine[Any, Any, Any]) -> Any: ...
 
 
-class BaseFaultInjectingConnection(ABC):
+class BaseFaultyConnection(ABC):
     """Base class of the synchronous and asynchronous connection wrappers that record each statement and inject planned
     faults."""
 
-    def __init__(self, inner: Any, scene: CheckerDbContextProtocol) -> None:
+    def __init__(self, inner: Any, scene: DbSimulationStateProtocol) -> None:
         self.inner = inner
         self._scene = scene
         self.driver: Any = inner.driver
@@ -72,7 +72,7 @@ class BaseFaultInjectingConnection(ABC):
         return self._scene.recording.arrive(kind, text, durable=durable)
 
 
-class FaultInjectingConnection(BaseFaultInjectingConnection):
+class FaultyConnection(BaseFaultyConnection):
     def execute(self, statement: Sql, /) -> SqlResult:
         if self.is_idle(statement.text):
             return SqlResult([], 0)
@@ -124,7 +124,7 @@ class FaultInjectingConnection(BaseFaultInjectingConnection):
         """Closes the connection, so that the database rolls back an open transaction."""
 
 
-class AsyncFaultInjectingConnection(BaseFaultInjectingConnection):
+class AsyncFaultyConnection(BaseFaultyConnection):
     async def execute(self, statement: Sql, /) -> SqlResult:
         if self.is_idle(statement.text):
             return SqlResult([], 0)

@@ -28,10 +28,10 @@ from bothends.explorer.world.boundaries import Plan
 from bothends.stores import Store
 from bothends.stores.steps import Sql, Steps
 from bothends.testing.clock import table
-from bothends.testing.stand_ins import RecordedExternalCall, RepeatedCallEffect
+from bothends.testing.stand_ins import DuplicateCallCountMode, RecordedExternalCall
 
 if TYPE_CHECKING:
-    from bothends.explorer.world.brokers import FaultInjectingBroker
+    from bothends.explorer.world.brokers import FaultyBroker
 
 ROWS_MAX = 10_000
 """Largest number of rows of one table that are compared."""
@@ -280,7 +280,7 @@ def letters(saved_state: CheckerStateSnapshot, stores: Sequence[Store]) -> Steps
     saved_state.put(WAITING, ("consumer", "key", "state"), waiting)
 
 
-def add_published_events(saved_state: CheckerStateSnapshot, broker: FaultInjectingBroker, topics: Iterable[str]) -> None:
+def add_published_events(saved_state: CheckerStateSnapshot, broker: FaultyBroker, topics: Iterable[str]) -> None:
     """Adds the published events to ``saved_state``, with one table per event type and topic. Each event id has one row, with
     its key and fields."""
     rows: dict[str, list[dict[str, str]]] = {}
@@ -351,9 +351,11 @@ def outside_calls(
     """
     counted: dict[object, RecordedExternalCall] = {}
     for number, call in enumerate(calls):
-        if call.reads or call.effect is RepeatedCallEffect.NONE:
+        if call.reads or call.effect is DuplicateCallCountMode.NONE:
             continue
-        honoured = call.effect is RepeatedCallEffect.ONCE or (call.key is not None and (not call.doubtful or call.key in once))
+        honoured = call.effect is DuplicateCallCountMode.ONCE or (
+            call.key is not None and (not call.doubtful or call.key in once)
+        )
         counted[call.target or ((call.name, call.key, call.arguments) if honoured else number)] = call
     rows: dict[str, list[dict[str, str]]] = {}
     for call in counted.values():

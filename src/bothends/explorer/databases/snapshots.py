@@ -14,7 +14,7 @@ class TooManyRows(ConfigError):
 
 
 @dataclass(slots=True)
-class UserDatabaseCloneScript:
+class UserDbCloneScript:
     """A copy of the user's database, held as the steps that recreate it in the scratch database."""
 
     steps: list[Callable[[Any], object]] = field(default_factory=list)

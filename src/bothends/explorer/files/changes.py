@@ -15,8 +15,8 @@ from bothends.explorer.files.overlay import FileSystemOverlay
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
-from bothends.testing.guard import SideEffectGuard, is_logging, is_user_file
-from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
+from bothends.testing.guard import SideEffectGuardForTests, is_logging, is_user_file
+from bothends.testing.stand_ins import CommitDependentCallKind, DuplicateCallCountMode, RecordedExternalCall
 
 FILES = "changed files"
 """The name of the table that lists the changed files in a saved state."""
@@ -35,7 +35,7 @@ _TEXT_MAX = 10_000_000
 """Bytes of a file that are compared, besides its size."""
 
 
-class CheckerFileChangeRecorder:
+class FileChangeRecorder:
     """Records the file changes of one run, and injects faults into them. ``ignore`` has paths, folders and patterns that are
     not compared; those that match are added to ``ignored``."""
 
@@ -43,7 +43,7 @@ class CheckerFileChangeRecorder:
         self,
         overlay: FileSystemOverlay,
         recording: FaultInjectingRunRecorder,
-        guard: SideEffectGuard,
+        guard: SideEffectGuardForTests,
         ignore: Sequence[str],
         ignored: set[str],
     ) -> None:
@@ -101,8 +101,8 @@ class CheckerFileChangeRecorder:
         recording = self.recording
         author = (recording.consumer, recording.message)
         is_lost = verb == "delete" and self._authors.get(named[0]) != author and not _TRANSIENT.search(named[0])
-        role = AfterCommitCallKind.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
-        call = RecordedExternalCall(f"file.{verb}", None, arguments, False, effect=RepeatedCallEffect.FILE, role=role)
+        role = CommitDependentCallKind.DELETION if is_lost and os.path.lexists(self._overlay.locate(named[0])) else None
+        call = RecordedExternalCall(f"file.{verb}", None, arguments, False, effect=DuplicateCallCountMode.FILE, role=role)
         description = ", ".join(f"{name}={shown(name, value)}" for name, value in arguments)
         fault = recording.arrive(FaultPointKind.CALL, f"{call.name}({description})", users=True, durable=True, call=call)
         if fault is Fault.FAILS:

@@ -23,30 +23,30 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import FunctionType
 from typing import Any
 
-from bothends.explorer.files.changes import CheckerFileChangeRecorder
-from bothends.explorer.files.operations import OverlayFileOperations, Plain
+from bothends.explorer.files.changes import FileChangeRecorder
+from bothends.explorer.files.operations import OverlayFileOps, Plain
 from bothends.explorer.files.overlay import BYTES_MAX, FileSystemOverlay
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
-from bothends.testing.guard import SideEffectGuard
+from bothends.testing.guard import SideEffectGuardForTests
 from bothends.testing.open_descriptors import path_of
 from bothends.testing.patches import Put, replacing
 
 _READING: dict[Plain, str] = {
-    OverlayFileOperations.inspect: "stat lstat access statvfs getxattr listxattr",
-    OverlayFileOperations.readlink: "readlink",
-    OverlayFileOperations.listdir: "listdir",
-    OverlayFileOperations.scandir: "scandir",
+    OverlayFileOps.inspect: "stat lstat access statvfs getxattr listxattr",
+    OverlayFileOps.readlink: "readlink",
+    OverlayFileOps.listdir: "listdir",
+    OverlayFileOps.scandir: "scandir",
 }
 _CHANGING: dict[Plain, str] = {
-    OverlayFileOperations.open: "open",
-    OverlayFileOperations.truncate: "truncate",
-    OverlayFileOperations.mark: "chmod chown lchown utime setxattr removexattr",
-    OverlayFileOperations.remove: "remove unlink",
-    OverlayFileOperations.rename: "rename replace",
-    OverlayFileOperations.link: "link",
-    OverlayFileOperations.symlink: "symlink",
-    OverlayFileOperations.mkdir: "mkdir",
-    OverlayFileOperations.rmdir: "rmdir",
+    OverlayFileOps.open: "open",
+    OverlayFileOps.truncate: "truncate",
+    OverlayFileOps.mark: "chmod chown lchown utime setxattr removexattr",
+    OverlayFileOps.remove: "remove unlink",
+    OverlayFileOps.rename: "rename replace",
+    OverlayFileOps.link: "link",
+    OverlayFileOps.symlink: "symlink",
+    OverlayFileOps.mkdir: "mkdir",
+    OverlayFileOps.rmdir: "rmdir",
 }
 """The functions of ``os`` that each operation carries out."""
 _BUILT_IN = ("posix", "_io")
@@ -54,14 +54,14 @@ _BUILT_IN = ("posix", "_io")
 _BUFFERED = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
-class _ActiveFileOverlayHolder:
+class _ActiveFileOverlay:
     """Holds the file operations of the current run. The patched functions look them up here, because a module that is imported
     during a check keeps those functions for good."""
 
-    operations: OverlayFileOperations | None = None
+    operations: OverlayFileOps | None = None
 
 
-class _FileOperationThreadState(threading.local):
+class _FileOpThreadState(threading.local):
     is_operating = False
     """Whether this thread is inside an overlay operation, which needs the original file functions."""
 
@@ -75,11 +75,11 @@ class _GcDisableDepth:
 
 
 _PAUSES = _GcDisableDepth()
-_CURRENT = _ActiveFileOverlayHolder()
-_THREAD = _FileOperationThreadState()
+_CURRENT = _ActiveFileOverlay()
+_THREAD = _FileOpThreadState()
 
 
-def _operations(*, reads: bool) -> OverlayFileOperations | None:
+def _operations(*, reads: bool) -> OverlayFileOps | None:
     """Returns the overlay operations that a file function must use now, or None if the original function will do."""
     operations = _CURRENT.operations
     if operations is None or _THREAD.is_operating or (reads and operations.overlay.is_empty):
@@ -133,7 +133,7 @@ class _PatchedFileFunction:
 
 
 def _open_file(
-    operations: OverlayFileOperations,
+    operations: OverlayFileOps,
     plain: Plain,
     file: Any,
     mode: str = "r",
@@ -166,11 +166,11 @@ def _open_file(
 
 def _replacements() -> Iterator[_PatchedFileFunction]:
     yield _PatchedFileFunction(builtins.open, _open_file)
-    yield _PatchedFileFunction(shutil.rmtree, OverlayFileOperations.rmtree)
+    yield _PatchedFileFunction(shutil.rmtree, OverlayFileOps.rmtree)
     with suppress(ImportError):  # Windows has none
         import fcntl
 
-        yield _PatchedFileFunction(fcntl.flock, OverlayFileOperations.flock)
+        yield _PatchedFileFunction(fcntl.flock, OverlayFileOps.flock)
     for table in (_READING, _CHANGING):
         for operation, names in table.items():
             for original in filter(None, (getattr(os, name, None) for name in names.split())):
@@ -200,14 +200,14 @@ def _replace_in_classes(put: Put, undo: ExitStack) -> None:
                 value.__defaults__ = tuple(_REPLACEMENTS.get(id(default), default) for default in value.__defaults__)
 
 
-class SimulatedFileSystem:
+class FileOverlayPatcher:
     """Installs the file overlay for a whole check, and resets it between runs."""
 
     def __init__(self) -> None:
         self._overlay = FileSystemOverlay()
         self._folders: dict[str, None] = {}
         """Folders that are there when a run begins, since the code that made them will not do so again."""
-        self._guard: SideEffectGuard | None = None
+        self._guard: SideEffectGuardForTests | None = None
         """Set once a run has changed files."""
         self._home = ""
         """The working directory with which the run has begun."""
@@ -228,8 +228,8 @@ class SimulatedFileSystem:
                 self._finalize_objects(generation=2)
 
     def start(
-        self, recording: FaultInjectingRunRecorder, guard: SideEffectGuard, ignore: Sequence[str], ignored: set[str]
-    ) -> CheckerFileChangeRecorder:
+        self, recording: FaultInjectingRunRecorder, guard: SideEffectGuardForTests, ignore: Sequence[str], ignored: set[str]
+    ) -> FileChangeRecorder:
         """Starts a run with an empty overlay over the user's files, and returns the tracker of its changes."""
         self.stop()
         self._overlay.clear()
@@ -238,8 +238,8 @@ class SimulatedFileSystem:
         guard.made.clear()
         for folder in self._folders:
             self._overlay.make_folder(folder)
-        changes = CheckerFileChangeRecorder(self._overlay, recording, guard, ignore, ignored)
-        _CURRENT.operations = OverlayFileOperations(self._overlay, changes, guard, self._folders)
+        changes = FileChangeRecorder(self._overlay, recording, guard, ignore, ignored)
+        _CURRENT.operations = OverlayFileOps(self._overlay, changes, guard, self._folders)
         self._between_runs.close()
         return changes
 
@@ -271,8 +271,8 @@ class SimulatedFileSystem:
         they close."""
         if (guard := self._guard) is not None:
             overlay = FileSystemOverlay()
-            _CURRENT.operations = OverlayFileOperations(
-                overlay, CheckerFileChangeRecorder(overlay, FaultInjectingRunRecorder({}), guard, (), set()), guard, {}
+            _CURRENT.operations = OverlayFileOps(
+                overlay, FileChangeRecorder(overlay, FaultInjectingRunRecorder({}), guard, (), set()), guard, {}
             )
             try:
                 gc.collect(generation)

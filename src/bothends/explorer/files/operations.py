@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Any, TypeAlias
 
-from bothends.explorer.files.changes import CheckerFileChangeRecorder
+from bothends.explorer.files.changes import FileChangeRecorder
 from bothends.explorer.files.overlay import BYTES_MAX, ENTRIES_MAX, SPECIAL, FileSystemOverlay, OverlayTooLarge
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
-from bothends.testing.guard import WRITING, SideEffectGuard, SideEffectKind, is_logging
+from bothends.testing.guard import WRITING, SideEffectGuardForTests, SideEffectKind, is_logging
 from bothends.testing.open_descriptors import path_of
 
 Plain: TypeAlias = Callable[..., Any]
@@ -25,12 +25,12 @@ with suppress(ImportError):  # Windows has none
     import fcntl
 
 
-class OverlayFileOperations:
+class OverlayFileOps:
     """Implements the functions of ``os`` on top of the overlay. Folders that the code creates once, and will not create again
     in a later run, are added to ``folders``."""
 
     def __init__(
-        self, overlay: FileSystemOverlay, changes: CheckerFileChangeRecorder, guard: SideEffectGuard, folders: dict[str, None]
+        self, overlay: FileSystemOverlay, changes: FileChangeRecorder, guard: SideEffectGuardForTests, folders: dict[str, None]
     ) -> None:
         self.overlay = overlay
         self.guard = guard
@@ -86,7 +86,7 @@ class OverlayFileOperations:
         if not self.overlay.has_changed(folder) and self._resolves_without_overlay(target, folder):
             return plain(path)
         with _naming(target):
-            return _OverlayScandirIterator([_OverlayDirEntry(target, folder, name) for name in self.overlay.names_in(folder)])
+            return _OverlayScandir([_OverlayDirEntry(target, folder, name) for name in self.overlay.names_in(folder)])
 
     def _resolves_without_overlay(self, given: Named | int, resolved: str) -> bool:
         """Returns whether the path that the code has ``given`` leads to ``resolved`` in the real file system too, without a
@@ -247,19 +247,19 @@ class _OverlayDirEntry:
         return False
 
 
-class _OverlayScandirIterator:
+class _OverlayScandir:
     """Replaces the iterator that ``os.scandir`` returns, for a folder with changes."""
 
     def __init__(self, entries: list[_OverlayDirEntry]) -> None:
         self._entries = iter(entries)
 
-    def __iter__(self) -> _OverlayScandirIterator:
+    def __iter__(self) -> _OverlayScandir:
         return self
 
     def __next__(self) -> _OverlayDirEntry:
         return next(self._entries)
 
-    def __enter__(self) -> _OverlayScandirIterator:
+    def __enter__(self) -> _OverlayScandir:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -13,7 +13,7 @@ from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind, Plan
 from bothends.explorer.world.recorder import ENDS_AN_ATTEMPT, FaultInjectingRunRecorder
 from bothends.explorer.world.statements import tables_in
-from bothends.testing.stand_ins import RepeatedCallEffect
+from bothends.testing.stand_ins import DuplicateCallCountMode
 
 _GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _KEYWORDS = {"set", "of", "nowait", "skip"}
@@ -37,7 +37,7 @@ def subjects_of(steps: Iterable[FaultBoundary]) -> frozenset[str]:
     subjects: set[str] = set()
     for b in steps:
         if b.call is not None:
-            subjects.add(FILES if b.call.effect is RepeatedCallEffect.FILE else f"call {b.call.name}")
+            subjects.add(FILES if b.call.effect is DuplicateCallCountMode.FILE else f"call {b.call.name}")
         elif b.users and b.kind is FaultPointKind.SQL:
             subjects.update(map(subject_named, tables_in(b.text) - _KEYWORDS))
     return frozenset(subjects)
@@ -60,7 +60,7 @@ def commits_in(steps: Iterable[FaultBoundary], plan: Plan) -> Iterator[RecordedC
 
 
 @dataclass(frozen=True, slots=True)
-class CheckerAttemptTraces:
+class RecordedStepsPerAttempt:
     """The recorded steps for one message: ``usual`` in the undisturbed run, and ``made`` in each attempt of the run with the
     faults of ``plan``."""
 
@@ -89,7 +89,7 @@ class CheckerAttemptTraces:
         for b in reversed(self.usual):
             if b.number >= skipped.number or _outline(b) not in taken:
                 continue
-            if b.call is not None and (b.call.reads or b.call.effect is RepeatedCallEffect.NONE):
+            if b.call is not None and (b.call.reads or b.call.effect is DuplicateCallCountMode.NONE):
                 return None
             if mark := next((commit for commit in earlier if commit.subjects & subjects_of([b])), None):
                 return mark
@@ -115,7 +115,7 @@ class CheckerAttemptTraces:
 
 def attempts_at(
     undisturbed: FaultInjectingRunRecorder, recording: FaultInjectingRunRecorder, consumer: str, struck: str
-) -> CheckerAttemptTraces | None:
+) -> RecordedStepsPerAttempt | None:
     """Splits a consumer's steps in ``recording`` into attempts. Returns the attempts at the message ``struck`` if there are
     several, else those at another message that has several, else None."""
     made: dict[str, list[list[FaultBoundary]]] = {}
@@ -135,7 +135,7 @@ def attempts_at(
     if message is None:
         return None
     usual = [b for b in undisturbed.boundaries if (b.consumer, b.message) == (consumer, message)]
-    return CheckerAttemptTraces(usual, made[message], recording.plan)
+    return RecordedStepsPerAttempt(usual, made[message], recording.plan)
 
 
 def _outline(b: FaultBoundary) -> tuple[bool, frozenset[str]]:

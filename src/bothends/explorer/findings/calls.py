@@ -7,7 +7,7 @@ from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.statements import describe_statement, tables_in, writes
-from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall
+from bothends.testing.stand_ins import CommitDependentCallKind, RecordedExternalCall
 
 
 def is_effect(b: FaultBoundary) -> bool:
@@ -59,7 +59,7 @@ def _judge_calls(recording: FaultInjectingRunRecorder) -> Iterator[tuple[FaultBo
         before = steps[: steps.index(b)]
         after = steps[steps.index(b) + 1 :]
         earlier = (step for step in before if step.call is not None and (step.call.name, step.where) == (b.call.name, b.where))
-        if b.call.role is not AfterCommitCallKind.EVICTION and any(earlier):
+        if b.call.role is not CommitDependentCallKind.EVICTION and any(earlier):
             continue  # the first call of a loop has been judged
         if not any(step.call == b.call and not _is_open(steps[: steps.index(step)]) for step in after):
             yield b, (_is_open(before) and any(map(_commits, after))) or _precedes_its_write(b.call, before, after)
@@ -74,9 +74,9 @@ def _precedes_its_write(
     later = [
         b
         for b in after
-        if _changes(b) and (call.role is AfterCommitCallKind.EVICTION or b.text.lstrip().lower().startswith("insert"))
+        if _changes(b) and (call.role is CommitDependentCallKind.EVICTION or b.text.lstrip().lower().startswith("insert"))
     ]
-    if call.role is AfterCommitCallKind.DELETION or not later or any(_is_named(b, call) for b in earlier):
+    if call.role is CommitDependentCallKind.DELETION or not later or any(_is_named(b, call) for b in earlier):
         return False
     return True if not earlier or any(_is_named(b, call) for b in later) else None
 
@@ -84,7 +84,7 @@ def _precedes_its_write(
 def _is_named(write: FaultBoundary, call: RecordedExternalCall) -> bool:
     """Returns whether the statement ``write`` uses the table that the call's cache key (``order:7``) or task parameter
     (``order_id``) names."""
-    names = [value if call.role is AfterCommitCallKind.EVICTION else name for name, value in call.arguments]
+    names = [value if call.role is CommitDependentCallKind.EVICTION else name for name, value in call.arguments]
     tables = [_words(table) for table in tables_in(write.text)]
     return any(words and table[-len(words) :] == words for words in map(_words, names) for table in tables)
 

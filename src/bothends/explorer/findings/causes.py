@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from bothends.explorer.databases.saved_states import DEAD, KEY, MASKED, NO_KEY, TableDifference, VaryingColumnMasks, date_in
 from bothends.explorer.files.changes import only_files_are_doubled
-from bothends.explorer.findings.attempts import CheckerAttemptTraces, attempts_at, commits_in, subject_named, subjects_of
+from bothends.explorer.findings.attempts import RecordedStepsPerAttempt, attempts_at, commits_in, subject_named, subjects_of
 from bothends.explorer.findings.calls import effect_of, is_effect, same_keys, too_early
 from bothends.explorer.findings.references import RunVerdict, processed
 from bothends.explorer.findings.trials import DiagnosticRuns
@@ -18,7 +18,7 @@ from bothends.explorer.world.boundaries import RELAY, Fault, FaultBoundary, Faul
 from bothends.explorer.world.meetings import MessageRacePlan
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.service import Consumer
-from bothends.testing.stand_ins import AfterCommitCallKind
+from bothends.testing.stand_ins import CommitDependentCallKind
 
 
 class FindingCause(enum.Enum):
@@ -289,7 +289,7 @@ class FailedRunEvidence:
         return [pair for pair, count in before.items() if count > after.get(pair, 0)]
 
     @property
-    def attempts(self) -> CheckerAttemptTraces | None:
+    def attempts(self) -> RecordedStepsPerAttempt | None:
         """Returns the attempts at a message that the consumer has run more than once."""
         message = "" if self.struck is None else self.struck.message
         return attempts_at(self.undisturbed.recording, self.ending.recording, self.consumer, message)
@@ -403,7 +403,7 @@ def of_attempts(evidence: FailedRunEvidence) -> FindingCause | None:
     has_expired = errors > _ERRORS_MAX and any(occurrence.text.startswith("refused") for occurrence in recording.occurrences)
     if not (is_dead or has_expired or (evidence.verdict.runaway and errors)):
         return None
-    deletes = any(b.call is not None and b.call.role is AfterCommitCallKind.DELETION for b in usual[:-1])
+    deletes = any(b.call is not None and b.call.role is CommitDependentCallKind.DELETION for b in usual[:-1])
     return FindingCause.BEFORE_COMMIT if deletes and not _is_completed(evidence, struck.message) else FindingCause.FAILS_AGAIN
 
 

@@ -51,7 +51,7 @@ class _HarmedRows:
 
 
 @dataclass(slots=True)
-class HarmLocationCounter:
+class CodeSitesPerHarmCounter:
     """Counts, over all runs, at how many places in the code each harm occurs.
 
     So accepting one duplicated mail does not also accept a second one with the same name.
@@ -118,7 +118,7 @@ class FindingCollector:
     notes: list[str] = field(default_factory=list)
     """Notes for the report about what ``findings`` has left out."""
     _found: dict[tuple[object, ...], FindingCandidate] = field(default_factory=dict)
-    _places: HarmLocationCounter = field(default_factory=HarmLocationCounter)
+    _places: CodeSitesPerHarmCounter = field(default_factory=CodeSitesPerHarmCounter)
     _by_simple_faults: set[ObservedHarm] = field(default_factory=set)
     _without_faults: list[tuple[Finding, ObservedHarm]] = field(default_factory=list)
 

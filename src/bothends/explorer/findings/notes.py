@@ -15,7 +15,7 @@ from bothends.explorer.world.outside import shown
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder, RunTimelineEvent
 from bothends.explorer.world.statements import touches_timer
 from bothends.service import Consumer
-from bothends.testing.stand_ins import RepeatedCallEffect
+from bothends.testing.stand_ins import DuplicateCallCountMode
 
 NAMES_MAX = 10
 
@@ -38,7 +38,9 @@ def notes(simulation: CheckerSimulation, undisturbed: SimulatedRunResult, consum
     for name in simulation.memory.lasting:
         yield f"{name} is a generator that had begun when it was imported: it goes on from run to run"
     calls = [b.call for b in undisturbed.recording.boundaries if b.call is not None]
-    if paths := [shown("path", path) for call in calls if call.effect is RepeatedCallEffect.FILE for _, path in call.arguments]:
+    if paths := [
+        shown("path", path) for call in calls if call.effect is DuplicateCallCountMode.FILE for _, path in call.arguments
+    ]:
         yield f"changes of files go to a scratch folder: {listed(paths)}"
     if folders := [occurrence.text for occurrence in undisturbed.recording.occurrences if occurrence.kind == KEEPS]:
         yield f"taken for caches or a library's own files, and not compared: those in {listed(folders)}"
@@ -152,13 +154,13 @@ def not_tried(
     if user_code is not None and not user_code.is_loop and len(user_code.messages) > 1:
         yield "calls in another order"
     calls = [b.call for b in recording.boundaries if b.kind is FaultPointKind.CALL and b.call is not None]
-    if queued := [call.name for call in calls if call.effect is RepeatedCallEffect.ONCE]:
+    if queued := [call.name for call in calls if call.effect is DuplicateCallCountMode.ONCE]:
         yield f"the receivers of {listed(queued)}, which may get copies"
-    if any(call.effect not in (RepeatedCallEffect.ONCE, RepeatedCallEffect.FILE) for call in calls):
+    if any(call.effect not in (DuplicateCallCountMode.ONCE, DuplicateCallCountMode.FILE) for call in calls):
         yield "other answers from outside, such as a refusal"
     if open_ := [b.call.name for b in between_commits(recording) if b.call is not None and b.call.task is None]:
         yield f"whether {listed(open_)} comes too early, since there are commits before and after it"
-    if any(call.name.endswith(".incr") and call.effect is RepeatedCallEffect.NONE for call in calls):
+    if any(call.name.endswith(".incr") and call.effect is DuplicateCallCountMode.NONE for call in calls):
         yield "counters in the cache, which a retry raises again"
     if (
         moot

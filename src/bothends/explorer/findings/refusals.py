@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from bothends.explorer.simulations import SimulatedRunResult
-from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SideEffectKind
+from bothends.testing.guard import RefusedSideEffect, SideEffectGuardForTests, SideEffectKind
 
 _ATTEMPTS_MAX = 100
 
@@ -21,7 +21,7 @@ class CheckerEndedThreadError(Exception):
 class CheckerRefusalTracker:
     """Tracks the actions that the guard refused, and the run in which each first occurred."""
 
-    guard: SideEffectGuard
+    guard: SideEffectGuardForTests
     first_runs: dict[RefusedSideEffect, SimulatedRunResult] = field(default_factory=dict)
     """The first run in which the code tried each refused action."""
 

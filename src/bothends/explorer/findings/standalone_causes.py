@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from bothends.explorer.databases.saved_states import ERRORS
 from bothends.explorer.files.changes import FILES, only_files_are_doubled
-from bothends.explorer.findings.attempts import CheckerAttemptTraces, attempts_at, subject_named, subjects_of
+from bothends.explorer.findings.attempts import RecordedStepsPerAttempt, attempts_at, subject_named, subjects_of
 from bothends.explorer.findings.calls import is_effect
 from bothends.explorer.findings.causes import FailedRunEvidence, FindingCause, of_attempts, of_fault, of_outside, remembers
 from bothends.explorer.findings.remedies import remedy_for
@@ -16,7 +16,7 @@ from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import Fault, FaultBoundary, FaultPointKind
 from bothends.explorer.world.meetings import AFTERWARDS
 from bothends.explorer.world.statements import describe_statement
-from bothends.testing.stand_ins import RepeatedCallEffect
+from bothends.testing.stand_ins import DuplicateCallCountMode
 
 _GETS = (FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _OUTSIDE = ("call ", FILES)
@@ -89,8 +89,8 @@ def standalone_cause_of(evidence: FailedRunEvidence, code: StandaloneUserCode) -
     if only_events and any(len(d.missing) > len(d.surplus) for d in verdict.differences):
         return FindingCause.EVENT_LOST
     calls = [b.call for b in evidence.undisturbed.recording.boundaries if b.call is not None]
-    repeatable = {f"call {call.name}" for call in calls if call.effect is not RepeatedCallEffect.EACH}
-    sent = {f"call {call.name}" for call in calls if call.effect is RepeatedCallEffect.ONCE or call.role is not None}
+    repeatable = {f"call {call.name}" for call in calls if call.effect is not DuplicateCallCountMode.EACH}
+    sent = {f"call {call.name}" for call in calls if call.effect is DuplicateCallCountMode.ONCE or call.role is not None}
     only_unsent = bool(verdict.differences) and all(d.table in sent and not d.surplus for d in verdict.differences)
     if only_unsent and _has_copies(evidence):
         return FindingCause.TASK_LOST
@@ -180,7 +180,7 @@ def _of_second_run(evidence: FailedRunEvidence, is_plain: bool) -> FindingCause:
     return FindingCause.NO_MARK if attempts.repeats(evidence.subjects) else FindingCause.OTHER
 
 
-def _stops_halfway(evidence: FailedRunEvidence, attempts: CheckerAttemptTraces) -> bool:
+def _stops_halfway(evidence: FailedRunEvidence, attempts: RecordedStepsPerAttempt) -> bool:
     """Returns whether an attempt stopped between two commits that both contribute to the difference.
 
     The second commit contributes if it also writes a table that differs, or the marker that makes a plain duplicate harmless.

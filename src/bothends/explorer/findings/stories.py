@@ -72,7 +72,7 @@ def story_of(
     }
     sender = "sender" if any(b.kind is FaultPointKind.RECEIVE for b in recording.boundaries) else _BROKER
     lines: list[FindingStoryLine] = []
-    attempts = _RetryRepeatedStepDetector(recording)
+    attempts = _RetriedStepDetector(recording)
     folded = folded_reads(recording.boundaries, plan)
     last: tuple[FaultBoundary, int] | None = None
     for item in recording.in_order():
@@ -116,7 +116,7 @@ def _without_equal_attempts(lines: list[FindingStoryLine]) -> list[FindingStoryL
     return kept
 
 
-class _RetryRepeatedStepDetector:
+class _RetriedStepDetector:
     """Detects the steps that an earlier attempt has already made, as opposed to those that a loop repeats within one
     attempt."""
 

@@ -12,7 +12,7 @@ from bothends.explorer.functions.django_requests import has_django
 from bothends.explorer.simulations import CheckerSimulation
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.explorer.world.threads import THREAD_ENDS
-from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect
+from bothends.testing.stand_ins import CommitDependentCallKind, DuplicateCallCountMode, RecordedExternalCall
 
 _SQLALCHEMY = ("sqlalchemy", "sqlmodel", "flask_sqlalchemy")
 
@@ -70,7 +70,7 @@ def traits_of_call(call: RecordedExternalCall | None) -> RemedySelectionCriteria
         return RemedySelectionCriteria.ANY
     if call.scope:
         return RemedySelectionCriteria.HTTP
-    if call.role is AfterCommitCallKind.TASK or call.effect is RepeatedCallEffect.ONCE:
+    if call.role is CommitDependentCallKind.TASK or call.effect is DuplicateCallCountMode.ONCE:
         return RemedySelectionCriteria.QUEUE
     return RemedySelectionCriteria.MAIL if call.name == "send_mail" else RemedySelectionCriteria.ANY
 

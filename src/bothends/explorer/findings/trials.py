@@ -8,7 +8,7 @@ from bothends.explorer.databases.saved_states import VaryingColumnMasks
 from bothends.explorer.findings.attempts import subject_named
 from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import Fault, FaultPointKind, Plan
-from bothends.explorer.world.meetings import ProcessRestartFaultPlan
+from bothends.explorer.world.meetings import FreshMemoryPerAttemptPlan
 
 _GETS = (FaultPointKind.DELIVER, FaultPointKind.RECEIVE, FaultPointKind.POLL)
 _UNSET = re.compile(r"\b(Attribute|Name|Type|Key|Runtime)Error\b")
@@ -47,7 +47,7 @@ class DiagnosticRuns:
         all if empty) are compared. Returns False if the code cannot work that way.
         """
         plan = ending.recording.plan
-        other = self._forgetting.get(tuple(plan.items())) or self.run(ProcessRestartFaultPlan(plan))
+        other = self._forgetting.get(tuple(plan.items())) or self.run(FreshMemoryPerAttemptPlan(plan))
         # Many failing runs need the run with a plain duplicate, so it is cached.
         if Fault.DUPLICATE in plan.values():
             self._forgetting[tuple(plan.items())] = other

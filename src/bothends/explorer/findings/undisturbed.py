@@ -18,7 +18,7 @@ from bothends.explorer.simulations import SimulatedRunResult
 from bothends.explorer.world.boundaries import FaultBoundary, FaultPointKind
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import SideEffectKind
-from bothends.testing.stand_ins import AfterCommitCallKind
+from bothends.testing.stand_ins import CommitDependentCallKind
 
 _REFUSED = {
     SideEffectKind.CALL: FindingCause.REAL_CALL,
@@ -38,9 +38,9 @@ _PLAIN = {
 _ONLY_AFTER_A_FAULT = "only a fault leads there; the runs that did not get there were checked"
 _END_THE_CHAIN = "give the case data with which the chain ends after a few events"
 _EARLY = {
-    AfterCommitCallKind.TASK: "the task can start before the commit, and not find its rows",
-    AfterCommitCallKind.EVICTION: "a reader can fill the cache with the old value before the commit, and that value stays",
-    AfterCommitCallKind.DELETION: "if the transaction is rolled back, its rows refer to something that is gone",
+    CommitDependentCallKind.TASK: "the task can start before the commit, and not find its rows",
+    CommitDependentCallKind.EVICTION: "a reader can fill the cache with the old value before the commit, and that value stays",
+    CommitDependentCallKind.DELETION: "if the transaction is rolled back, its rows refer to something that is gone",
 }
 
 

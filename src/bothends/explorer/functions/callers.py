@@ -16,7 +16,7 @@ from bothends.base.codecs.json import encode
 from bothends.errors import ConfigError, Permanent
 from bothends.explorer.functions.asgi import AsgiCaller
 from bothends.explorer.functions.callables import body_of, class_of, command_of, functions_in, is_command, is_from, is_task
-from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller
+from bothends.explorer.functions.plain_caller import CheckerFunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments, SampleHttpRequest, sample_of
 from bothends.explorer.functions.web import WsgiCaller, application_of, protocol_of
 
@@ -27,10 +27,10 @@ def is_code(value: object) -> bool:
     return callable(value) or is_from(value, "django.tasks", "django_tasks")
 
 
-def caller_of(code: Any, calls: Sequence[object]) -> CheckerPlainFunctionCaller:
+def caller_of(code: Any, calls: Sequence[object]) -> CheckerFunctionCaller:
     """Chooses the caller that invokes ``code`` with the sample ``calls`` as its framework would. A
-    ``CheckerPlainFunctionCaller`` is returned unchanged. Raises ConfigError if the calls do not fit the code."""
-    if isinstance(code, CheckerPlainFunctionCaller):
+    ``CheckerFunctionCaller`` is returned unchanged. Raises ConfigError if the calls do not fit the code."""
+    if isinstance(code, CheckerFunctionCaller):
         return code
     if isinstance(calls, str):
         raise ConfigError(f"the calls are a list; write [{calls!r}]")
@@ -46,19 +46,19 @@ def caller_of(code: Any, calls: Sequence[object]) -> CheckerPlainFunctionCaller:
     if any(isinstance(sample, SampleHttpRequest) for sample in samples) or (protocol_of(code) and not inspect.isroutine(code)):
         return _web_caller(code, samples)
     if is_from(code, "celery.app.task"):
-        return CeleryTaskCaller(code, samples)
+        return CeleryTaskTestCaller(code, samples)
     if is_from(code, "faststream."):
-        return FastStreamSubscriberCaller(code, samples)
+        return FastStreamTestCaller(code, samples)
     if is_from(code, "django.tasks", "django_tasks"):
         return DjangoTaskCaller(code, samples)
     if is_command(code):
         command = command_of(code, samples[0].positional if isinstance(samples[0], SampleCallArguments) else ())
-        return CheckerPlainFunctionCaller(command, samples, command.__name__)
+        return CheckerFunctionCaller(command, samples, command.__name__)
     if is_task(code):
-        caller = CheckerPlainFunctionCaller(body_of(code), samples, _declared_name(code))
+        caller = CheckerFunctionCaller(body_of(code), samples, _declared_name(code))
         caller.notes.append(f"the task's body is checked, without its queue: {_RUN_AGAIN}")
         return caller
-    return CheckerPlainFunctionCaller(code, samples)
+    return CheckerFunctionCaller(code, samples)
 
 
 def _declared_name(task: object) -> str:
@@ -67,7 +67,7 @@ def _declared_name(task: object) -> str:
     return next((name for name, value in names.items() if value is task), "")
 
 
-def _web_caller(code: Any, samples: list[object]) -> CheckerPlainFunctionCaller:
+def _web_caller(code: Any, samples: list[object]) -> CheckerFunctionCaller:
     if not all(isinstance(sample, SampleHttpRequest) for sample in samples):
         raise ConfigError("each call of a view or a route is a request, such as 'POST /pay card=1'")
     if protocol_of(code):
@@ -84,7 +84,7 @@ def _web_caller(code: Any, samples: list[object]) -> CheckerPlainFunctionCaller:
     return (AsgiCaller if protocol_of(app) == "asgi" else WsgiCaller)(code, samples, app)
 
 
-class CeleryTaskCaller(CheckerPlainFunctionCaller):
+class CeleryTaskTestCaller(CheckerFunctionCaller):
     """Calls a Celery task through Celery's own tracer, so that its retries, signals and failure handlers work."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
@@ -120,7 +120,7 @@ class CeleryTaskCaller(CheckerPlainFunctionCaller):
             raise result.result
 
 
-class DjangoTaskCaller(CheckerPlainFunctionCaller):
+class DjangoTaskCaller(CheckerFunctionCaller):
     """Calls the function of a task of Django's tasks framework, with a minimal context if it takes one."""
 
     def __init__(self, task: Any, samples: list[object]) -> None:
@@ -136,7 +136,7 @@ class DjangoTaskCaller(CheckerPlainFunctionCaller):
         return self.function.func(*context, *sample.positional, **sample.named)
 
 
-class FastStreamSubscriberCaller(CheckerPlainFunctionCaller):
+class FastStreamTestCaller(CheckerFunctionCaller):
     """Delivers sample messages to a FastStream subscriber, as its broker would.
 
     The subscriber runs with its validation, dependencies and publishers, but no middleware.

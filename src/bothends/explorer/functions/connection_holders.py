@@ -39,7 +39,7 @@ _COPIED = {
 """Functions that the check replaces in their module, which misses a copy made by ``from ... import``."""
 
 
-class UserConnectionRedirector:
+class UserDbRedirector:
     """Redirects the user's engines, sessions, pools and open connections to the scratch database during a check.
 
     ``is_second`` returns whether the second of two concurrent calls is running. ``refuse`` raises an error for the name of an

@@ -97,11 +97,11 @@ def _watched(argument: ast.expr) -> ast.expr:
     it is itself a call that returns None."""
     text = ast.Constant(ast.unparse(argument))
     is_call = isinstance(argument, ast.Call | ast.Await)
-    keeping: ast.expr = _KeepCallResultsTransformer().visit(argument)
+    keeping: ast.expr = _KeepResultsTransformer().visit(argument)
     return ast.Call(ast.Name(_FOUND, ast.Load()), [keeping, text], []) if is_call else keeping
 
 
-class _KeepCallResultsTransformer(ast.NodeTransformer):
+class _KeepResultsTransformer(ast.NodeTransformer):
     """Wraps each call and ``await`` in a syntax tree, so that its result is kept alive."""
 
     def visit_Call(self, node: ast.Call | ast.Await) -> ast.AST:

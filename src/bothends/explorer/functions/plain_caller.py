@@ -34,11 +34,11 @@ _ITEMS_MAX = 10_000
 _CUT = f"the generator was closed after {_ITEMS_MAX:,} items, so what it does later is not checked"
 
 
-class _ConsumedGeneratorItems(list[object]):
+class _YieldedItems(list[object]):
     """The items that were read from a generator which the checked function returned."""
 
 
-class CheckerPlainFunctionCaller(StandaloneUserCode):
+class CheckerFunctionCaller(StandaloneUserCode):
     """Calls a plain function with sample arguments, and is the base class of the callers for frameworks.
 
     ``invoke`` is the same for all code: it enters ``within``, builds the arguments, and ends their transactions. Subclasses
@@ -88,7 +88,7 @@ class CheckerPlainFunctionCaller(StandaloneUserCode):
         return self.invoke(self.messages[0], lambda: None)
 
     def in_context(self, function: Any) -> Callable[[], object]:
-        other = CheckerPlainFunctionCaller(function, [SampleCallArguments()])
+        other = CheckerFunctionCaller(function, [SampleCallArguments()])
         other.within = self.within
         return update_wrapper(lambda: other(), function, updated=())
 
@@ -130,7 +130,7 @@ class CheckerPlainFunctionCaller(StandaloneUserCode):
             return None  # a script has succeeded
 
     def _note_cut(self, result: object) -> object:
-        if isinstance(result, _ConsumedGeneratorItems) and len(result) == _ITEMS_MAX and _CUT not in self.notes:
+        if isinstance(result, _YieldedItems) and len(result) == _ITEMS_MAX and _CUT not in self.notes:
             self.notes.append(_CUT)
         return result
 
@@ -235,13 +235,13 @@ def _read_out(result: Any) -> Any:
     if not inspect.isgenerator(result):
         return result
     with closing(result):
-        return _ConsumedGeneratorItems(islice(result, _ITEMS_MAX))
+        return _YieldedItems(islice(result, _ITEMS_MAX))
 
 
 async def _read_out_async(result: Any) -> Any:
     if not inspect.isasyncgen(result):
         return _read_out(result)
-    items = _ConsumedGeneratorItems()
+    items = _YieldedItems()
     async with aclosing(result):
         async for item in result:
             items.append(item)

@@ -31,12 +31,12 @@ from urllib.parse import urlsplit
 from bothends.base.config.urls import mask
 from bothends.errors import ConfigError
 from bothends.explorer.databases import ScratchDatabase
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
-from bothends.explorer.databases.snapshots import UserDatabaseCloneScript
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
+from bothends.explorer.databases.snapshots import UserDbCloneScript
 from bothends.explorer.databases.sqlite.drivers import recording_sqlite_class
-from bothends.explorer.functions.connection_holders import UserConnectionRedirector
+from bothends.explorer.functions.connection_holders import UserDbRedirector
 from bothends.explorer.functions.django_requests import has_django
-from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller
+from bothends.explorer.functions.plain_caller import CheckerFunctionCaller
 from bothends.explorer.functions.samples import SampleCallArguments
 from bothends.explorer.functions.servers import FakeHttpServers
 from bothends.explorer.functions.sources import UserDatabaseFinder, has_class
@@ -46,7 +46,7 @@ from bothends.service import Service
 from bothends.stores.guard import Guard
 from bothends.testing.guard import OutsideRefused, SideEffectKind, SourceLocation, is_user_file
 from bothends.testing.patches import replacing
-from bothends.testing.stand_ins import RepeatedCallEffect
+from bothends.testing.stand_ins import DuplicateCallCountMode
 
 _NAMES_MAX = 10
 _ASKED = ("database_list", "foreign_keys")
@@ -61,7 +61,7 @@ _METHODS = {
 """The methods through which each class of connections sends everything."""
 
 
-class CheckerUserProjectAdapter:
+class CheckerProjectAdapter:
     """The user's project around a checked function: its modules, its database and its stand-ins. Implements
     ``CheckerOrmAdapter``.
 
@@ -69,17 +69,17 @@ class CheckerUserProjectAdapter:
     ``scene`` is the current one.
     """
 
-    scene: CheckerDbContextProtocol
+    scene: DbSimulationStateProtocol
 
-    def __init__(self, caller: CheckerPlainFunctionCaller, named: Sequence[str]) -> None:
+    def __init__(self, caller: CheckerFunctionCaller, named: Sequence[str]) -> None:
         self._caller = caller
         self._named = named
         self._sources, self.servers = UserDatabaseFinder(), FakeHttpServers()
-        self._holders = UserConnectionRedirector(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
-        self._snapshot: UserDatabaseCloneScript | None = None
+        self._holders = UserDbRedirector(self._sources, lambda: self.scene.recording.is_beside, self._refuse)
+        self._snapshot: UserDbCloneScript | None = None
         self.moved = caller.moved = self._holders.moved
         caller.unrecorded = self._unrecorded
-        self._sealed = PreexistingConnectionBlocker()
+        self._sealed = PriorConnectionBlocker()
         self._imported_by = cache(lambda module: list(_imported_by(module)))
         """Returns the names that a module imports. It is cached, since parsing the modules of a large project takes a
         second."""
@@ -129,9 +129,7 @@ class CheckerUserProjectAdapter:
         """Reads the database to which the code has connected, and returns its URL if that is PostgreSQL."""
         used = self._sources.used
         self._snapshot = (
-            UserDatabaseCloneScript()
-            if used is None
-            else self._sources.read(frozenset(service.schema for service in self.services))
+            UserDbCloneScript() if used is None else self._sources.read(frozenset(service.schema for service in self.services))
         )
         return used if self._sources.is_postgresql else None
 
@@ -241,7 +239,7 @@ class CheckerUserProjectAdapter:
         calls = [b.call for b in recording.boundaries if b.call is not None]
         servers = {server._name for server in self.servers.made.values()}
         if names := dict.fromkeys(
-            call.name for call in calls if call.scope in servers or call.effect is RepeatedCallEffect.ONCE
+            call.name for call in calls if call.scope in servers or call.effect is DuplicateCallCountMode.ONCE
         ):
             yield f"stand-ins answer {', '.join(list(names)[:_NAMES_MAX])}"
         if fields := list(self.servers.asked)[:_NAMES_MAX]:
@@ -263,7 +261,7 @@ def _imported_by(module: ModuleType) -> Iterator[str]:
             yield from (name, *(f"{name}.{alias.name}" for alias in node.names))
 
 
-class PreexistingConnectionBlocker:
+class PriorConnectionBlocker:
     """Finds the database connections that are open now, so that ``refusing`` can block their use during the check.
 
     Raises ConfigError for those that cannot be blocked: a psycopg2 connection that SQLAlchemy does not hold, and an SQLite

@@ -49,7 +49,7 @@ class FakeHttpServers:
 
         def decoded(decoder: json.JSONDecoder, text: str, *more: Any, **options: Any) -> Any:
             value = decode(decoder, text, *more, **options)
-            return _FakeResponseJsonObject(value, self.asked) if isinstance(value, dict) and _MARK in value else value
+            return _FakeResponseJson(value, self.asked) if isinstance(value, dict) and _MARK in value else value
 
         with replacing() as put:
             put(json.JSONDecoder, "decode", decoded)
@@ -64,7 +64,7 @@ class FakeHttpServers:
         def get_item(copy: Any, key: str) -> Any:
             if key in copy or _MARK not in copy or not _is_asked_by_user():
                 return original(copy, key)
-            return _FakeResponseJsonObject({"id": original(copy, "id")}, self.asked)[key]
+            return _FakeResponseJson({"id": original(copy, "id")}, self.asked)[key]
 
         return get_item
 
@@ -76,7 +76,7 @@ def _is_asked_by_user() -> bool:
     return is_user_file(asking.f_code.co_filename)
 
 
-class _ConfiguredHttpResponse(NamedTuple):
+class _StubHttpResponse(NamedTuple):
     """The response that one ``--answer`` option configures for the paths that begin with ``start``."""
 
     start: str
@@ -87,7 +87,7 @@ class _ConfiguredHttpResponse(NamedTuple):
 
 def given_answers(texts: Sequence[str]) -> list[FakeHttpServer]:
     """Makes stand-ins from the texts of ``--answer``. Raises ConfigError."""
-    by_server: dict[str, list[_ConfiguredHttpResponse]] = {}
+    by_server: dict[str, list[_StubHttpResponse]] = {}
     for text in texts:
         if (match := _ANSWER.fullmatch(text)) is None:
             raise ConfigError(
@@ -101,13 +101,11 @@ def given_answers(texts: Sequence[str]) -> list[FakeHttpServer]:
             rest = rest[header.end() :]
         parts_of((200, b"", headers))  # refuses a wrong header before any run
         answer = (int(status or 200), rest.lstrip().encode()) if status or rest.strip() or not headers else None
-        by_server.setdefault(server, []).append(_ConfiguredHttpResponse(path, answer, headers))
+        by_server.setdefault(server, []).append(_StubHttpResponse(path, answer, headers))
     return [FakeHttpServer(server, partial(_answer, answers)) for server, answers in by_server.items()]
 
 
-def _answer(
-    configured: Sequence[_ConfiguredHttpResponse], verb: str, path: str, headers: Mapping[str, str], body: bytes
-) -> Answer:
+def _answer(configured: Sequence[_StubHttpResponse], verb: str, path: str, headers: Mapping[str, str], body: bytes) -> Answer:
     """Returns a fake server's response to a request: the configured one whose prefix matches most of ``path``, or else success
     with an id that equal requests share. Headers that were configured without a response are added to either."""
     fitting = sorted(
@@ -145,7 +143,7 @@ class MadeUpValue(str):
         return default if _ABSENT.search(str(key)) else self
 
 
-class _FakeResponseJsonObject(dict[str, Any]):
+class _FakeResponseJson(dict[str, Any]):
     """The decoded JSON of a fake HTTP response. It makes up a value for any missing key, except for those of errors and further
     pages."""
 

@@ -12,7 +12,7 @@ from contextlib import closing, contextmanager
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from bothends.explorer.databases.snapshots import UserDatabaseCloneScript
+from bothends.explorer.databases.snapshots import UserDbCloneScript
 from bothends.explorer.databases.sqlite.database import read as read_sqlite
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import sqlite_file
@@ -106,7 +106,7 @@ class UserDatabaseFinder:
             if has_class(instance, driver, "Connection") and _is_same(self.name_of(instance), self.used)
         ]
 
-    def read(self, schemas: frozenset[str]) -> UserDatabaseCloneScript:
+    def read(self, schemas: frozenset[str]) -> UserDbCloneScript:
         """Reads the database, with the rows that an open transaction has written, as a test's fixture does. The tables of
         bothends (in ``schemas``) are left out. Raises ConfigError and StoreUnavailable."""
         name = self.used
@@ -128,10 +128,10 @@ class UserDatabaseFinder:
         return snapshot
 
 
-def _read_file(name: str) -> UserDatabaseCloneScript:
+def _read_file(name: str) -> UserDbCloneScript:
     is_in_memory = "mode=memory" in name
     if not (is_in_memory or os.path.exists(name)):
-        return UserDatabaseCloneScript()
+        return UserDbCloneScript()
     with closing(sqlite3.connect(name if is_in_memory else f"file:{quote(name)}?mode=ro", uri=True)) as connection:
         connection.execute("begin")  # all tables as of one moment
         return read_sqlite(connection)

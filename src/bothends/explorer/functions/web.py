@@ -19,7 +19,7 @@ from urllib.parse import parse_qs, unquote, unquote_to_bytes, urlsplit
 
 from bothends.explorer.functions.callables import class_of, functions_in, is_users_function
 from bothends.explorer.functions.django_requests import admitting, django_application, has_django
-from bothends.explorer.functions.plain_caller import CheckerPlainFunctionCaller, FunctionEntryWatcher
+from bothends.explorer.functions.plain_caller import CheckerFunctionCaller, FunctionEntryWatcher
 from bothends.explorer.functions.samples import SampleHttpRequest
 from bothends.explorer.functions.sources import has_class
 from bothends.explorer.loops.code import Rejected, UnreachedCodeReason
@@ -56,7 +56,7 @@ class CheckedAppHttpResponse:
         self.start = (self.start + body[:_SHOWN_MAX])[:_SHOWN_MAX]
 
 
-class WebAppCaller(CheckerPlainFunctionCaller):
+class WebAppCaller(CheckerFunctionCaller):
     """Base class of the callers that send sample requests to a web application. ``code`` is the check's target: ``app`` itself,
     or one of its views."""
 

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from bothends.base.events import find_event_type
 from bothends.errors import ConfigError, PayloadConflict, Permanent
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
 from bothends.explorer.databases.saved_states import CheckerStateSnapshot, texts
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.meetings import COPY
@@ -141,10 +141,12 @@ class StandaloneUserCode:
         return events
 
 
-class UserConsumerCodeRunner(ABC):
+class UserConsumerRunner(ABC):
     """Base class of the runners that deliver messages to the user's own function or consumer loop during one run."""
 
-    def __init__(self, code: StandaloneUserCode, scene: CheckerDbContextProtocol, changed: Callable[[], Sequence[str]]) -> None:
+    def __init__(
+        self, code: StandaloneUserCode, scene: DbSimulationStateProtocol, changed: Callable[[], Sequence[str]]
+    ) -> None:
         self.code = code
         self.scene = scene
         self.recording = scene.recording
@@ -226,20 +228,22 @@ class UserConsumerCodeRunner(ABC):
 
 
 @dataclass(eq=False, slots=True)
-class _PendingSimulatedDelivery:
+class _SimulatedDelivery:
     name: str
     message: object
     was_rejected: bool = False
 
 
-class TaskDeliverySimulator(UserConsumerCodeRunner):
+class TaskDeliverySimulator(UserConsumerRunner):
     """Delivers messages to a function as a task queue or a webhook's sender does: again and again, until the function has
     returned."""
 
-    def __init__(self, code: StandaloneUserCode, scene: CheckerDbContextProtocol, changed: Callable[[], Sequence[str]]) -> None:
+    def __init__(
+        self, code: StandaloneUserCode, scene: DbSimulationStateProtocol, changed: Callable[[], Sequence[str]]
+    ) -> None:
         super().__init__(code, scene, changed)
         self._waiting = deque(
-            _PendingSimulatedDelivery(code.label(number), message) for number, message in enumerate(code.messages, 1)
+            _SimulatedDelivery(code.label(number), message) for number, message in enumerate(code.messages, 1)
         )
 
     def work(self) -> bool:
@@ -256,11 +260,11 @@ class TaskDeliverySimulator(UserConsumerCodeRunner):
         """Delivers the message ``name`` as a second, concurrent call, while the first call is still in progress."""
         if name.startswith(COPY):
             labels = [self.code.label(number) for number in range(1, len(self.code.messages) + 1)]
-            self._waiting.append(_PendingSimulatedDelivery(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
+            self._waiting.append(_SimulatedDelivery(name, self.code.messages[labels.index(name.removeprefix(COPY))]))
         self.recording.consumer = self.code.name
         self._deliver(next((call for call in self._waiting if call.name == name), None) or self.recording.give_up())
 
-    def _deliver(self, pending: _PendingSimulatedDelivery) -> None:
+    def _deliver(self, pending: _SimulatedDelivery) -> None:
         recording, code = self.recording, self.code
         self.count(pending.name)
         fault = self.arrive(FaultPointKind.RECEIVE, pending.name)
@@ -269,7 +273,7 @@ class TaskDeliverySimulator(UserConsumerCodeRunner):
             return
         if fault is not None:
             self._waiting.insert(
-                1 if fault is Fault.DUPLICATE else len(self._waiting), _PendingSimulatedDelivery(pending.name, pending.message)
+                1 if fault is Fault.DUPLICATE else len(self._waiting), _SimulatedDelivery(pending.name, pending.message)
             )
         is_answered = False
 
@@ -292,7 +296,7 @@ class TaskDeliverySimulator(UserConsumerCodeRunner):
         elif code.acknowledges_first and pending not in self._waiting:  # the error is logged, and a person starts it again
             self._waiting.appendleft(pending)
 
-    def _is_final(self, pending: _PendingSimulatedDelivery, error: BaseException) -> bool:
+    def _is_final(self, pending: _SimulatedDelivery, error: BaseException) -> bool:
         """Records the ``error`` of a call, and returns whether the sender gives up. It tries once more after a rejection that a
         fault may have caused."""
         recording = self.recording
@@ -306,7 +310,7 @@ class TaskDeliverySimulator(UserConsumerCodeRunner):
         recording.note_error(error)
         return False
 
-    def _acknowledge(self, pending: _PendingSimulatedDelivery) -> None:
+    def _acknowledge(self, pending: _SimulatedDelivery) -> None:
         fault = self.recording.arrive(FaultPointKind.ACK, pending.name, durable=True)
         if fault is not Fault.LOST_ACK:
             self._waiting.remove(pending)

@@ -16,12 +16,12 @@ import confluent_kafka
 from confluent_kafka import KafkaError, Message, TopicPartition
 
 from bothends.errors import ConfigError
-from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
-from bothends.explorer.loops.loop import CheckerConsumerLoopRunner
+from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerRunner
+from bothends.explorer.loops.loop import UserKafkaLoopRunner
 from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from bothends.explorer.world.clock import EPOCH_S
 from bothends.testing.clients import opened_client
-from bothends.testing.guard import SideEffectGuard, SideEffectKind
+from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind
 from bothends.testing.patches import replacing
 
 _INSTEAD = "move the work for one message into a function, and check that one with calls="
@@ -31,8 +31,8 @@ _INSTEAD = "move the work for one message into a function, and check that one wi
 def standing_in(
     code: StandaloneUserCode,
     modules: Sequence[ModuleType],
-    guard: SideEffectGuard,
-    current: Callable[[], UserConsumerCodeRunner | None],
+    guard: SideEffectGuardForTests,
+    current: Callable[[], UserConsumerRunner | None],
 ) -> Iterator[None]:
     """Replaces confluent-kafka's ``Producer`` and (for a loop) ``Consumer`` by fakes within the block, also Producers that
     global variables hold. ``guard`` must be ready.
@@ -40,7 +40,7 @@ def standing_in(
     Raises ConfigError if a loop's module has already created its Consumer, since its settings cannot be read.
     """
 
-    def running() -> UserConsumerCodeRunner:
+    def running() -> UserConsumerRunner:
         run = current()
         if run is None or not run.is_running:
             guard.refuse(SideEffectKind.CALL, "a Kafka client of the handler's own", "publish with ctx.emit(event)")
@@ -82,14 +82,14 @@ class _FakeKafkaClient:
         return lambda *_, **__: self._refuse(f"{type(self).__name__}.{name}")
 
     def _refuse(self, what: str) -> NoReturn:
-        run: UserConsumerCodeRunner = self._running()
+        run: UserConsumerRunner = self._running()
         run.scene.guard.note(SideEffectKind.CALL, f"{what}, which the check cannot simulate", _INSTEAD, None)
         run.give_up(what)
 
 
 class _FakeKafkaConsumer(_FakeKafkaClient):
     def __init__(self, config: Mapping[str, Any] = {}, /, **more: Any) -> None:
-        self._loop: CheckerConsumerLoopRunner = self._running()
+        self._loop: UserKafkaLoopRunner = self._running()
         self._has_timer, self._stores = (
             str({**config, **more}.get(name, True)).lower() in ("true", "t", "1")
             for name in ("enable.auto.commit", "enable.auto.offset.store")
@@ -180,20 +180,20 @@ class _FakeKafkaProducer(_FakeKafkaClient):
         self._callback = {**config, **more}.get("on_delivery")
 
     def __len__(self) -> int:
-        run: UserConsumerCodeRunner = self._running()
+        run: UserConsumerRunner = self._running()
         return len(run.unsent) + len(run.reports)
 
     def __bool__(self) -> bool:
         return True
 
     def produce(self, topic: str, value: Any = None, key: Any = None, partition: int = -1, **options: Any) -> None:
-        run: UserConsumerCodeRunner = self._running()
+        run: UserConsumerRunner = self._running()
         callback = options.get("on_delivery") or options.get("callback") or self._callback
         key, value = (part.encode() if isinstance(part, str) else part for part in (key, value))
         run.unsent.append(functools.partial(_send, run, topic, key, value, callback))
 
     def poll(self, timeout: float = -1) -> int:
-        run: UserConsumerCodeRunner = self._running()
+        run: UserConsumerRunner = self._running()
         if timeout != 0:
             run.send()
         count = len(run.reports)
@@ -209,7 +209,7 @@ class _FakeKafkaProducer(_FakeKafkaClient):
         self.flush()
 
 
-def _send(run: UserConsumerCodeRunner, topic: str, key: bytes | None, value: bytes | None, callback: Any) -> None:
+def _send(run: UserConsumerRunner, topic: str, key: bytes | None, value: bytes | None, callback: Any) -> None:
     """Simulates sending one Kafka record, with the fault that is planned there. An error reaches only the delivery callback:
     ``flush`` does not raise."""
     fault = run.recording.arrive(FaultPointKind.PUBLISH, f"a record to {topic}", users=True, durable=True)

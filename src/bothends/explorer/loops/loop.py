@@ -10,10 +10,10 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from bothends.base.codecs.json import encode
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
-from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerCodeRunner
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
+from bothends.explorer.loops.code import StandaloneUserCode, UserConsumerRunner
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
-from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
+from bothends.explorer.world.brokers import FaultyBroker, name_of
 from bothends.testing.guard import is_user_file
 from bothends.testing.patches import replacing
 
@@ -23,7 +23,7 @@ EMPTY_S = 60.0
 _CAUGHT_MAX = 3
 
 
-class CheckerLoopIdleException(BaseException):
+class StopIdleConsumerLoop(BaseException):
     """Raised from ``poll`` to end a consumer loop that has read all messages."""
 
 
@@ -41,16 +41,16 @@ class SimulatedKafkaRecord(NamedTuple):
         return SimulatedKafkaRecord("an unreadable message", None if self.key is None else b"unreadable", b"\xff{", headers)
 
 
-class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
+class UserKafkaLoopRunner(UserConsumerRunner):
     """Runs the user's Kafka consumer loop, and restarts it whenever it stops before the end of the log, as a supervisor
     would."""
 
     def __init__(
         self,
         code: StandaloneUserCode,
-        scene: CheckerDbContextProtocol,
+        scene: DbSimulationStateProtocol,
         changed: Callable[[], Sequence[str]],
-        broker: FaultInjectingBroker,
+        broker: FaultyBroker,
     ) -> None:
         super().__init__(code, scene, changed)
         self._broker = broker
@@ -87,7 +87,7 @@ class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
             put(signal, "signal", lambda number, handler: signal.getsignal(number))  # the loop must not take over Ctrl-C
             try:
                 return self.call(self.code.function)
-            except CheckerLoopIdleException:
+            except StopIdleConsumerLoop:
                 return None
             finally:
                 if self._caught > _CAUGHT_MAX:
@@ -142,7 +142,7 @@ class CheckerConsumerLoopRunner(UserConsumerCodeRunner):
         """Raises out of the loop's ``poll`` if the process is dead, or if no message will come."""
         if not (self.recording.dead or self._runaway or self._empty >= EMPTY_POLLS):
             return
-        error = Crash() if self.recording.dead else self._runaway or CheckerLoopIdleException()
+        error = Crash() if self.recording.dead else self._runaway or StopIdleConsumerLoop()
         self._empty, self._caught = EMPTY_POLLS + 1, self._caught + 1
         if self._caught > _CAUGHT_MAX:
             _raise_past_except(error)
@@ -182,7 +182,7 @@ def _raise_past_except(error: BaseException) -> None:
         return trace
 
     frame: FrameType | None = sys._getframe(2)
-    while frame is not None and frame.f_code is not UserConsumerCodeRunner.call.__code__:
+    while frame is not None and frame.f_code is not UserConsumerRunner.call.__code__:
         if is_user_file(frame.f_code.co_filename):
             frame.f_trace = trace
         frame = frame.f_back

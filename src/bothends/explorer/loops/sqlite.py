@@ -14,7 +14,7 @@ from typing import Any
 
 from bothends.base.config.resolving import resolve
 from bothends.errors import ConfigError
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
 from bothends.service import Service
 from bothends.stores.sqlite.connection import location
 from bothends.testing.guard import sqlite_file
@@ -23,11 +23,11 @@ from bothends.testing.patches import replacing
 _END_S = 1.0
 
 
-class SqliteConnectionRedirector:
+class SqliteRedirector:
     """Redirects connections to the SQLite databases ``names`` to the scratch database ``url``. Raises ConfigError if one of
     those files is already open."""
 
-    def __init__(self, names: Iterable[str], url: str, scene: CheckerDbContextProtocol, open_before: Sequence[str]) -> None:
+    def __init__(self, names: Iterable[str], url: str, scene: DbSimulationStateProtocol, open_before: Sequence[str]) -> None:
         self._files = set(map(_path, names))
         self._url = url
         self._scene = scene

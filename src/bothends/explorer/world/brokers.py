@@ -17,16 +17,16 @@ from bothends.message import Record, RecordPosition
 PAGE = 1_000
 
 
-class FaultInjectingBrokerLog(MemoryLog):
+class FaultyBrokerLog(MemoryLog):
     """The in-memory broker log of one run. It records each publish, and injects the fault that is planned there."""
 
     def __init__(self, recording: FaultInjectingRunRecorder) -> None:
         super().__init__()
         self.recording = recording
 
-    def copy(self, recording: FaultInjectingRunRecorder) -> FaultInjectingBrokerLog:
+    def copy(self, recording: FaultInjectingRunRecorder) -> FaultyBrokerLog:
         """Returns a copy of this log for another run, with the records but without consumer groups."""
-        log = FaultInjectingBrokerLog(recording)
+        log = FaultyBrokerLog(recording)
         for name, topic in self._topics.items():
             log.create(name, len(topic.records))
             copied_topic = log._topics[name]
@@ -72,8 +72,8 @@ def name_of(recording: FaultInjectingRunRecorder, record: Record) -> str:
     return recording.name(message.source, message.id, message.type)
 
 
-class FaultInjectingBroker(LogBroker):
-    def __init__(self, log: FaultInjectingBrokerLog) -> None:
+class FaultyBroker(LogBroker):
+    def __init__(self, log: FaultyBrokerLog) -> None:
         super().__init__("memory://explored")
         self.log = log
 

@@ -26,7 +26,7 @@ from bothends.explorer.world.queues import as_arguments, stand_in_for_queues
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.testing.guard import is_user_file
 from bothends.testing.patches import Put, replacing
-from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
+from bothends.testing.stand_ins import CommitDependentCallKind, DuplicateCallCountMode, RecordedExternalCall, make_call
 
 _ADDRESS = re.compile(rb"<(.*?)>")
 _END = b"\r\n.\r\n"
@@ -80,7 +80,9 @@ def _faststream(put: Put) -> None:
             fields = body.model_dump() if hasattr(body, "model_dump") else body
             shown = as_arguments(fields if isinstance(fields, Mapping) else {"body": fields})
             make_call(
-                RecordedExternalCall(f"publish to {command.destination}", None, shown, False, effect=RepeatedCallEffect.ONCE)
+                RecordedExternalCall(
+                    f"publish to {command.destination}", None, shown, False, effect=DuplicateCallCountMode.ONCE
+                )
             )
 
     for module, name in (("broker.pub_base", "BrokerPublishMixin"), ("endpoint.publisher.usecase", "PublisherUsecase")):
@@ -104,7 +106,7 @@ def _django_cache(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) 
             """The keys that were set with ``add``, which are locks or markers. Their consequences are compared, but not the
             keys themselves."""
 
-    def recorded(verb: str, effect: RepeatedCallEffect) -> Callable[..., Any]:
+    def recorded(verb: str, effect: DuplicateCallCountMode) -> Callable[..., Any]:
         def method(cache: RecordedDjangoCache, key: str, *arguments: Any, **options: Any) -> Any:
             if verb == "add":
                 cache._markers.add(key)
@@ -116,9 +118,9 @@ def _django_cache(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) 
                     None,
                     as_arguments(values),
                     verb == "get",
-                    effect=RepeatedCallEffect.NONE if is_marker else effect,
-                    target=f"{cache._name} {key}" if effect is RepeatedCallEffect.LAST else "",
-                    role=AfterCommitCallKind.EVICTION if verb == "delete" and not is_marker else None,
+                    effect=DuplicateCallCountMode.NONE if is_marker else effect,
+                    target=f"{cache._name} {key}" if effect is DuplicateCallCountMode.LAST else "",
+                    role=CommitDependentCallKind.EVICTION if verb == "delete" and not is_marker else None,
                 ),
                 lambda: getattr(LocMemCache, verb)(cache, key, *arguments, **options),
             )
@@ -126,11 +128,11 @@ def _django_cache(put: Put, recording: Callable[[], FaultInjectingRunRecorder]) 
         return method
 
     for verb, effect in (
-        ("get", RepeatedCallEffect.NONE),
-        ("add", RepeatedCallEffect.NONE),
-        ("set", RepeatedCallEffect.LAST),
-        ("delete", RepeatedCallEffect.LAST),
-        ("incr", RepeatedCallEffect.NONE),
+        ("get", DuplicateCallCountMode.NONE),
+        ("add", DuplicateCallCountMode.NONE),
+        ("set", DuplicateCallCountMode.LAST),
+        ("delete", DuplicateCallCountMode.LAST),
+        ("incr", DuplicateCallCountMode.NONE),
     ):
         setattr(RecordedDjangoCache, verb, recorded(verb, effect))
     caches: WeakKeyDictionary[FaultInjectingRunRecorder, dict[str, RecordedDjangoCache]] = WeakKeyDictionary()

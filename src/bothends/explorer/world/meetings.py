@@ -65,7 +65,7 @@ class FixedDeliveryOrderPlan(dict[int, Fault]):
         self.sweeps = sweeps
 
 
-class ProcessRestartFaultPlan(dict[int, Fault]):
+class FreshMemoryPerAttemptPlan(dict[int, Fault]):
     """A fault plan in which, from the first fault on, each attempt begins with the memory of a new process."""
 
 

@@ -79,7 +79,7 @@ class _ObjectSnapshot:
         """The names of attributes that are restored, but whose changes are a library's doing and are not reported."""
 
 
-class UserModuleStateSnapshot:
+class UserGlobalsSnapshot:
     """Takes a snapshot of the data in the user's modules when it is created. ``forget`` restores it, as after a restart;
     ``changed`` lists the differences."""
 
@@ -172,7 +172,7 @@ class UserModuleStateSnapshot:
         """Removes the data of stand-ins from the process's snapshots, since it survives a crash, and returns separate snapshots
         of it."""
         held = {id(held) for port in self.ports if (held := port.held()) is not None}
-        reached = MockStateFinder([port._port for port in self.ports], self._roots)
+        reached = MockOwnedStateFinder([port._port for port in self.ports], self._roots)
         outside = [note for note in self._notes if id(note.owner) in reached.ids - held]
         self._notes = [note for note in self._notes if id(note.owner) not in reached.ids | held]
         for note in self._notes:
@@ -447,7 +447,7 @@ def _put_members(owner: Any, held: dict[int, Any]) -> None:
         owner.extend(map(present, held.values()))
 
 
-class MockStateFinder:
+class MockOwnedStateFinder:
     """Finds the objects and globals that the stand-ins ``ports`` use, as far as they are defined in the modules ``roots``.
 
     The data that stand-ins keep belongs to the outside world, and survives the death of a simulated process.

@@ -9,7 +9,7 @@ from typing import Any
 from bothends.explorer.world.boundaries import Fault, FaultPointKind
 from bothends.explorer.world.recorder import FaultInjectingRunRecorder
 from bothends.telemetry.logs import one_line
-from bothends.testing.stand_ins import CallFailed, CallTimedOut, RecordedExternalCall, RepeatedCallEffect
+from bothends.testing.stand_ins import CallFailed, CallTimedOut, DuplicateCallCountMode, RecordedExternalCall
 
 _TOO_LATE = "the answer did not come in time (made by the crash explorer)"
 _HIDDEN = "***"
@@ -46,8 +46,8 @@ class OutsideCallRecorder:
             adds_up = self._last.get(call.target) == call and before != after
             self._last[call.target] = call
             subtracts = adds_up and call.role is not None and len(call.arguments) > 1 and call.arguments[-1][1].isdigit()
-            if subtracts or (call.effect is RepeatedCallEffect.LAST_IF_SEEN and (adds_up or call not in self._told)):
-                call = replace(call, effect=RepeatedCallEffect.EACH, target="")
+            if subtracts or (call.effect is DuplicateCallCountMode.LAST_IF_SEEN and (adds_up or call not in self._told)):
+                call = replace(call, effect=DuplicateCallCountMode.EACH, target="")
         self.calls.append(call)
 
     def call(self, call: RecordedExternalCall, do: Callable[[], Any], held: Callable[[], bytes | None] = lambda: None) -> Any:

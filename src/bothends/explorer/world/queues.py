@@ -31,7 +31,7 @@ from bothends.explorer.world.meetings import AFTERWARDS, TASK, ConsumerMessagePa
 from bothends.explorer.world.outside import OutsideCallRecorder
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.testing.patches import Put
-from bothends.testing.stand_ins import AfterCommitCallKind, RecordedExternalCall, RepeatedCallEffect, make_call
+from bothends.testing.stand_ins import CommitDependentCallKind, DuplicateCallCountMode, RecordedExternalCall, make_call
 
 _RETRIES_MAX = 20
 _ERROR_CHARS_MAX = 200
@@ -73,9 +73,9 @@ def _queue(name: str, arguments: _Shown, run: Callable[[], object] | None, delay
     ``run`` executes the task: as a follow-up, or to see whether it may start before the commit. ``obstacle`` says why its real
     queue would not simply run it, or is empty.
     """
-    role = AfterCommitCallKind.TASK if delay_s < _SOON_S else None
+    role = CommitDependentCallKind.TASK if delay_s < _SOON_S else None
     call = RecordedExternalCall(
-        f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=RepeatedCallEffect.ONCE, role=role, task=run
+        f"{name.rpartition('.')[2]}.delay", None, arguments, False, effect=DuplicateCallCountMode.ONCE, role=role, task=run
     )
     make_call(replace(call, delay_s=max(delay_s, 0.0), obstacle="its body is elsewhere" if run is None else obstacle))
 
@@ -279,7 +279,7 @@ def _subclasses(cls: type[object]) -> Iterator[type[object]]:
         yield from _subclasses(subclass)
 
 
-class CheckerPostFaultTaskTracker:
+class TasksEnqueuedAfterFault:
     """Tracks the tasks that the code queues only after a fault, so that the run can execute them. ``usual`` are the steps of
     the undisturbed run, and ``ignore`` the names of calls that are not compared."""
 

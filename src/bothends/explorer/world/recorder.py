@@ -17,7 +17,7 @@ from types import FrameType
 from typing import Any, NoReturn, TypeVar
 
 from bothends.explorer.world.boundaries import RELAY, Crash, Fault, FaultBoundary, FaultPointKind, Plan
-from bothends.explorer.world.turns import CheckerRacingMessageThread
+from bothends.explorer.world.turns import RacingMessageThread
 from bothends.testing.guard import SourceLocation
 from bothends.testing.stand_ins import RecordedExternalCall
 
@@ -122,7 +122,7 @@ class FaultInjectingRunRecorder:
         """A hook that is called between two attempts, from the first fault on."""
         self.loop: Callable[[], asyncio.AbstractEventLoop | None] = lambda: None
         """Returns the event loop of the message whose turn it is."""
-        self.beside: CheckerRacingMessageThread | None = None
+        self.beside: RacingMessageThread | None = None
         """The thread of the second message of a race, once it has begun."""
         self.is_beside = False
         """Whether it is the second message's turn."""
@@ -257,7 +257,7 @@ class FaultInjectingRunRecorder:
         if self.is_beside or self.dead or self.over:
             return
         if self._is_meeting:
-            self._is_meeting, self.beside = False, CheckerRacingMessageThread(self.meet)
+            self._is_meeting, self.beside = False, RacingMessageThread(self.meet)
         elif self.beside is None or self.beside.is_done or (self.beside.is_blocked() and not to_the_end):
             return
         self._swap()

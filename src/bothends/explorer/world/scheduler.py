@@ -43,7 +43,7 @@ _DIRECTING = {__file__, os.path.join(_EXPLORER, "runs.py"), os.path.join(_EXPLOR
 run."""
 
 
-class WaitTimeoutKind(enum.Enum):
+class ThreadWaitTimeoutKind(enum.Enum):
     """The kind of time limit that ends a thread's wait if its condition is not met first."""
 
     SLEPT = enum.auto()
@@ -55,7 +55,7 @@ class WaitTimeoutKind(enum.Enum):
 
 
 class _ThreadWaitState(NamedTuple):
-    until: WaitTimeoutKind
+    until: ThreadWaitTimeoutKind
     is_met: Callable[[], bool]
     timeout_s: float = math.inf
     due_s: float = math.inf
@@ -86,7 +86,7 @@ def frames_from(frame: FrameType | None) -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-class DeterministicThreadScheduler:
+class DeterministicScheduler:
     """Lets the threads of one handler run one at a time in a fixed order. ``first`` is the handler's own thread, which has the
     first turn. ``_lock`` guards the other fields."""
 
@@ -108,7 +108,7 @@ class DeterministicThreadScheduler:
         self._unscheduled_positions: tuple[object, float] = (None, 0.0)
 
     def add(self, may_begin: Callable[[], bool]) -> ScheduledThread:
-        actor = ScheduledThread(wait=_ThreadWaitState(WaitTimeoutKind.TURN, may_begin))
+        actor = ScheduledThread(wait=_ThreadWaitState(ThreadWaitTimeoutKind.TURN, may_begin))
         with self._lock:
             self._queue.append(actor)
             self._has_others = True
@@ -126,14 +126,20 @@ class DeterministicThreadScheduler:
             self._leave(actor)
             self._choose()
 
-    def wait(self, actor: ScheduledThread, until: WaitTimeoutKind, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
+    def wait(
+        self, actor: ScheduledThread, until: ThreadWaitTimeoutKind, is_met: Callable[[], bool], timeout_s: float | None
+    ) -> bool:
         """Gives up the thread's turn until ``is_met()`` or the timeout, and returns whether the condition is met. Raises Crash
         and EndlessRun."""
         timeout_s = math.inf if timeout_s is None else max(0.0, timeout_s)
-        due_s = self._clock.passed_s + timeout_s if until in (WaitTimeoutKind.SLEPT, WaitTimeoutKind.TIMEOUT) else math.inf
+        due_s = (
+            self._clock.passed_s + timeout_s
+            if until in (ThreadWaitTimeoutKind.SLEPT, ThreadWaitTimeoutKind.TIMEOUT)
+            else math.inf
+        )
         with self._lock:
             if actor is self.first:
-                if until is WaitTimeoutKind.SLEPT:
+                if until is ThreadWaitTimeoutKind.SLEPT:
                     self.polls += 1
                 self._waits += 1
             if self._waits > WAITS_MAX:
@@ -152,7 +158,7 @@ class DeterministicThreadScheduler:
         time. Raises Crash and EndlessRun."""
         self._is_ending = True
         self.first.ident = threading.get_ident()
-        self.wait(self.first, WaitTimeoutKind.TURN, self._is_at_rest, LAST_TURN_S)
+        self.wait(self.first, ThreadWaitTimeoutKind.TURN, self._is_at_rest, LAST_TURN_S)
 
     def _is_at_rest(self) -> bool:
         others = (actor for actor in self._queue if actor is not self.first)
@@ -188,7 +194,9 @@ class DeterministicThreadScheduler:
                 self.polls += 1
         chosen = next(filter(self._is_ready, self._queue), None) or self._pass_time()
         if chosen is not None:
-            chosen.may_sleep &= not (self._is_ending and chosen.wait is not None and chosen.wait.until is WaitTimeoutKind.SLEPT)
+            chosen.may_sleep &= not (
+                self._is_ending and chosen.wait is not None and chosen.wait.until is ThreadWaitTimeoutKind.SLEPT
+            )
             chosen.wait = None
             self._holder = chosen
             self._since_s = perf_counter()
@@ -200,20 +208,22 @@ class DeterministicThreadScheduler:
     def _is_ready(self, actor: ScheduledThread) -> bool:
         if (wait := actor.wait) is None:
             return False
-        is_real = wait.until in (WaitTimeoutKind.REAL_TIMEOUT, WaitTimeoutKind.TURN)
+        is_real = wait.until in (ThreadWaitTimeoutKind.REAL_TIMEOUT, ThreadWaitTimeoutKind.TURN)
         is_over = perf_counter() - wait.began_s >= wait.timeout_s if is_real else self._due_s(actor) <= self._clock.passed_s
         return is_over or wait.is_met()
 
     def _due_s(self, actor: ScheduledThread) -> float:
         wait = actor.wait
-        if wait is None or (self._is_ending and not (wait.until is WaitTimeoutKind.SLEPT and actor.may_sleep)):
+        if wait is None or (self._is_ending and not (wait.until is ThreadWaitTimeoutKind.SLEPT and actor.may_sleep)):
             return math.inf
         return wait.due_s
 
     def _pass_time(self) -> ScheduledThread | None:
         """Advances the simulated clock to the earliest timeout, and returns the thread that waits for it. Returns None if
         another thread may still do something before then."""
-        running = [actor for actor in self._queue if actor.wait is None or actor.wait.until is WaitTimeoutKind.REAL_TIMEOUT]
+        running = [
+            actor for actor in self._queue if actor.wait is None or actor.wait.until is ThreadWaitTimeoutKind.REAL_TIMEOUT
+        ]
         actor = min(self._queue, key=self._due_s)
         wait = actor.wait
         if wait is None or self._due_s(actor) == math.inf:
@@ -221,8 +231,10 @@ class DeterministicThreadScheduler:
                 self.error = EndlessRun("the code waits for ever, for a thread that has ended or waits too")
             return None
         waited_s = perf_counter() - wait.began_s
-        if wait.until is WaitTimeoutKind.TIMEOUT:
-            has_sleeper = any(other.wait is not None and other.wait.until is WaitTimeoutKind.SLEPT for other in self._queue)
+        if wait.until is ThreadWaitTimeoutKind.TIMEOUT:
+            has_sleeper = any(
+                other.wait is not None and other.wait.until is ThreadWaitTimeoutKind.SLEPT for other in self._queue
+            )
             is_patient = self._has_others and not has_sleeper  # Only a thread outside of the scheduler can still end this wait.
             is_early = waited_s < wait.timeout_s and (bool(running) or self._unscheduled_threads_work(is_patient=is_patient))
         elif not all(other.wait is None and _is_locked_out(other) for other in running):

@@ -26,13 +26,13 @@ from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.recorder import EndlessRun, FaultInjectingRunRecorder
 from bothends.explorer.world.scheduler import (
     LAST_TURN_S,
-    DeterministicThreadScheduler,
+    DeterministicScheduler,
     ScheduledThread,
-    WaitTimeoutKind,
+    ThreadWaitTimeoutKind,
     frames_from,
 )
 from bothends.testing import clients, leftovers
-from bothends.testing.guard import SideEffectGuard, SideEffectKind, SourceLocation, is_user_file
+from bothends.testing.guard import SideEffectGuardForTests, SideEffectKind, SourceLocation, is_user_file
 from bothends.testing.leftovers import AbortableThreadJob
 from bothends.testing.patches import replacing
 
@@ -45,13 +45,13 @@ _POOLS = "/concurrent/futures/"
 _LOOK_S = 0.05
 
 
-class SimulatedSchedulerContext(Protocol):
+class ThreadSchedulerDependencies(Protocol):
     """The parts of a simulation that thread scheduling needs."""
 
     recording: FaultInjectingRunRecorder
     """The recording of the current run."""
     clock: SimulatedClock
-    guard: SideEffectGuard
+    guard: SideEffectGuardForTests
 
 
 @dataclass(eq=False, slots=True)
@@ -75,7 +75,7 @@ class _StartedUserThread:
 class _HandlerSpawnedThreads:
     """The threads that one run of a handler has started, with their scheduler."""
 
-    scheduler: DeterministicThreadScheduler
+    scheduler: DeterministicScheduler
     started: list[_StartedUserThread] = field(default_factory=list)
     dying: list[threading.Thread] = field(default_factory=list)
     """Threads that are done, and may still be alive for a moment."""
@@ -90,7 +90,7 @@ class _SchedulerThreadLocal(threading.local):
 
 
 @contextmanager
-def scheduling(scene: SimulatedSchedulerContext, modules: Iterable[ModuleType]) -> Iterator[None]:
+def scheduling(scene: ThreadSchedulerDependencies, modules: Iterable[ModuleType]) -> Iterator[None]:
     """Patches ``threading`` and ``time.sleep`` within the block, so that the user's threads take turns under a scheduler. Enter
     it before ``clients.watched``, which must see the user's own calls."""
     threads = _ThreadingInterceptor(scene)
@@ -124,7 +124,7 @@ def _with_plain(method: Callable[..., Any], original: Callable[..., Any]) -> Cal
 class _ThreadingInterceptor:
     """The replacements for the methods that start threads and wait for them, which put the user's threads under a scheduler."""
 
-    def __init__(self, scene: SimulatedSchedulerContext) -> None:
+    def __init__(self, scene: ThreadSchedulerDependencies) -> None:
         self._scene = scene
         self.plain_sleep = time.sleep
         self.is_over = False
@@ -157,7 +157,7 @@ class _ThreadingInterceptor:
             return None
         if team is None:
             team = self._own.team = self._teams[recording.is_beside] = _HandlerSpawnedThreads(
-                DeterministicThreadScheduler(self._scene.clock, recording)
+                DeterministicScheduler(self._scene.clock, recording)
             )
         where = SourceLocation(caller.f_code.co_filename, caller.f_lineno, caller.f_code.co_name)
         started = _StartedUserThread(work, team.scheduler.add(may_begin), where, team.scheduler.polls)
@@ -259,14 +259,14 @@ class _ThreadingInterceptor:
     def monotonic_s(self) -> float:
         return time.perf_counter() + self._own.skipped_s
 
-    def _wait(self, until: WaitTimeoutKind, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
+    def _wait(self, until: ThreadWaitTimeoutKind, is_met: Callable[[], bool], timeout_s: float | None) -> bool:
         local = self._own
         clock = self._scene.clock
         # A thread that has no group waits on an empty recording, so that no simulated crash ends its wait.
-        team = self._find_team() or _HandlerSpawnedThreads(DeterministicThreadScheduler(clock, FaultInjectingRunRecorder({})))
+        team = self._find_team() or _HandlerSpawnedThreads(DeterministicScheduler(clock, FaultInjectingRunRecorder({})))
         began_s = clock.passed_s
         has_met = team.scheduler.wait(local.started.actor if local.started else team.scheduler.first, until, is_met, timeout_s)
-        if until is WaitTimeoutKind.TIMEOUT:
+        if until is ThreadWaitTimeoutKind.TIMEOUT:
             local.skipped_s += clock.passed_s - began_s if has_met else timeout_s or 0.0
         while team.dying:
             self._plain_join(team.dying.pop(), LAST_TURN_S)
@@ -281,11 +281,11 @@ class _ThreadingInterceptor:
         elif self._find_team() is not None or (
             self._scene.recording.running and is_user_file(next(_callers()).f_code.co_filename)
         ):
-            self._wait(WaitTimeoutKind.SLEPT, lambda: False, seconds)
+            self._wait(ThreadWaitTimeoutKind.SLEPT, lambda: False, seconds)
         else:
             self._scene.clock.forward(seconds)
 
-    def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> WaitTimeoutKind | None:
+    def _choose_end(self, timeout_s: float | None, *, is_event: bool = False) -> ThreadWaitTimeoutKind | None:
         """Returns which kind of timeout ends a wait of this thread, or None if the wait is left to Python.
 
         If the handler has started no threads, only a thread outside of the scheduler can end the wait, so its timeout is real.
@@ -299,10 +299,10 @@ class _ThreadingInterceptor:
         is_direct = file is None or is_user_file(file)
         if not has_team:
             is_main = threading.current_thread() is threading.main_thread()
-            return WaitTimeoutKind.TIMEOUT if is_main or (is_direct and self._scene.guard.is_handling()) else None
+            return ThreadWaitTimeoutKind.TIMEOUT if is_main or (is_direct and self._scene.guard.is_handling()) else None
         if is_direct:
-            return WaitTimeoutKind.TIMEOUT
-        return None if (file or "").startswith(_PACKAGE) else WaitTimeoutKind.REAL_TIMEOUT
+            return ThreadWaitTimeoutKind.TIMEOUT
+        return None if (file or "").startswith(_PACKAGE) else ThreadWaitTimeoutKind.REAL_TIMEOUT
 
     def wait(self, plain: Callable[..., bool], condition: Any, timeout: float | None = None) -> bool:
         is_event = sys._getframe(2).f_code is threading.Event.wait.__code__
@@ -363,8 +363,8 @@ class _ThreadingInterceptor:
                 plain(thread, timeout)
         elif (started := next((entry for entry in team.started if entry.work is thread), None)) is not None:
             started.is_awaited = True
-            self._wait(WaitTimeoutKind.TIMEOUT, lambda: started.actor.is_done, timeout)
-        elif thread.ident is None or self._wait(WaitTimeoutKind.REAL_TIMEOUT, lambda: not thread.is_alive(), timeout):
+            self._wait(ThreadWaitTimeoutKind.TIMEOUT, lambda: started.actor.is_done, timeout)
+        elif thread.ident is None or self._wait(ThreadWaitTimeoutKind.REAL_TIMEOUT, lambda: not thread.is_alive(), timeout):
             plain(thread, timeout)
 
     def shut_down(self, plain: Callable[..., None], pool: ThreadPoolExecutor, wait: bool = True, **options: bool) -> None:
@@ -373,7 +373,7 @@ class _ThreadingInterceptor:
             plain(pool, wait, **options)
             return
         plain(pool, False, **options)
-        self._wait(WaitTimeoutKind.TIMEOUT, lambda: all(job.is_done for job in reversed(jobs)), None)
+        self._wait(ThreadWaitTimeoutKind.TIMEOUT, lambda: all(job.is_done for job in reversed(jobs)), None)
         for thread in list(pool._threads):
             self._plain_join(thread)
 
@@ -419,7 +419,7 @@ class _ThreadingInterceptor:
 def _is_idle(started: _StartedUserThread) -> bool:
     """Returns whether a thread has exchanged a signal with the others, and waits for the next one."""
     wait = started.actor.wait
-    return started.has_signalled and wait is not None and wait.until is WaitTimeoutKind.TIMEOUT
+    return started.has_signalled and wait is not None and wait.until is ThreadWaitTimeoutKind.TIMEOUT
 
 
 def _unless_crash(hook: Callable[[Any], object], ended: threading.ExceptHookArgs) -> None:

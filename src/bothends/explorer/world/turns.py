@@ -17,14 +17,14 @@ MEETING_S = 5.0
 _LOOK_S = 0.002
 
 
-class CheckerRunningSqlHandle(NamedTuple):
+class RunningSqlHandle(NamedTuple):
     """An SQL statement that is running on the server, with functions to see whether it waits for a lock and to cancel it."""
 
     is_blocked: Callable[[], bool]
     cancel: Callable[[], object]
 
 
-class CheckerRacingMessageThread:
+class RacingMessageThread:
     """Runs the second of two concurrent messages in a thread that takes turns with the first. ``_changed`` guards all fields.
     The first message's thread calls every method except ``asking``."""
 
@@ -32,7 +32,7 @@ class CheckerRacingMessageThread:
         self._handle = handle
         self._changed = threading.Condition()
         self._thread = threading.Thread(target=self._run, name="bothends-concurrent-message", daemon=True)
-        self._statement: CheckerRunningSqlHandle | None = None
+        self._statement: RunningSqlHandle | None = None
         self._has_turn = self._is_over = self.is_done = False
         self._error: BaseException | None = None
 
@@ -73,7 +73,7 @@ class CheckerRacingMessageThread:
         return True
 
     @contextmanager
-    def asking(self, statement: CheckerRunningSqlHandle) -> Iterator[None]:
+    def asking(self, statement: RunningSqlHandle) -> Iterator[None]:
         """Surrounds an SQL statement of the second message. If the message lost its turn while the statement was blocked, it
         then waits for its next turn."""
         with self._changed:

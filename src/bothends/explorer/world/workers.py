@@ -32,12 +32,12 @@ from bothends.engine.handling.transactions.commands import (
     Released,
 )
 from bothends.engine.handling.transactions.delivery import Delivery, read
-from bothends.engine.handling.transactions.key_retry import ParkedKeyRetryTransaction
+from bothends.engine.handling.transactions.key_retry import ParkedKeyRetrier
 from bothends.engine.relay import Relay
 from bothends.engine.relay.settings import RelaySettings
 from bothends.errors import Permanent, StoreUnavailable, Transient
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
-from bothends.explorer.world.brokers import FaultInjectingBroker, name_of
+from bothends.explorer.world.brokers import FaultyBroker, name_of
 from bothends.explorer.world.clock import SimulatedClock
 from bothends.explorer.world.frameworks import framework_of
 from bothends.explorer.world.recorder import CheckerDeadLetterCause, EndlessRun, FaultInjectingRunRecorder
@@ -51,7 +51,7 @@ from bothends.stores.contract import SessionSteps
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.restores import DatabaseRestoreRecord
 from bothends.stores.steps import SqlExecutor, Steps, run
-from bothends.testing.guard import SideEffectGuard, SourceLocation
+from bothends.testing.guard import SideEffectGuardForTests, SourceLocation
 
 T = TypeVar("T")
 
@@ -86,7 +86,7 @@ def is_outage(error: BaseException) -> bool:
 
 
 class _SimulatedRelayWakeUp:
-    """Replaces a relay's RelayWakeUpListener: no notification ever comes, and waiting moves the virtual clock."""
+    """Replaces a relay's RelayWakeUpSocket: no notification ever comes, and waiting moves the virtual clock."""
 
     def __init__(self, clock: SimulatedClock) -> None:
         self._clock = clock
@@ -125,7 +125,7 @@ class _StopRelayWhenIdleEvent(threading.Event):
 class SimulatedRelay(Relay):
     """Runs the real relay in the explorer's thread, until no event waits."""
 
-    def __init__(self, store: Store, broker: FaultInjectingBroker, publish: Retry, clock: SimulatedClock) -> None:
+    def __init__(self, store: Store, broker: FaultyBroker, publish: Retry, clock: SimulatedClock) -> None:
         settings = RelaySettings(publish=publish, adopt=True)
         hooks = partial(wiring.relay_hooks, fires_timers=False)  # the explorer decides when a timer fires
         super().__init__(store, broker, name="explored", settings=settings, hooks=hooks)
@@ -154,7 +154,7 @@ class SimulatedConsumer:
         self,
         consumer: Consumer,
         store: Store,
-        broker: FaultInjectingBroker,
+        broker: FaultyBroker,
         recording: FaultInjectingRunRecorder,
         clock: SimulatedClock,
         life: int,
@@ -162,7 +162,7 @@ class SimulatedConsumer:
         lease_s: float,
         resources: Any,
         run_async: Callable[[Coroutine[Any, Any, Any]], Any],
-        guard: SideEffectGuard,
+        guard: SideEffectGuardForTests,
         changed: Callable[[], Sequence[str]],
     ) -> None:
         self.consumer = consumer
@@ -370,7 +370,7 @@ class SimulatedConsumer:
             self.store.inbox.lease_due(self.plan.number, self.plan.worker, lease_s=self.plan.lease_s, most=LEASES_MAX)
         )
         for lease in leases:
-            retry = ParkedKeyRetryTransaction(self.plan, lease)
+            retry = ParkedKeyRetrier(self.plan, lease)
             self._drive(retry)
             for delivery in retry.done:
                 self._tell(delivery, self._label(delivery))
@@ -398,7 +398,7 @@ class SimulatedConsumer:
                     failure.reason, error_text, where, False
                 )
 
-    def _drive(self, work: FetchedBatchProcessor | ParkedKeyRetryTransaction) -> None:
+    def _drive(self, work: FetchedBatchProcessor | ParkedKeyRetrier) -> None:
         """Runs a batch or a key's retry to its end, again on a new connection if the database was unavailable."""
         for _ in range(DRIVES_MAX):
             runner = self.runner

@@ -16,10 +16,10 @@ from bothends.base.codecs import erased
 from bothends.engine.repairs.dead_letters import release_held_key
 from bothends.features.erasure.search import ErasureKeySearch, is_gone
 from bothends.features.erasure.survey import (
+    DecodedEventToErase,
     ErasableMessageRow,
     ErasureConsumerAndDatabase,
     ErasureSearchResult,
-    EventDecodedByConsumer,
     UnhandledMessageToErase,
     chunks,
     grouped,
@@ -174,7 +174,7 @@ def _discard_dead_letters(admin: AdminSteps, rows: Sequence[ErasableMessageRow])
     return discarded
 
 
-def _discard_unread(reader: ErasureConsumerAndDatabase, arrivals: Sequence[EventDecodedByConsumer]) -> Steps[list[str]]:
+def _discard_unread(reader: ErasureConsumerAndDatabase, arrivals: Sequence[DecodedEventToErase]) -> Steps[list[str]]:
     """Adds "discarded" inbox rows for events that a consumer has not received, and returns their ids. Unpublished events get
     such rows too: a relay may have sent one, and died before it recorded that."""
     names = {arrival.name for arrival in arrivals if arrival.name[1] and reader.declared.inbox}
@@ -183,7 +183,7 @@ def _discard_unread(reader: ErasureConsumerAndDatabase, arrivals: Sequence[Event
     return ids
 
 
-def mark_versions_handled(reader: ErasureConsumerAndDatabase, arrivals: Sequence[EventDecodedByConsumer]) -> Steps[None]:
+def mark_versions_handled(reader: ErasureConsumerAndDatabase, arrivals: Sequence[DecodedEventToErase]) -> Steps[None]:
     """Marks the entity versions up to those of these events as handled, since later versions would otherwise wait for them."""
     highest = dict(sorted(arrival.sequence for arrival in arrivals if arrival.sequence is not None))
     if highest:

@@ -25,10 +25,10 @@ from bothends.engine.relay.records import BODY, ID, KEY, SOURCE, TOPIC, added_at
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.erasure.calls import TaskCallErasureSearch
 from bothends.features.erasure.survey import (
+    DecodedEventToErase,
     ErasableMessageRow,
     ErasureConsumerAndDatabase,
     ErasureSearchResult,
-    EventDecodedByConsumer,
     KeysToErase,
     State,
     TaskCallMentioningKey,
@@ -49,7 +49,7 @@ from bothends.stores.erasure import erased_rows, key_search
 from bothends.stores.erasure.key_search import (
     DigestTable,
     ErasableEventRow,
-    ErasureSearchCriteria,
+    ErasureCriteria,
     ErasureTableScan,
     EventTable,
     ParkedOrDeadMessageRow,
@@ -113,7 +113,7 @@ class ErasureKeySearch:
         self._readers: list[ErasureConsumerAndDatabase] = []
         self._own: set[tuple[AdminDatabase, int]] = set()
         self._survey = ErasureSearchResult()
-        self._published: list[tuple[str, float, EventDecodedByConsumer]] = []
+        self._published: list[tuple[str, float, DecodedEventToErase]] = []
         """The published events in ``kept`` and in the outbox, each with its table and its time."""
 
     def _add_consumers(self, database: AdminDatabase) -> None:
@@ -134,7 +134,7 @@ class ErasureKeySearch:
         ``ROWS_MAX`` rows."""
         self._survey = survey = ErasureSearchResult()
         self._published = []
-        wanted = ErasureSearchCriteria(self.target.keys, _marker_of(self.target))
+        wanted = ErasureCriteria(self.target.keys, _marker_of(self.target))
         for database in self.databases:
             self._add_consumers(database)
         for database in self.databases:
@@ -209,13 +209,13 @@ class ErasureKeySearch:
         self.topics_of_rows.add(row.topic)
         self._note_message(record, [row.name])
 
-    def _arrivals(self, record: Record) -> list[EventDecodedByConsumer]:
+    def _arrivals(self, record: Record) -> list[DecodedEventToErase]:
         readers = [reader for reader in self._readers if record.origin.topic in reader.declared.topics]
         return [arrival for reader in readers if (arrival := reader.arrival(record)) is not None]
 
     # The producer's tables
 
-    def _search_events(self, database: AdminDatabase, wanted: ErasureSearchCriteria, belongs: _Belongs) -> None:
+    def _search_events(self, database: AdminDatabase, wanted: ErasureCriteria, belongs: _Belongs) -> None:
         admin = database.store.admin
         owners = database.ask(key_search.lane_owners(admin))
         relayed = {number for number, _, process, lasts in owners if not is_gone(process, lasts, admin.dialect.has_server)}
@@ -266,7 +266,7 @@ class ErasureKeySearch:
 
     # Between producer and consumer
 
-    def _search_topics(self) -> list[EventDecodedByConsumer]:
+    def _search_topics(self) -> list[DecodedEventToErase]:
         """Searches the brokers' topics for the keys. Returns the matching records that consumers have not read."""
         app = self.console.app
         for service in app.services:
@@ -293,7 +293,7 @@ class ErasureKeySearch:
             for arrival in search.read(self.target, self._calls, self._newest, self._note_message, self.advance)
         ]
 
-    def _find_owed(self) -> list[EventDecodedByConsumer]:
+    def _find_owed(self) -> list[DecodedEventToErase]:
         """Returns the published events that lie within a consumer's coverage, so that it must handle them. The broker may have
         lost them, or hold them in a queue. An outbox row that the relay has passed may also belong to a discarded event, so it
         counts only if the topic is not a searchable log."""
@@ -314,7 +314,7 @@ class ErasureKeySearch:
             ]
         return owed
 
-    def _add_unread(self, arrivals: list[EventDecodedByConsumer]) -> None:
+    def _add_unread(self, arrivals: list[DecodedEventToErase]) -> None:
         for (reader, source), group in grouped(arrivals, lambda arrival: (arrival.reader, arrival.name[0])).items():
             admin = reader.database.store.admin
             for batch in chunks(group):
@@ -345,7 +345,7 @@ class ErasureKeySearch:
 
     # The consumer's tables
 
-    def _search_received(self, database: AdminDatabase, wanted: ErasureSearchCriteria, belongs: _Belongs) -> None:
+    def _search_received(self, database: AdminDatabase, wanted: ErasureCriteria, belongs: _Belongs) -> None:
         admin = database.store.admin
         by_short = self.target.by_short if wanted.keys else {}
         for table in _RECEIVED_TABLES:
@@ -383,7 +383,7 @@ class ErasureKeySearch:
                 if is_sequenced_reader and (arrival := reader.arrival(received.record)) is not None:
                     self._survey.abandoned.append(arrival)
 
-    def _search_tasks(self, database: AdminDatabase, wanted: ErasureSearchCriteria) -> None:
+    def _search_tasks(self, database: AdminDatabase, wanted: ErasureCriteria) -> None:
         admin = database.store.admin
         named = {message.id for message in self._survey.unhandled}
         scan = key_search.task_scan(admin, wanted)
@@ -423,7 +423,7 @@ class ErasureKeySearch:
                     self._requests.update(names)
                 self._check_size()
 
-    def _search_sagas(self, database: AdminDatabase, wanted: ErasureSearchCriteria) -> None:
+    def _search_sagas(self, database: AdminDatabase, wanted: ErasureCriteria) -> None:
         """Finds the saga instances that mention the keys, and reports the open ones as unhandled. An open instance needs its
         commands and their replies, whatever their key and topic. An instance with another key may have stored a command or an
         undo for one of the keys, which no other row shows."""
@@ -478,7 +478,7 @@ class ErasureKeySearch:
             is_for_key = (headers.get(REQUEST_SOURCE), headers.get(REQUEST_ID)) in self._requests
             return is_for_key and record.key is None and record.value not in (erased.REPLY.body, erased.NOT_BEGUN_REPLY.body)
 
-        wanted = ErasureSearchCriteria((), REQUEST_ID.encode(), REQUEST_ID)
+        wanted = ErasureCriteria((), REQUEST_ID.encode(), REQUEST_ID)
         before = len(self._survey.rows)
         for database in self.databases:
             self._search_events(database, wanted, is_reply)

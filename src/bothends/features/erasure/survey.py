@@ -12,7 +12,7 @@ from bothends.admin.console import AdminDatabase
 from bothends.core.content_hash import key_digest
 from bothends.core.display import shown
 from bothends.engine.handling.transactions import dead_letter_topic
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read, read_envelope
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, read, read_envelope
 from bothends.message import Record
 from bothends.service import Consumer
 from bothends.stores.carried_over import MigratedConsumerState
@@ -104,17 +104,17 @@ class ErasureConsumerAndDatabase:
     def envelope(self, record: Record) -> Delivery:
         return read_envelope(self.declared, record if self.carried is None else self.carried.as_then(record))
 
-    def arrival(self, record: Record) -> EventDecodedByConsumer | None:
+    def arrival(self, record: Record) -> DecodedEventToErase | None:
         """Decodes a record as this consumer would. Returns None if the consumer would ignore it."""
         delivery = read(self.declared, record if self.carried is None else self.carried.as_then(record))
-        if delivery.decoded is DecodeResult.IGNORE:
+        if delivery.decoded is DecodeStatus.IGNORE:
             return None
         if delivery.message is None:
-            return EventDecodedByConsumer(self, record.origin.topic, ("", ""), "", None)
-        return EventDecodedByConsumer(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
+            return DecodedEventToErase(self, record.origin.topic, ("", ""), "", None)
+        return DecodedEventToErase(self, record.origin.topic, delivery.name, delivery.message.type, delivery.sequence)
 
 
-class EventDecodedByConsumer(NamedTuple):
+class DecodedEventToErase(NamedTuple):
     """An event as one consumer decodes it, whether or not the consumer has received it yet."""
 
     reader: ErasureConsumerAndDatabase
@@ -173,9 +173,9 @@ class ErasureSearchResult:
     replies: set[Name] = field(default_factory=set)
     """The source and id of each reply among ``rows``. A reply is linked to a key only through its request."""
     unhandled: list[UnhandledMessageToErase] = field(default_factory=list)
-    expected: list[EventDecodedByConsumer] = field(default_factory=list)
+    expected: list[DecodedEventToErase] = field(default_factory=list)
     """The events that consumers have not received. Once these are discarded, consumers must treat them as duplicates."""
-    abandoned: list[EventDecodedByConsumer] = field(default_factory=list)
+    abandoned: list[DecodedEventToErase] = field(default_factory=list)
     """Parked messages and dead letters with an entity version, which must be marked as handled."""
     awaited: list[Name] = field(default_factory=list)
     """Requests whose callers are still waiting for a reply."""

@@ -14,8 +14,8 @@ from bothends.engine.repairs.topic_records import pages
 from bothends.errors import ConfigError, PositionLost, PublishError
 from bothends.features.erasure.calls import TaskCallErasureSearch
 from bothends.features.erasure.survey import (
+    DecodedEventToErase,
     ErasureConsumerAndDatabase,
-    EventDecodedByConsumer,
     KeysToErase,
     TaskCallMentioningKey,
     name_of,
@@ -43,10 +43,10 @@ class ErasureTopicSearch:
     """Whether the topic has older records than those that were scanned."""
     error: str | None = None
     has_key: bool = False
-    _arrivals: list[tuple[RecordPosition, EventDecodedByConsumer]] = field(default_factory=list)
-    unread_calls: list[tuple[EventDecodedByConsumer, TaskCallMentioningKey]] = field(default_factory=list)
+    _arrivals: list[tuple[RecordPosition, DecodedEventToErase]] = field(default_factory=list)
+    unread_calls: list[tuple[DecodedEventToErase, TaskCallMentioningKey]] = field(default_factory=list)
     """The calls of tasks that have a key in their arguments, and that consumers' positions have not passed."""
-    _calls: list[tuple[RecordPosition, EventDecodedByConsumer, TaskCallMentioningKey]] = field(default_factory=list)
+    _calls: list[tuple[RecordPosition, DecodedEventToErase, TaskCallMentioningKey]] = field(default_factory=list)
     _read_until: dict[int, int] = field(default_factory=dict)
 
     def read(
@@ -56,7 +56,7 @@ class ErasureTopicSearch:
         newest: int,
         on_match: Callable[[Record, Iterable[Name], bytes | None], None],
         advance: Callable[[], object],
-    ) -> list[EventDecodedByConsumer]:
+    ) -> list[DecodedEventToErase]:
         """Scans the topic's new records. Calls ``on_match`` for each record with a key to erase, passing the record, its
         (source, id) pairs, and the key that a consumer's format derives. Returns the matching events that consumers have not
         read yet."""
@@ -131,12 +131,12 @@ class ErasureTopicSearch:
             for lag in self.console.broker(reader.declared.service).lag(reader.row.group, [self.topic])
         }
 
-    def _find_unread(self) -> list[EventDecodedByConsumer]:
+    def _find_unread(self) -> list[DecodedEventToErase]:
         positions = self._read_positions(
             {arrival.reader for _, arrival in self._arrivals} | {arrival.reader for _, arrival, _ in self._calls}
         )
 
-        def is_unread(origin: RecordPosition, arrival: EventDecodedByConsumer) -> bool:
+        def is_unread(origin: RecordPosition, arrival: DecodedEventToErase) -> bool:
             return origin.offset >= positions.get((arrival.reader, origin.partition), -1)
 
         self.unread_calls = [(arrival, call) for origin, arrival, call in self._calls if is_unread(origin, arrival)]

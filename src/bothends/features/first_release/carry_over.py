@@ -17,13 +17,13 @@ from functools import partial
 from msgspec.structs import replace
 
 from bothends.brokers.contract import Broker, Lag
-from bothends.core.consuming import BlockedKeyState, fingerprint_of_reason
+from bothends.core.consuming import KeyBlockReason, fingerprint_of_reason
 from bothends.core.error_texts import ERROR_MAX, plain
 from bothends.core.retry import DELAY_MAX_S
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_envelope
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, read_envelope
 from bothends.engine.repairs.audit import AuditActor, audit
 from bothends.engine.repairs.topic_records import pages
-from bothends.engine.worker.hooks import PriorReleaseConsumerSettings
+from bothends.engine.worker.hooks import LegacyMessageIdScheme
 from bothends.errors import PositionLost
 from bothends.message import Record, RecordPosition
 from bothends.service import Consumer
@@ -63,7 +63,7 @@ _SILENT_S = 60.0
 _log = logs.get("worker")
 
 
-class FirstReleaseConsumerUpgrade:
+class LegacyConsumerUpgrade:
     """Migrates the consumer ``row`` from the legacy release ``deacb9c``, by parking the unread messages of its retry topics.
     ``group`` is its full name in the code."""
 
@@ -86,12 +86,10 @@ class FirstReleaseConsumerUpgrade:
         self.note = run(carried(self._admin, row), connection)
         """The stored state of the migration. None if the consumer does not come from the legacy release."""
 
-    def inherited(self) -> PriorReleaseConsumerSettings | None:
+    def inherited(self) -> LegacyMessageIdScheme | None:
         if self.note is None:
             return None
-        return PriorReleaseConsumerSettings(
-            as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then
-        )
+        return LegacyMessageIdScheme(as_carried(self._consumer, self.note), partial(id_name, self.note), self.note.as_then)
 
     def steps(self) -> Iterator[None]:
         """Runs the remaining migration steps, and yields between them. Raises PositionLost if unread records may be gone."""
@@ -216,7 +214,7 @@ class FirstReleaseConsumerUpgrade:
         entries = {
             delivery.name: NewInboxEntry(*delivery.name, delivery.hash)
             for delivery in reversed(deliveries)
-            if delivery.decoded is DecodeResult.RUN
+            if delivery.decoded is DecodeStatus.RUN
         }
         admitted = yield from self._inbox.admit(self._row.id, list(entries.values()), lock_timeout_ms=None, lease_s=_SILENT_S)
         return set(admitted.fresh)
@@ -229,7 +227,7 @@ class FirstReleaseConsumerUpgrade:
         page = [
             (copy, first)
             for copy, first in page
-            if copy.record.origin.offset >= begin and first.decoded is not DecodeResult.IGNORE
+            if copy.record.origin.offset >= begin and first.decoded is not DecodeStatus.IGNORE
         ]
         if self._consumer.inbox:
             page = yield from self._admit_unknown(page)
@@ -250,7 +248,7 @@ class FirstReleaseConsumerUpgrade:
         yield from self._inbox.park(
             self._row.id,
             messages,
-            [BlockedKey(key, BlockedKeyState.RETRYING.value, delay_s) for key, delay_s in delays.items()],
+            [BlockedKey(key, KeyBlockReason.RETRYING.value, delay_s) for key, delay_s in delays.items()],
         )
         return replace(note, positions=note.positions | {place: max(begin, last + 1)})
 

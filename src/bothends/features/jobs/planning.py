@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 
 from bothends.base.codecs.json import encode
 from bothends.base.events import describe
-from bothends.core.consuming import BlockedKeyState
+from bothends.core.consuming import KeyBlockReason
 from bothends.core.schedule import JobSchedule
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import read
 from bothends.message import Record, RecordPosition
 from bothends.service.jobs import JobRun
@@ -32,9 +32,9 @@ _log = logs.get("worker")
 
 
 class JobRunPlanner:
-    """Plans the runs of one job for a worker, as its ``ScheduledMessagePlanner``. ``now_s`` returns the database's time."""
+    """Plans the runs of one job for a worker, as its ``JobMessageGenerator``. ``now_s`` returns the database's time."""
 
-    def __init__(self, config: ConsumerConfig, schedule: JobSchedule, now_s: Callable[[], float]) -> None:
+    def __init__(self, config: ConsumerRuntime, schedule: JobSchedule, now_s: Callable[[], float]) -> None:
         self._config = config
         self._schedule = schedule
         self._now_s = now_s
@@ -53,7 +53,7 @@ class JobRunPlanner:
         self._plan_at = now + (_RECORD_SCHEDULE_S if is_recorded else again_s)
 
 
-def plan(config: ConsumerConfig, connection: Connection, now_s: int | None = None, *, started_s: int | None = None) -> bool:
+def plan(config: ConsumerRuntime, connection: Connection, now_s: int | None = None, *, started_s: int | None = None) -> bool:
     """Parks the job's next run if it is due. Plans at most one run, and none while another one is unfinished. In tests,
     ``now_s`` replaces the database's clock.
 
@@ -120,7 +120,7 @@ def _id_of(planned_s: int) -> str:
     return f"{datetime.fromtimestamp(planned_s, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
-def _park_job_run(config: ConsumerConfig, planned: datetime) -> Steps[None]:
+def _park_job_run(config: ConsumerRuntime, planned: datetime) -> Steps[None]:
     inbox = config.store.inbox
     planned_s = int(planned.timestamp())
     envelope = {"id": _id_of(planned_s), "source": config.group, "type": describe(JobRun).type}
@@ -138,4 +138,4 @@ def _park_job_run(config: ConsumerConfig, planned: datetime) -> Steps[None]:
         config.number, [NewInboxEntry(*delivery.name, delivery.hash)], lock_timeout_ms=None, lease_s=config.lease_s
     )
     stored = delivery.to_stored(reason="planned", error="", fingerprint="")._replace(queue=_JOB_RUNS_KEY)
-    yield from inbox.park(config.number, [stored], [BlockedKey(_JOB_RUNS_KEY, BlockedKeyState.RETRYING.value, 0.0)])
+    yield from inbox.park(config.number, [stored], [BlockedKey(_JOB_RUNS_KEY, KeyBlockReason.RETRYING.value, 0.0)])

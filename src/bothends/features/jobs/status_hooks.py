@@ -1,7 +1,7 @@
 """Adds the progress of a scheduled job to the status, with the findings that follow."""
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus, JobStatus, OptionalFields
 from bothends.core.schedule import LATE_S, JobSchedule
 from bothends.features.jobs.planning import schedule_in_force
@@ -13,29 +13,29 @@ from bothends.stores.operations import consumer_counts
 from bothends.stores.steps import Steps
 
 
-class PeriodicJobStatusReportHooks(StatusHooks):
+class PeriodicJobStatusHooks(StatusHooks):
     def declared_fields(self, name: str, database: AdminDatabase, declared: Consumer) -> OptionalFields:
         if declared.schedule is None:
             return {}
         return {"job": database.ask(job_status(database.store.admin, name, declared.schedule))}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         """Finds a job that does not run at its planned times."""
         if (job := consumer.get("job")) is None:
             return []
         if not consumer["worker_alive"]:
             what = f"no worker runs this job, which is due at {job['next']}"
             fix = "start `bothends work`"
-            return [ConsumerHealthProblem(what, fix, "no_worker", consumer["worker_seen_age_s"], position="first")]
+            return [ConsumerProblem(what, fix, "no_worker", consumer["worker_seen_age_s"], position="first")]
         if job["clock_back_s"] > LATE_S:
             what = f"the database's clock went back, so the job waits until {job['next']}"
             fix = "correct the clock; if it is right now, wait, or give the job a new name"
-            return [ConsumerHealthProblem(what, fix, "clock_back", None, position="first")]
+            return [ConsumerProblem(what, fix, "clock_back", None, position="first")]
         if job["late_s"] > LATE_S and not consumer["paused"]:
             why = f": the run of {job['open']} has not finished" if job["open"] else ""
             what = f"the job is {job['late_s']} s late{why}"
             fix = "see `bothends status` and the worker's log"
-            return [ConsumerHealthProblem(what, fix, "job_late", job["late_s"], position="first")]
+            return [ConsumerProblem(what, fix, "job_late", job["late_s"], position="first")]
         return []
 
 

@@ -11,15 +11,15 @@ from typing import NamedTuple
 
 from bothends.core.limits import STUCK_S, AppliedLimit, RateAndConcurrencyBounds, RateLimit
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, begin_with
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
-from bothends.features.limits.slots import LimitAvailabilitySnapshot, LimitSlotAllocationResult, LimitSlotRequest, allot
+from bothends.features.limits.slots import LimitAvailability, LimitSlotAllocationResult, LimitSlotRequest, allot
 from bothends.features.limits.uses import find_applicable_limits
 from bothends.service import Consumer
 from bothends.service.limits import declared_limits, pacing_limits
 from bothends.stores.common.wait_queues import WOKEN_MAX
-from bothends.stores.limits.counter_rows import RateLimitCountersSnapshot, read_overrides, read_slots
+from bothends.stores.limits.counter_rows import RateLimitLastGrantTimes, read_overrides, read_slots
 from bothends.stores.steps import Steps
 
 POLL_S = 0.05
@@ -67,7 +67,7 @@ class LimitSlotAllocator:
         self._unconnected_since: Mapping[int, float] = {}
         """For each start marker with slots whose worker had no connection at the last count, when that was first seen."""
 
-    def refresh(self, config: ConsumerConfigView) -> Steps[None]:
+    def refresh(self, config: ConsumerRuntimeView) -> Steps[None]:
         """Reads the limits that operators have overridden, and removes old counters, if that is due."""
         yield from self._read_bounds(config)
         now_s = config.batch_sizer.clock()
@@ -82,7 +82,7 @@ class LimitSlotAllocator:
     def find_late_s(self, uses: Collection[AppliedLimit]) -> float:
         return min((rate.late_s for use in uses if (rate := self._rates.get(use.limit)) is not None), default=math.inf)
 
-    def look(self, config: ConsumerConfigView, part: Sequence[Delivery], pace_s: float) -> Steps[LimitSlotGrant]:
+    def look(self, config: ConsumerRuntimeView, part: Sequence[Delivery], pace_s: float) -> Steps[LimitSlotGrant]:
         """Returns the slots that ``take`` would allot now, without taking them."""
         asking = [delivery for delivery in part if delivery.is_runnable]
         uses = {use for delivery in asking for use in find_applicable_limits(config.consumer, delivery)}
@@ -94,7 +94,7 @@ class LimitSlotAllocator:
         return LimitSlotGrant(asking, allotment, offset_s)
 
     def take(
-        self, config: ConsumerConfigView, part: Sequence[Delivery], pace_s: float, marker: int | None = None
+        self, config: ConsumerRuntimeView, part: Sequence[Delivery], pace_s: float, marker: int | None = None
     ) -> Commands[LimitSlotGrant]:
         """Takes slots for the runnable messages in ``part``, in a transaction of its own. If a start ``marker`` is given, no
         message is refused, because that must be decided before the marker is written. The allotment then ends before the first
@@ -127,7 +127,7 @@ class LimitSlotAllocator:
         self._unswept += len(counters)
         return LimitSlotGrant(asking, allotment, offset_s)
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
+    def find_room(self, config: ConsumerRuntimeView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         """Returns how many keys may be woken in each of these wait queues. The queue of a limit that this release does not
         declare is not limited."""
         capacities = dict.fromkeys(lines, ParkedKeyReleaseQuota(WOKEN_MAX, POLL_S))
@@ -149,7 +149,7 @@ class LimitSlotAllocator:
         return capacities
 
     def _note_refused_lines(
-        self, config: ConsumerConfigView, uses: Mapping[str, AppliedLimit], slots: RateLimitCountersSnapshot
+        self, config: ConsumerRuntimeView, uses: Mapping[str, AppliedLimit], slots: RateLimitLastGrantTimes
     ) -> Steps[None]:
         """Records that this consumer is waiting for the counters of these wait queues, so that other consumers leave it a slot.
         Skips a queue whose first key is already woken: that key is waiting for a thread, and a slot that was left for it would
@@ -161,7 +161,7 @@ class LimitSlotAllocator:
             yield from inbox.replace_turns({name: refusals[name] for name in asleep})
 
     def _encode_refusals(
-        self, config: ConsumerConfigView, counters: Collection[str], slots: RateLimitCountersSnapshot
+        self, config: ConsumerRuntimeView, counters: Collection[str], slots: RateLimitLastGrantTimes
     ) -> dict[str, tuple[str, str]]:
         """Returns the stored and the new encoding of the consumers' turns, for each counter at which it must be recorded that
         this consumer was refused."""
@@ -173,9 +173,9 @@ class LimitSlotAllocator:
 
     def _allot(
         self,
-        config: ConsumerConfigView,
+        config: ConsumerRuntimeView,
         asking: Sequence[Delivery],
-        counters: Mapping[str, LimitAvailabilitySnapshot],
+        counters: Mapping[str, LimitAvailability],
         now_s: float,
         pace_s: float,
     ) -> LimitSlotAllocationResult:
@@ -186,15 +186,15 @@ class LimitSlotAllocator:
         return allot(demands, counters, now_s, pace_s=pace_s, grace_s=_GRACE_S if is_woken else 0.0)
 
     def _read_counters(
-        self, config: ConsumerConfigView, uses: Collection[AppliedLimit], slots: RateLimitCountersSnapshot
-    ) -> Steps[dict[str, LimitAvailabilitySnapshot]]:
+        self, config: ConsumerRuntimeView, uses: Collection[AppliedLimit], slots: RateLimitLastGrantTimes
+    ) -> Steps[dict[str, LimitAvailability]]:
         bounds = self._bounds
         has_running = any(bounds[use.limit].running for use in uses)
         running = Tally[str]()
         if has_running:
             running = yield from config.store.inbox.count_running(partial(self._select_ended_markers, config))
         return {
-            use.counter: LimitAvailabilitySnapshot(
+            use.counter: LimitAvailability(
                 self._rates.get(use.limit),
                 (bounds[use.limit].running or math.inf) - running[use.counter],
                 slots.latest[use.counter],
@@ -206,13 +206,13 @@ class LimitSlotAllocator:
             for use in uses
         }
 
-    def _select_ended_markers(self, config: ConsumerConfigView, unconnected: set[int]) -> set[int]:
+    def _select_ended_markers(self, config: ConsumerRuntimeView, unconnected: set[int]) -> set[int]:
         now_s, before = config.batch_sizer.clock(), self._unconnected_since
         since = self._unconnected_since = {marker: before.get(marker, now_s) for marker in unconnected}
         patience_s = _RECONNECT_LEASES * config.lease_s if self._may_pause else 0.0
         return {marker for marker, since_s in since.items() if now_s - since_s >= patience_s}
 
-    def _read_bounds(self, config: ConsumerConfigView) -> Steps[None]:
+    def _read_bounds(self, config: ConsumerRuntimeView) -> Steps[None]:
         now_s = config.batch_sizer.clock()
         if now_s >= self._read_bounds_at or not self._may_pause:
             overrides = yield from read_overrides(config.store.admin)

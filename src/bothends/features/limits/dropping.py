@@ -12,7 +12,7 @@ from bothends.base.codecs.requests import REPLY_TO
 from bothends.core.display import shown
 from bothends.core.limits import AppliedLimit
 from bothends.core.times import rfc3339
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, read_stored
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, read_stored
 from bothends.engine.repairs.audit import AuditActor, audit, consumer_row
 from bothends.engine.repairs.errors import OperatorCommandRefused
 from bothends.features.limits.uses import find_applicable_limits, find_circuit_use
@@ -37,7 +37,7 @@ _Page = dict[ParkedOrDeadMessage, Delivery]
 
 
 @dataclass
-class ParkedMessageDropReport:
+class ParkedDropReport:
     """Counts the parked messages that were dropped and left, or would be in a dry run. ``listed`` has the first ``LISTED_MAX``
     messages that were left for each reason."""
 
@@ -72,15 +72,13 @@ class ParkedMessageDropper:
         """The versions that entities would have reached in the dry run."""
         self.parked, self._last_position = database.ask(dropped_rows.extent(self._store.admin, self._row.id))
 
-    def dry_run(self, advance: Callable[[int], object]) -> ParkedMessageDropReport:
-        report = ParkedMessageDropReport()
+    def dry_run(self, advance: Callable[[int], object]) -> ParkedDropReport:
+        report = ParkedDropReport()
         for page in self._pages(advance, self.matches):
             self._count(report, page, self._database.ask(self._decide(page, is_dry=True)))
         return report
 
-    def run(
-        self, planned: ParkedMessageDropReport, actor: AuditActor, advance: Callable[[int], object]
-    ) -> ParkedMessageDropReport:
+    def run(self, planned: ParkedDropReport, actor: AuditActor, advance: Callable[[int], object]) -> ParkedDropReport:
         """Drops the messages, and returns the counts. Writes the audit row first, so that an interrupted command is audited
         too."""
         labels = {use.label for use in self.matches}
@@ -88,7 +86,7 @@ class ParkedMessageDropper:
         target = self._row.name if self._digest is None else f"value {value} of {self._row.name}"
         detail = {"messages": planned.dropped, "left": dict(planned.left)}
         self._database.transact(partial(audit, self._store.admin, actor, "consumers drop", target, detail))
-        report = ParkedMessageDropReport()
+        report = ParkedDropReport()
         for page in self._pages(advance, Counter()):
             self._count(report, page, self._database.transact(partial(self._drop, page)))
         return report
@@ -115,12 +113,12 @@ class ParkedMessageDropper:
     def _is_selected(self, delivery: Delivery, matches: Counter[AppliedLimit]) -> bool:
         """Returns whether a message has the value to drop. An undecodable message may have it, so it is selected and later
         listed as left."""
-        if self._digest is None or delivery.decoded is not DecodeResult.RUN:
+        if self._digest is None or delivery.decoded is not DecodeStatus.RUN:
             return True
         uses = [*find_applicable_limits(self._consumer, delivery), find_circuit_use(self._consumer, delivery)]
         matching = [use for use in uses if use is not None and use.digest == self._digest]
         matches.update(matching[:1])
-        return bool(matching) or delivery.decoded is not DecodeResult.RUN
+        return bool(matching) or delivery.decoded is not DecodeStatus.RUN
 
     def _drop(self, page: _Page) -> Steps[dict[ParkedOrDeadMessage, str]]:
         """Drops the page's messages, and sends a failure reply for each dropped request. Returns the reason for each message
@@ -154,7 +152,7 @@ class ParkedMessageDropper:
                 left[stored] = "begun"
             elif stored.id.endswith(".undo") and self._is_request(delivery):  # see ``core.sagas.message_id``
                 left[stored] = "undo"
-            elif delivery.decoded is not DecodeResult.RUN and (has_order or self._digest is not None):
+            elif delivery.decoded is not DecodeStatus.RUN and (has_order or self._digest is not None):
                 left[stored] = "unreadable"
         versions = {
             stored: delivery.sequence
@@ -178,7 +176,7 @@ class ParkedMessageDropper:
         is_command = delivery.handler is None or delivery.handler.event.command
         return is_command and REPLY_TO in dict(delivery.record.headers)
 
-    def _count(self, report: ParkedMessageDropReport, page: _Page, left: dict[ParkedOrDeadMessage, str]) -> None:
+    def _count(self, report: ParkedDropReport, page: _Page, left: dict[ParkedOrDeadMessage, str]) -> None:
         for stored, delivery in page.items():
             if (why := left.get(stored)) is None:
                 report.dropped += 1

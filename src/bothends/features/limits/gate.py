@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Sequence
 
 from bothends.core.limits import WAIT_QUEUE_PREFIX, AppliedLimit
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, SleepCommand
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
+from bothends.engine.handling.transactions.delivery import Delivery, ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import AdmissionGate, ParkedKeyReleaseQuota, cut_before
 from bothends.features.limits.counters import POLL_S, LimitSlotAllocator, LimitSlotGrant
 from bothends.features.limits.slots import AHEAD_MAX_S, RateSlotLatenessTracker
@@ -64,7 +64,7 @@ class LimitGate(AdmissionGate):
 
     # Before the start marker
 
-    def set_aside(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Marks the messages as waiting that would overtake keys in a wait queue, and those that will be parked behind their
         own key anyway."""
         inbox = config.store.inbox
@@ -91,7 +91,7 @@ class LimitGate(AdmissionGate):
             if delivery.queue in blocked:
                 self._send_to_line(delivery, find_applicable_limits(self._consumer, delivery)[0])
 
-    def reserve(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def reserve(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         if not (uses := self._collect_uses(part)):
             return part
         yield from self._counters.refresh(config)
@@ -114,7 +114,7 @@ class LimitGate(AdmissionGate):
         return cut_before(part, taken.asking[taken.allotment.decided :])
 
     def _wait_for_allotment(
-        self, config: ConsumerConfigView, part: Sequence[Delivery], *, needs_marker: bool
+        self, config: ConsumerRuntimeView, part: Sequence[Delivery], *, needs_marker: bool
     ) -> Commands[LimitSlotGrant]:
         """Asks for slots, with pauses, until the first message may run or is refused. With ``needs_marker`` the slots are only
         looked up, and taken after the start marker is written."""
@@ -140,7 +140,7 @@ class LimitGate(AdmissionGate):
 
     # After the start marker
 
-    def confirm(self, config: ConsumerConfigView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerRuntimeView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Takes the slots that ``reserve`` has postponed until the start marker was written: those of a circuit's probe, and
         those of messages with a ``running`` limit, together with the slots of their rates."""
         if not any(delivery.is_runnable and delivery.uses and delivery.slot_s is None for delivery in part):
@@ -152,7 +152,7 @@ class LimitGate(AdmissionGate):
             yield from self._pause_until(config, taken.start_s)
         return cut_before(part, taken.asking[taken.allotment.decided :])
 
-    def find_deadline_s(self, config: ConsumerConfigView, runs: Sequence[Delivery]) -> float | None:
+    def find_deadline_s(self, config: ConsumerRuntimeView, runs: Sequence[Delivery]) -> float | None:
         first = next((delivery for delivery in runs if delivery.uses), None)
         if first is None or first.slot_s is None or not self._may_pause:
             return math.inf
@@ -163,11 +163,11 @@ class LimitGate(AdmissionGate):
 
     # Wait queues
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
+    def find_room(self, config: ConsumerRuntimeView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         return self._counters.find_room(config, lines)
 
     def _send_to_line(self, delivery: Delivery, use: AppliedLimit) -> None:
-        delivery.waiting = ParkMessageDecision(use.line)
+        delivery.waiting = ParkInWaitQueueDecision(use.line)
         if len(self._occupied_wait_queues) >= _REMEMBERED_MAX:
             self._occupied_wait_queues.clear()
         self._occupied_wait_queues.add(use.line)
@@ -175,7 +175,7 @@ class LimitGate(AdmissionGate):
     def _collect_uses(self, part: Sequence[Delivery]) -> set[AppliedLimit]:
         return {use for delivery in part if delivery.is_runnable for use in find_applicable_limits(self._consumer, delivery)}
 
-    def _pause_until(self, config: ConsumerConfigView, until_s: float) -> Commands[None]:
+    def _pause_until(self, config: ConsumerRuntimeView, until_s: float) -> Commands[None]:
         """Pauses until ``until_s``. Raises NotBegun as soon as the worker stops or loses the messages."""
         while self._is_stopping is not None and (left_s := until_s - config.batch_sizer.clock()) > 0:
             if self._is_stopping() or not (yield ControlCommand.FENCE):

@@ -23,7 +23,7 @@ _WEIGHT = 0.2
 _REMEMBERED_MAX = 10_000
 
 
-class LimitAvailabilitySnapshot(NamedTuple):
+class LimitAvailability(NamedTuple):
     """The state of one limit for one value of ``by``. With ``paces``, a thread sleeps until the next slot. Without it, a
     message that is over the limit is parked."""
 
@@ -96,7 +96,7 @@ class LimitSlotAllocationResult:
 
 def allot(
     demands: Sequence[LimitSlotRequest],
-    counters: Mapping[str, LimitAvailabilitySnapshot],
+    counters: Mapping[str, LimitAvailability],
     now_s: float,
     *,
     pace_s: float,
@@ -138,7 +138,7 @@ def allot(
 
 
 def _find_latest_start(
-    uses: Sequence[AppliedLimit], counters: Mapping[str, LimitAvailabilitySnapshot], now_s: float, pace_s: float
+    uses: Sequence[AppliedLimit], counters: Mapping[str, LimitAvailability], now_s: float, pace_s: float
 ) -> float:
     """Returns the latest time at which a run may be planned to begin: at most ``pace_s`` from now, and not after the next slot
     of a shared rate limit. A later start would waste the slots in between, which other consumers could have used."""
@@ -147,7 +147,7 @@ def _find_latest_start(
 
 
 def _choose_blocking_limit(
-    uses: Sequence[AppliedLimit], counters: Mapping[str, LimitAvailabilitySnapshot], now_s: float, until_s: float
+    uses: Sequence[AppliedLimit], counters: Mapping[str, LimitAvailability], now_s: float, until_s: float
 ) -> AppliedLimit:
     """Returns which limit a message should wait for, among those that allow no run before ``until_s``. Other consumers will
     leave a slot of that limit free. So it should be the limit that is ready last, and not one at which it is merely another
@@ -163,7 +163,7 @@ def _choose_blocking_limit(
     return uses[0] if len(uses) == 1 else max(uses, key=rank)
 
 
-def _find_batching_time(counters: Sequence[LimitAvailabilitySnapshot], now_s: float, wanted: int) -> float:
+def _find_batching_time(counters: Sequence[LimitAvailability], now_s: float, wanted: int) -> float:
     """Returns until when a run can wait for more slots of its rate limits without losing any. Waiting that long lets a high
     rate be served in batches."""
     times_s = []

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.display import amount
 from bothends.features.limits.operations import read_waits
@@ -18,11 +18,11 @@ class LimitStatusHooks(StatusHooks):
                 if (status := waiting.get(database.renamed.get(row.name, row.name))) is not None:
                     status["limits"] = database.ask(read_waits(database.store.admin, row.id, status["consumer"], declared))
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         """Returns a problem for each limit whose wait queue makes no progress; waiting alone is not a problem. Returns none for
         a consumer without a live worker, which has a finding of its own."""
         return [
-            ConsumerHealthProblem(
+            ConsumerProblem(
                 f"{amount(wait['keys'], 'key waits', 'keys wait')} for the limit {wait['limit']}, and a run is overdue",
                 "see that its workers are of a release that knows limits, and in `bothends running` whether they are all busy",
                 "limit_stuck",

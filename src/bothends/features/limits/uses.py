@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from bothends.base.codecs.casts import event_of
 from bothends.core.error_texts import describe_error, quote_error
 from bothends.core.limits import AppliedLimit, By, text_of_value
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, ParkMessageDecision
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, ParkInWaitQueueDecision
 from bothends.engine.handling.transactions.gates import cut_before
 from bothends.errors import Undecodable
 from bothends.service import Consumer
@@ -30,7 +30,7 @@ def find_applicable_limits(consumer: Consumer, delivery: Delivery) -> Sequence[A
                 (_use_of(limit.name, limit.by, delivery, delivery.event) for limit in limits), key=lambda use: not use.digest
             )
         except Undecodable as error:
-            delivery.decoded = DecodeResult.BROKEN
+            delivery.decoded = DecodeStatus.BROKEN
             delivery.problem = error
             delivery.uses = ()
     return delivery.uses
@@ -76,7 +76,7 @@ def _use_of(limit: str, by: By | None, delivery: Delivery, event: object) -> App
     return AppliedLimit.of_value(limit, text, is_secret=is_secret)
 
 
-def separate_known_outcomes(config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
+def separate_known_outcomes(config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[Sequence[Delivery]]:
     """Shortens ``part`` so that duplicates, and messages behind one that has just failed, use no slot of a limit. They get a
     transaction of their own, in which they are marked as waiting. If one must run after all, it is parked and passes the gates
     again."""
@@ -99,5 +99,5 @@ def separate_known_outcomes(config: ConsumerConfigView, part: Sequence[Delivery]
     part = cut_before(part, [delivery for delivery in new if delivery not in idle])
     for delivery in part:
         if delivery.is_runnable:
-            delivery.waiting = ParkMessageDecision(find_applicable_limits(config.consumer, delivery)[0].line)
+            delivery.waiting = ParkInWaitQueueDecision(find_applicable_limits(config.consumer, delivery)[0].line)
     return part

@@ -17,7 +17,7 @@ _MARKS_MAX = 1_000
 _LEASES = 2
 
 
-class ConsumerProgress(Protocol):
+class ConsumerCatchUpProgress(Protocol):
     """Determines how far a consumer has read, so that an event which is absent from its inbox can be declared missing."""
 
     has_positions: bool
@@ -99,7 +99,7 @@ class LogConsumerProgress:
         return topic in self._trimmed
 
 
-class QueueConsumerProgress:
+class QueueConsumerCatchUpProgress:
     """Tracks a consumer's progress on queues, which have no end offsets. The consumer has caught up with a manifest once it has
     kept up for ``patience_s`` seconds in which no event of that manifest, or of an earlier one, has arrived. A queue looks
     empty while a dead worker holds its messages, so the wait lasts at least ``_LEASES`` leases.

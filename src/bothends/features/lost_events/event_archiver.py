@@ -14,7 +14,7 @@ from bothends.base.codecs import manifests
 from bothends.engine.relay.records import BODY, ID, SOURCE, TOPIC, TYPE, Row
 from bothends.stores.contract import AdminSteps, HeldEventSteps
 from bothends.stores.lost_events import kept_events
-from bothends.stores.lost_events.kept_events import EventBatchToRetain, PublishedEventRetention
+from bothends.stores.lost_events.kept_events import EventBatchToRetain, ResendRetentionPolicy
 from bothends.stores.steps import Steps
 
 _PAGE_BYTES = 4 * 1024 * 1024
@@ -35,7 +35,7 @@ class _RetentionDeclarationAge(NamedTuple):
     seconds: float
 
 
-class RelayResendArchiveWriter:
+class ResendArchiveWriter:
     """Collects the outbox rows that the broker has confirmed to the relay registration ``me``, and stores them in pages for
     resending. ``begin`` starts fenced steps without waiting. It returns a function that waits for them, and raises
     RelayFencedOff if they had no effect."""
@@ -49,7 +49,7 @@ class RelayResendArchiveWriter:
         self._begin = begin
         self._pending_insert: Callable[[], None] | None = None
         self._failure: Exception | None = None
-        self.keeps: Mapping[str, PublishedEventRetention] = {}
+        self.keeps: Mapping[str, ResendRetentionPolicy] = {}
         self.kept_sources: frozenset[str] = frozenset()
         """The sources whose events are kept now."""
         self._silences: dict[str, _RetentionDeclarationAge] = {}
@@ -72,7 +72,7 @@ class RelayResendArchiveWriter:
         self.keeps = keeps
         self.kept_sources = frozenset(source for source, keep in keeps.items() if keep.on)
 
-    def _measure_silence(self, source: str, stored: PublishedEventRetention | None, now_s: float) -> float:
+    def _measure_silence(self, source: str, stored: ResendRetentionPolicy | None, now_s: float) -> float:
         """Returns the seconds for which this relay has seen no renewal of a source's ``outbox_keep`` declaration.
 
         No relay can renew it while the database is unavailable. So the declaration's age proves nothing, and a long gap between
@@ -149,18 +149,18 @@ class RelayResendArchiveWriter:
 
 
 def _revise_keep(
-    stored: PublishedEventRetention | None, seconds: float | None, now_s: float, silent_s: float, *, starts: bool
-) -> PublishedEventRetention | None:
+    stored: ResendRetentionPolicy | None, seconds: float | None, now_s: float, silent_s: float, *, starts: bool
+) -> ResendRetentionPolicy | None:
     """Returns the updated ``outbox_keep`` declaration to store for a source, or None if ``stored`` needs no change."""
     if stored is None:
-        return None if seconds is None else PublishedEventRetention(seconds, True, 0.0, now_s)
+        return None if seconds is None else ResendRetentionPolicy(seconds, True, 0.0, now_s)
     # The row is damaged. Leave it unchanged, so that it is reported until an operator fixes it.
     if stored.seconds == math.inf:
         return None
     if seconds is None:
         return stored._replace(on=False, declared_at=now_s) if stored.on and silent_s > OFF_S else None
     if not stored.on:
-        return PublishedEventRetention(seconds, True, now_s, now_s)
+        return ResendRetentionPolicy(seconds, True, now_s, now_s)
     if starts or abs(now_s - stored.declared_at) > OFF_S / 4:
         return stored._replace(seconds=seconds if starts else stored.seconds, declared_at=now_s)
     return None

@@ -9,14 +9,14 @@ from dataclasses import dataclass
 from functools import partial
 
 from bothends.base.codecs.manifests import Page, count_of
-from bothends.features.lost_events.consumer_progress import ConsumerProgress
+from bothends.features.lost_events.consumer_progress import ConsumerCatchUpProgress
 from bothends.service import Consumer
 from bothends.stores import Store
 from bothends.stores.connection import Connection
 from bothends.stores.consumers import is_paused, seen
 from bothends.stores.coverage import NEVER, ConsumerCoveredPeriods, answered
 from bothends.stores.lost_events import received_manifests
-from bothends.stores.lost_events.received_manifests import EventLossTrackingRow, IncompleteEventManifest
+from bothends.stores.lost_events.received_manifests import EventLossTrackingRow, ManifestWithMissingEvents
 from bothends.stores.steps import Steps, run
 from bothends.stores.transactions import in_transaction
 from bothends.telemetry import logs
@@ -58,7 +58,9 @@ class LostEventDetector:
     up their events in the inbox. If a scan finds far fewer events than it misses, the next rounds skip scanning, so that a
     backlog, a pause or a large loss does not load the database. Any number of workers may compare at once."""
 
-    def __init__(self, consumer: Consumer, consumer_id: int, name: str, store: Store, progress: ConsumerProgress) -> None:
+    def __init__(
+        self, consumer: Consumer, consumer_id: int, name: str, store: Store, progress: ConsumerCatchUpProgress
+    ) -> None:
         self._consumer = consumer
         self._consumer_id = consumer_id
         self._name = name
@@ -161,7 +163,7 @@ class LostEventDetector:
         self._types = {*self._consumer.handlers, *(type_ for type_, age_s in lately if age_s < _RELEASE_S)}
 
     def _compare_manifest(
-        self, connection: Connection, manifest: IncompleteEventManifest, source: EventLossTrackingRow | None, *, final: bool
+        self, connection: Connection, manifest: ManifestWithMissingEvents, source: EventLossTrackingRow | None, *, final: bool
     ) -> int:
         """Looks up a manifest's events in the inbox, and stores the result. With ``final``, absent events are declared missing.
         Returns how many events are still absent without having just been declared missing."""
@@ -207,7 +209,7 @@ class LostEventDetector:
         return 0 if final else count_of(left)
 
     def _find_absent(
-        self, connection: Connection, manifest: IncompleteEventManifest, source: EventLossTrackingRow, types: Container[str]
+        self, connection: Connection, manifest: ManifestWithMissingEvents, source: EventLossTrackingRow, types: Container[str]
     ) -> set[str]:
         wanted = [id for _, by_type in manifest.pages for type_, ids in by_type.items() if type_ in types for id in ids]
         absent = (

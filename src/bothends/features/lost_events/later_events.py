@@ -30,7 +30,7 @@ class _LaterEventIdsByKey:
         self.ids: dict[bytes, list[bytes]] = {}
 
 
-class ResendHeaderCompleter:
+class LaterEventIdsHeaderWriter:
     """Adds to the header of each resent copy the ids of its *later events*: those with the same key that were published after
     the kept page ``after``. A consumer uses them to check whether the copy would run out of order."""
 

@@ -11,7 +11,11 @@ from bothends.base.codecs.manifests import Page, PublishedEventsManifest
 from bothends.brokers.contract import Broker, Partition, StartAt, Subscription, queues_for
 from bothends.engine.worker.worker import Worker
 from bothends.errors import BothendsError, PositionLost, PublishError
-from bothends.features.lost_events.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
+from bothends.features.lost_events.consumer_progress import (
+    ConsumerCatchUpProgress,
+    LogConsumerProgress,
+    QueueConsumerCatchUpProgress,
+)
 from bothends.features.lost_events.inbox_comparison import LostEventDetector
 from bothends.message import Record, RecordPosition
 from bothends.stores import coverage, warnings
@@ -101,11 +105,11 @@ class EventManifestReader:
         self._young_since = time.monotonic() - young_s
         self._round_at = 0.0
         listed = list(self.listed_by.values())
-        progress: ConsumerProgress
+        progress: ConsumerCatchUpProgress
         if (queues := queues_for(broker, listed[0])) is None:
             progress = LogConsumerProgress(broker, self.group, listed, reported_s)
         else:
-            progress = QueueConsumerProgress(queues, self.group, listed, self._keeps_up, quiet_s)
+            progress = QueueConsumerCatchUpProgress(queues, self.group, listed, self._keeps_up, quiet_s)
         # On queues, only a comparison shows that events are still arriving. So no manifest with events may take the shortcut
         # that skips it.
         self._events_together_max = _EVENTS_TOGETHER_MAX if progress.has_positions else 0

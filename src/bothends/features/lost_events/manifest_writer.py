@@ -10,11 +10,11 @@ from hashlib import sha256
 
 from bothends.base.codecs import manifests
 from bothends.engine.relay.pipeline import PublishPipeline
-from bothends.features.lost_events.event_archiver import RelayResendArchiveWriter
-from bothends.features.lost_events.later_events import ResendHeaderCompleter
+from bothends.features.lost_events.event_archiver import ResendArchiveWriter
+from bothends.features.lost_events.later_events import LaterEventIdsHeaderWriter
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
-from bothends.stores.lost_events.kept_events import EventBatchToRetain, EventManifestCountersRow, RetainedPageMetadata
+from bothends.stores.lost_events.kept_events import EventBatchToRetain, ManifestCountersRow, ResendArchivePageHeader
 from bothends.stores.meta import IDENTITY
 from bothends.stores.steps import Steps
 
@@ -36,7 +36,7 @@ class EventManifestWriter:
     topic. A *heartbeat* is a manifest without ids."""
 
     def __init__(
-        self, store: Store, pipeline: PublishPipeline, keeper: RelayResendArchiveWriter, later_events: ResendHeaderCompleter
+        self, store: Store, pipeline: PublishPipeline, keeper: ResendArchiveWriter, later_events: LaterEventIdsHeaderWriter
     ) -> None:
         self._store = store
         self._admin = store.admin
@@ -73,7 +73,7 @@ class EventManifestWriter:
         return bool(due)
 
     def _add_heartbeats(
-        self, known: dict[tuple[str, str], EventManifestCountersRow], unlisted: Sequence[RetainedPageMetadata], now_s: float
+        self, known: dict[tuple[str, str], ManifestCountersRow], unlisted: Sequence[ResendArchivePageHeader], now_s: float
     ) -> bool:
         """Stores an empty page for each topic that is due for a heartbeat, and returns whether there was one. A topic whose
         last manifest is dated in the future is due too, since the clock was set back."""
@@ -88,10 +88,10 @@ class EventManifestWriter:
         return bool(quiet)
 
     def _number_manifests(
-        self, topic: EventManifestCountersRow | None, pages: Sequence[Sequence[RetainedPageMetadata]], now_s: float
-    ) -> EventManifestCountersRow:
+        self, topic: ManifestCountersRow | None, pages: Sequence[Sequence[ResendArchivePageHeader]], now_s: float
+    ) -> ManifestCountersRow:
         head = pages[0][0]
-        topic = topic or EventManifestCountersRow(
+        topic = topic or ManifestCountersRow(
             head.source, head.topic, uuid.uuid4().hex[:16], head.at, 0, 0, now_s, now_s, ended=False
         )
         busy_at = now_s if any(page.count for manifest_pages in pages for page in manifest_pages) else topic.busy_at
@@ -103,7 +103,7 @@ class EventManifestWriter:
         )
         return topic
 
-    def _add_to_outbox(self, topic: EventManifestCountersRow) -> None:
+    def _add_to_outbox(self, topic: ManifestCountersRow) -> None:
         last = min(topic.listed, topic.added + _MANIFESTS_MAX)
         epoch = self._run(epoch_of(self._store))
         for row in self._run(kept_events.manifest_rows(self._admin, topic, topic.added + 1, last, epoch=epoch)).values():
@@ -113,11 +113,11 @@ class EventManifestWriter:
 
 
 def _group_into_manifests(
-    unlisted: Sequence[RetainedPageMetadata],
-) -> tuple[dict[tuple[str, str], list[list[RetainedPageMetadata]]], bool]:
+    unlisted: Sequence[ResendArchivePageHeader],
+) -> tuple[dict[tuple[str, str], list[list[ResendArchivePageHeader]]], bool]:
     """Groups the ``unlisted`` pages into manifests, by source and topic. Also returns whether all pages fitted within
     ``_MANIFESTS_MAX`` manifests."""
-    by_topic: dict[tuple[str, str], list[list[RetainedPageMetadata]]] = {}
+    by_topic: dict[tuple[str, str], list[list[ResendArchivePageHeader]]] = {}
     capacity: dict[tuple[str, str], tuple[int, int]] = {}
     begun = 0
     for head in unlisted:

@@ -7,7 +7,7 @@ from operator import itemgetter
 from typing import TypedDict
 
 from bothends.admin.console import AdminSession
-from bothends.admin.hooks import ConsumerHealthProblem
+from bothends.admin.hooks import ConsumerProblem
 from bothends.admin.status_types import Comparison, ConsumerStatus
 from bothends.base.codecs import manifests
 from bothends.core.display import amount
@@ -22,7 +22,7 @@ from bothends.stores.consumers import recorded, seen
 from bothends.stores.contract import AdminSteps
 from bothends.stores.lost_events import missing_events as stored
 from bothends.stores.lost_events import received_manifests
-from bothends.stores.lost_events.kept_events import EventManifestCountersRow, attributes_of
+from bothends.stores.lost_events.kept_events import ManifestCountersRow, attributes_of
 from bothends.stores.lost_events.received_manifests import EventLossTrackingRow
 from bothends.stores.message_names import name_in
 from bothends.stores.steps import Steps
@@ -33,7 +33,7 @@ SILENT_S = 600.0
 _IDS_SHOWN, _MANIFESTS_MAX, _RECENT_MAX = 10, 100_000, 1_000
 
 
-class DeliveryVerificationCoverage(TypedDict):
+class DeliveryCheckCoverage(TypedDict):
     """Which of a consumer's events are verified against manifests, and which are not."""
 
     verified: list[Comparison]
@@ -69,7 +69,7 @@ class MissingEventsOverview(TypedDict):
 
 def verification(
     admin: AdminSteps, name: str, topics: Sequence[str], declared: Consumer | None
-) -> Steps[DeliveryVerificationCoverage]:
+) -> Steps[DeliveryCheckCoverage]:
     """Returns a consumer's verification status. ``verified`` has an entry for each outbox and topic whose manifests have
     arrived. ``not_verified`` has a sentence about each part of the consumer's events that these do not cover."""
     if declared is not None and (why := cannot_verify(declared)) is not None:
@@ -151,9 +151,7 @@ def _events(pages: Iterable[manifests.Page]) -> list[tuple[float, str, str]]:
     return [(at, type_, id) for at, by_type in pages for type_, ids in by_type.items() for id in ids]
 
 
-def unheard(
-    admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[EventManifestCountersRow]
-) -> Steps[list[HealthProblem]]:
+def unheard(admin: AdminSteps, consumer: ConsumerStatus, sent: Iterable[ManifestCountersRow]) -> Steps[list[HealthProblem]]:
     """Returns a problem report for each topic whose manifests an outbox has ``sent`` for a long time, although the consumer has
     received none of them."""
     heard = {(comparison["topic"], comparison["source"]) for comparison in consumer["verified"]}
@@ -180,11 +178,11 @@ def unheard(
     ]
 
 
-def problems(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
+def problems(status: ConsumerStatus) -> list[ConsumerProblem]:
     """Returns the problems that a consumer's verification status shows: missing events, missing manifests, and stalled
     verification."""
     name = status["consumer"]
-    results = list[ConsumerHealthProblem]()
+    results = list[ConsumerProblem]()
     for row in status["verified"]:
         of = f"of {row['source']} in topic {row['topic']}"
         subject = f"{row['topic']}/{row['source']}"
@@ -199,7 +197,7 @@ def problems(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
                     f"when all else is repaired, `bothends missing dismiss {name}` gives them up"
                 )
             results.append(
-                ConsumerHealthProblem(
+                ConsumerProblem(
                     f"{amount(row['missing'], 'event')} {of} {'is' if row['missing'] == 1 else 'are'} {state}, the first "
                     f"published at {row['missing_since']}{once}",
                     f"{repair}; `bothends missing list --consumer {name}` names them",
@@ -210,7 +208,7 @@ def problems(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
             )
         if row["manifests_missing"]:
             results.append(
-                ConsumerHealthProblem(
+                ConsumerProblem(
                     f"{amount(row['manifests_missing'], 'manifest')} {of} never came, so events may be lost",
                     f"{location}: `{row['repair']}`",
                     "manifests_missing",
@@ -226,7 +224,7 @@ def problems(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
         )
         if row["silent_s"] > SILENT_S:
             results.append(
-                ConsumerHealthProblem(
+                ConsumerProblem(
                     f"no manifest {of} has come for {row['silent_s'] / 60:.0f} min, so its events may be lost too",
                     f"see `bothends health` {location}; {otherwise}",
                     "not_verified",
@@ -236,7 +234,7 @@ def problems(status: ConsumerStatus) -> list[ConsumerHealthProblem]:
             )
         elif row["checked_age_s"] > SILENT_S and min(status["start_ages_s"], default=SILENT_S) >= SILENT_S / 10:
             results.append(
-                ConsumerHealthProblem(
+                ConsumerProblem(
                     f"no worker has compared the events {of} for {row['checked_age_s'] / 60:.0f} min",
                     f"see `not_verified` in a worker's log, and `bothends topics check`; {otherwise}",
                     "not_verified",

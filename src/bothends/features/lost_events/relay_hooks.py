@@ -3,20 +3,20 @@ events."""
 
 from collections.abc import Sequence
 
-from bothends.engine.relay.hooks import RelayHooks
+from bothends.engine.relay.hooks import RelayFeatureHooks
 from bothends.engine.relay.pipeline import PublishPipeline
 from bothends.engine.relay.records import TYPE, Row, is_resent
-from bothends.features.lost_events.event_archiver import RelayResendArchiveWriter
-from bothends.features.lost_events.later_events import ResendHeaderCompleter
+from bothends.features.lost_events.event_archiver import ResendArchiveWriter
+from bothends.features.lost_events.later_events import LaterEventIdsHeaderWriter
 from bothends.features.lost_events.manifest_writer import EVERY_S, EventManifestWriter
 from bothends.stores import Store
 
 
-class VerificationRelayHooks(RelayHooks):
+class VerificationRelayHooks(RelayFeatureHooks):
     def __init__(self, store: Store, pipeline: PublishPipeline) -> None:
         self._pipeline = pipeline
-        self._keeper = RelayResendArchiveWriter(pipeline.me, store.admin, pipeline.steps.held, pipeline.begin_fenced)
-        self._later_events = ResendHeaderCompleter(store.admin)
+        self._keeper = ResendArchiveWriter(pipeline.me, store.admin, pipeline.steps.held, pipeline.begin_fenced)
+        self._later_events = LaterEventIdsHeaderWriter(store.admin)
         self._manifest_writer = EventManifestWriter(store, pipeline, self._keeper, self._later_events)
         pipeline.run(self._keeper.declare(pipeline.settings.keeps, starts=True))
         self._next_declaration_at = 0.0

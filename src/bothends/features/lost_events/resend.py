@@ -35,7 +35,7 @@ _NAMES_MAX = 20
 
 
 @dataclass(frozen=True, slots=True)
-class ResendOptions:
+class ResendDeliveryOptions:
     """How resent events are sent, and to which consumers. Raises ConfigError for a value out of range."""
 
     to: Sequence[str] | None
@@ -62,7 +62,7 @@ def resend(
     store: Store,
     connection: Connection,
     selection: SelectedResendEvents,
-    options: ResendOptions,
+    options: ResendDeliveryOptions,
     actor: AuditActor,
     sent: Callable[[int], object] = lambda _: None,
 ) -> None:
@@ -155,7 +155,7 @@ def _split_into_chunks(rows: Iterable[OutboxRow], most: int) -> Iterator[list[Ou
         yield chunk
 
 
-def _describe_for_audit(selection: SelectedResendEvents, options: ResendOptions) -> dict[str, Any]:
+def _describe_for_audit(selection: SelectedResendEvents, options: ResendDeliveryOptions) -> dict[str, Any]:
     """Returns the details of a resend for its audit row. Keys are only counted, since they may be personal data."""
     criteria = selection.criteria
     return {

@@ -13,7 +13,7 @@ from bothends.core.gaps import ranges_of
 from bothends.core.times import rfc3339
 from bothends.engine.repairs.errors import OperatorTargetNotFound
 from bothends.errors import ConfigError
-from bothends.features.lost_events.resend import ResendOptions
+from bothends.features.lost_events.resend import ResendDeliveryOptions
 from bothends.features.lost_events.resend_selection import ResendCriteria, SelectedResendEvents, select_events
 from bothends.service.verifiable import cannot_verify
 from bothends.stores.lost_events import kept_events
@@ -36,8 +36,8 @@ class OperatorResendInput(NamedTuple):
 
 
 def addressees(names: Sequence[str], *, everyone: bool) -> list[str] | None:
-    """Returns the consumers that a resend is for, or None for all, as ``ResendOptions.to``. Raises ConfigError unless exactly
-    one of ``names`` and ``everyone`` is given."""
+    """Returns the consumers that a resend is for, or None for all, as ``ResendDeliveryOptions.to``. Raises ConfigError unless
+    exactly one of ``names`` and ``everyone`` is given."""
     if bool(names) == everyone:
         raise ConfigError("a resend is either for named consumers or for all; give --for CONSUMER, or --all-consumers")
     return [part.strip() for name in names for part in name.split(",")] or None
@@ -145,7 +145,7 @@ def _parse_manifest_numbers(text: str | None) -> list[tuple[int, int]]:
         ) from None
 
 
-def report(console: AdminSession, selections: Sequence[SelectedResendEvents], options: ResendOptions) -> dict[str, Any]:
+def report(console: AdminSession, selections: Sequence[SelectedResendEvents], options: ResendDeliveryOptions) -> dict[str, Any]:
     """Summarises a planned resend: the numbers of events and manifests by topic, what was requested but is not kept, and
     ``notes`` on the risks."""
     topics = [

@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from bothends.core.display import shown
-from bothends.core.relay_rules import EVERY_LANE, LaneGroupCursor, merge
+from bothends.core.relay_rules import EVERY_LANE, OutboxLaneGroupCursor, merge
 from bothends.engine.relay.records import ID, KEY, SOURCE, TOPIC, TYPE
 from bothends.stores import Store
 from bothends.stores.lost_events import kept_events
-from bothends.stores.lost_events.kept_events import RetainedPageMetadata
+from bothends.stores.lost_events.kept_events import ResendArchivePageHeader
 from bothends.stores.lost_events.resends import PlannedResendEvent, ResendPlan
 from bothends.stores.steps import StepFunctionRunner
 
@@ -35,7 +35,7 @@ class ResendCriteria:
     """Whether the source writes its events only to the write-ahead log. Copies must then be written there too, to stay behind
     them."""
 
-    def has_page(self, head: RetainedPageMetadata) -> bool:
+    def has_page(self, head: ResendArchivePageHeader) -> bool:
         return (
             (self.since is None or head.at >= self.since)
             and (self.until is None or head.at <= self.until)
@@ -163,7 +163,7 @@ def add_unsettled(store: Store, run: StepFunctionRunner, selection: SelectedRese
     if selection.criteria.by_message:
         add(run(store.relay.log(messages=True).slots.waiting(_UNSETTLED_MAX)))
     cursors = run(store.relay.leases.cursors(EVERY_LANE))
-    for stream in merge(LaneGroupCursor(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):
+    for stream in merge(OutboxLaneGroupCursor(1 << lane, cursor.hwm, cursor.snapshot) for lane, cursor in cursors.items()):
         for _ in range(_UNSETTLED_MAX // 2_000):
             page = run(store.relay.rows.fetch([stream], limit=2_000))
             add([(row[SOURCE], row[TYPE], row[TOPIC], row[KEY], row[ID]) for row in page.rows])

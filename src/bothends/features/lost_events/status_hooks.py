@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from bothends.admin import troubles
 from bothends.admin.console import AdminDatabase, AdminSession
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus, LostTopic
 from bothends.errors import BothendsError
 from bothends.features.lost_events import missing_events
@@ -52,7 +52,7 @@ class VerificationStatusHooks(StatusHooks):
             return {"manifests": str(error)}
         return {}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         return missing_events.problems(consumer)
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

@@ -12,13 +12,13 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple, TypeVar
 
-from bothends.core.consuming import BlockedKeyState, DeliveryOutcome, FailureDecision
+from bothends.core.consuming import DeliveryOutcome, FailureDecision, KeyBlockReason
 from bothends.core.error_texts import describe_error
 from bothends.core.message_names import message_name
 from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.commands import Commands
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision, needs_run
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
+from bothends.engine.handling.transactions.delivery import Delivery, ParkInWaitQueueDecision, needs_run
 from bothends.engine.handling.transactions.gates import FailureGate, ParkedKeyReleaseQuota
 from bothends.errors import StoreUnavailable
 from bothends.features.limits.uses import find_circuit_use
@@ -91,7 +91,7 @@ class OutageGate(FailureGate):
     def expects_wait(self, delivery: Delivery) -> bool:
         return bool(self._open_names) and not self._open_names.isdisjoint(_name_circuits(self._consumer, delivery))
 
-    def set_aside(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Commands[None]:
         circuits = yield from self._read(
             config, {name for delivery in deliveries for name in _name_circuits(config.consumer, delivery)}
         )
@@ -103,13 +103,13 @@ class OutageGate(FailureGate):
                 continue
             if not (delivery is deliveries[0] and (yield from _may_probe(config, circuit, delivery, circuits.now_s))):
                 is_tried = last_wait(delivery.history) is not None
-                delivery.waiting = ParkMessageDecision(
+                delivery.waiting = ParkInWaitQueueDecision(
                     _wait_queues_of(name)[is_tried],
                     "" if is_tried else f"waits for {circuit.system}, which is unavailable",
                     last=is_tried and not _was_woken(delivery),
                 )
 
-    def confirm(self, config: ConsumerConfigView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerRuntimeView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """If the first message's circuit is open, tries to make its key the probe, and returns no messages if that fails. This
         happens only after the limits have let the key pass, so that a key that is over its limit cannot delay the probe."""
         head = part[0]
@@ -125,7 +125,9 @@ class OutageGate(FailureGate):
 
     # After a transaction
 
-    def note_failure(self, config: ConsumerConfigView, delivery: Delivery, error: BaseException) -> Steps[OutageFailure | None]:
+    def note_failure(
+        self, config: ConsumerRuntimeView, delivery: Delivery, error: BaseException
+    ) -> Steps[OutageFailure | None]:
         """Reports a message's failed run to its circuits, if the error shows that another system is unavailable, and returns
         how to treat the failure. Returns None for any other error. Runs outside a transaction."""
         retry = config.retry_of(delivery.handler)
@@ -150,7 +152,7 @@ class OutageGate(FailureGate):
             yield from _as_bookkeeping(self._store_failure(config, name, counted, delay_s))
         return OutageFailure(replace(retry, permanent=()), wait, is_excused, delay_s)
 
-    def _store_failure(self, config: ConsumerConfigView, name: str, failed: OutageFailedRun, delay_s: float) -> Steps[None]:
+    def _store_failure(self, config: ConsumerRuntimeView, name: str, failed: OutageFailedRun, delay_s: float) -> Steps[None]:
         has_untried = bool((yield from config.store.inbox.first_turns(config.number, _wait_queues_of(name)[:1])))
         yield from self._change(
             config,
@@ -158,7 +160,7 @@ class OutageGate(FailureGate):
             lambda circuit, now_s: rules.after_failure(circuit, failed, now_s, delay_s=delay_s, has_untried=has_untried),
         )
 
-    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
+    def note_successes(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[None]:
         """Reports the successful runs of a transaction to each of their circuits that has counted failures. Runs outside a
         transaction."""
         successes = {
@@ -174,7 +176,7 @@ class OutageGate(FailureGate):
 
     # Regular work
 
-    def refresh(self, config: ConsumerConfigView) -> Steps[None]:
+    def refresh(self, config: ConsumerRuntimeView) -> Steps[None]:
         """Closes the circuits that no key is waiting for, and deletes them some time later. Runs outside a transaction."""
         circuits = yield from outage_rows.read_unused(config.store.admin, config.number)
         for name, circuit in circuits.by_name.items():
@@ -186,7 +188,7 @@ class OutageGate(FailureGate):
         if not self._has_circuits:
             self._open_names.clear()
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
+    def find_room(self, config: ConsumerRuntimeView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         circuits = yield from self._read(config, {line.split(":", 2)[-1] for line in lines})
         has_probes = any(circuit.probe and circuit.is_due(circuits.now_s) for circuit in circuits.by_name.values())
         leased = (yield from outage_rows.read_leased_keys(config.store.admin, config.number)) if has_probes else set()
@@ -206,7 +208,7 @@ class OutageGate(FailureGate):
         return capacities
 
     def _find_keys_to_wake(
-        self, config: ConsumerConfigView, circuits: CircuitBreakersSnapshot, name: str, *, from_both_ends: bool
+        self, config: ConsumerRuntimeView, circuits: CircuitBreakersSnapshot, name: str, *, from_both_ends: bool
     ) -> Steps[ParkedKeyReleaseQuota]:
         """Returns how many keys to wake for a circuit's probe, or for its next step of resuming. Untried keys are taken from
         both ends of their wait queue, so that one tenant's burst cannot hide that the others work. Only the worker that stores
@@ -222,7 +224,7 @@ class OutageGate(FailureGate):
 
     # The table
 
-    def _read(self, config: ConsumerConfigView, names: Collection[str]) -> Steps[CircuitBreakersSnapshot]:
+    def _read(self, config: ConsumerRuntimeView, names: Collection[str]) -> Steps[CircuitBreakersSnapshot]:
         circuits = yield from outage_rows.read(config.store.admin, config.number, names)
         self._consumer = config.consumer
         self._has_circuits |= bool(circuits.by_name)
@@ -233,7 +235,7 @@ class OutageGate(FailureGate):
         return circuits
 
     def _change(
-        self, config: ConsumerConfigView, name: str, decide: Callable[[CircuitBreakerRecord, float], CircuitBreakerRecord]
+        self, config: ConsumerRuntimeView, name: str, decide: Callable[[CircuitBreakerRecord, float], CircuitBreakerRecord]
     ) -> Steps[None]:
         """Updates a circuit to ``decide(circuit, now_s)``, and tries again if another worker has changed it in between."""
         for _ in range(_TRIES_MAX):
@@ -244,7 +246,7 @@ class OutageGate(FailureGate):
                 return
 
     def _write(
-        self, config: ConsumerConfigView, circuits: CircuitBreakersSnapshot, name: str, circuit: CircuitBreakerRecord
+        self, config: ConsumerRuntimeView, circuits: CircuitBreakersSnapshot, name: str, circuit: CircuitBreakerRecord
     ) -> Steps[bool]:
         """Stores a circuit and logs a change of its state. Returns False, without storing it, if it has changed since
         ``circuits`` was read. So only one worker logs each change."""
@@ -293,7 +295,7 @@ def _is_held(name: str, circuits: CircuitBreakersSnapshot, delivery: Delivery) -
     return circuit.holds_untried(name, circuits.now_s) or last_wait(delivery.history) is not None
 
 
-def _may_probe(config: ConsumerConfigView, circuit: CircuitBreakerRecord, delivery: Delivery, now_s: float) -> Steps[bool]:
+def _may_probe(config: ConsumerRuntimeView, circuit: CircuitBreakerRecord, delivery: Delivery, now_s: float) -> Steps[bool]:
     """Returns whether this message may run as the probe of an open circuit. Only a parked key can be the probe, because its
     lease shows other workers whether it is still running."""
     if delivery.stored is None:
@@ -308,7 +310,7 @@ def _may_probe(config: ConsumerConfigView, circuit: CircuitBreakerRecord, delive
 
 def _was_woken(delivery: Delivery) -> bool:
     """Returns whether a message was woken from a wait queue, as opposed to being retried after a failure's delay."""
-    return delivery.stored is not None and delivery.stored.reason == BlockedKeyState.WAITING.value
+    return delivery.stored is not None and delivery.stored.reason == KeyBlockReason.WAITING.value
 
 
 def _as_bookkeeping(steps: Steps[T]) -> Steps[T]:

@@ -1,6 +1,6 @@
 """Reports the unavailable external systems for which a consumer's handlers wait."""
 
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.stores.outages.outage_rows import BLIP_S, OutageStatus
 from bothends.telemetry.metrics import Series
@@ -18,7 +18,7 @@ def describe_outage(outage: OutageStatus) -> str:
 
 
 class OutageStatusHooks(StatusHooks):
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         """Returns a problem for each outage for which the consumer's messages wait. A circuit can stay open after its messages
         were withdrawn, dropped or cancelled; it is not reported then."""
         name = consumer["consumer"]
@@ -27,7 +27,7 @@ class OutageStatusHooks(StatusHooks):
             if outage["state"] != "retrying" or outage["age_s"] >= BLIP_S:
                 fix = f"see whether that system is up; `bothends keys list --consumer {name}` shows what waits"
                 fix += f". `bothends consumers resume {name}` tries at once" if outage["state"] == "probing" else ""
-                problems.append(ConsumerHealthProblem(describe_outage(outage), fix, "system_unavailable", outage["age_s"]))
+                problems.append(ConsumerProblem(describe_outage(outage), fix, "system_unavailable", outage["age_s"]))
         return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

@@ -19,8 +19,8 @@ from bothends.base.codecs.requests import (
 )
 from bothends.base.events import describe
 from bothends.core.consuming import DeliveryOutcome, InboxMessageState
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, needs_run, skip_run
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, needs_run, skip_run
 from bothends.engine.handling.transactions.hooks import HandlerTransactionHook
 from bothends.service import Handler
 from bothends.service.requests.reply_rows import BufferedReply, is_over, reply_row
@@ -37,18 +37,18 @@ _DROPPED = failure("dropped", "an upcaster of the receiver drops this version of
 class RequestReplyHook(HandlerTransactionHook):
     """Answers the requests that a consumer receives, and skips those whose caller has given up."""
 
-    def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    def skip_needless_runs(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Steps[None]:
         for delivery in filter(needs_run, deliveries):
             is_late = has_deadline(delivery) and is_over(dict(delivery.record.headers), config.now())
             if is_late and (not delivery.effects or (yield from _has_missed_deadline(config, delivery))):
                 skip_run(delivery, EXPIRED)
 
-    def skips_effects(self, config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
+    def skips_effects(self, config: ConsumerRuntimeView, delivery: Delivery) -> Steps[bool]:
         if is_missed := (yield from _has_missed_deadline(config, delivery)):
             skip_run(delivery, EXPIRED)
         return is_missed
 
-    def filter_emitted(self, config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[Sequence[OutboxRow]]:
+    def filter_emitted(self, config: ConsumerRuntimeView, rows: Sequence[OutboxRow]) -> Steps[Sequence[OutboxRow]]:
         """Writes the replies among ``rows`` into the inbox. Returns the other rows."""
         for row in rows:
             if isinstance(row, BufferedReply):
@@ -58,7 +58,7 @@ class RequestReplyHook(HandlerTransactionHook):
 
     def after_writes(
         self,
-        config: ConsumerConfigView,
+        config: ConsumerRuntimeView,
         outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
         dead_letters: Mapping[Delivery, ParkedOrDeadMessage],
         rows_added: Sequence[OutboxRow],
@@ -69,7 +69,7 @@ class RequestReplyHook(HandlerTransactionHook):
         rows = []
         for delivery, outcome in outcomes:
             headers = dict(delivery.record.headers)
-            ignored = delivery.decoded is DecodeResult.IGNORE
+            ignored = delivery.decoded is DecodeStatus.IGNORE
             is_request = not ignored if delivery.handler is None else delivery.handler.event.command
             if REPLY_TO not in headers or not is_request or outcome is DeliveryOutcome.PARKED:
                 continue
@@ -89,7 +89,7 @@ class RequestReplyHook(HandlerTransactionHook):
             yield from config.outbox.add(rows)
 
 
-def _read_stored_reply(config: ConsumerConfigView, delivery: Delivery) -> Steps[EncodedReply | None]:
+def _read_stored_reply(config: ConsumerRuntimeView, delivery: Delivery) -> Steps[EncodedReply | None]:
     """Returns the reply to a request that the inbox knows; None while the request waits for another run."""
     admin = config.store.admin
     inbox_row = yield from read_state(admin, config.number, delivery.name)
@@ -131,7 +131,7 @@ def has_deadline(delivery: Delivery, header: str = DEADLINE) -> bool:
     return delivery.handler is not None and delivery.handler.event.command and header in dict(delivery.record.headers)
 
 
-def _has_missed_deadline(config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
+def _has_missed_deadline(config: ConsumerRuntimeView, delivery: Delivery) -> Steps[bool]:
     """Returns whether a request has missed its deadline, and so must not run in a handler with ``effects=True``. No rollback
     undoes such a run, so the first decision is stored with the ``ctx.once`` calls, and binds all later runs and all workers.
     Runs outside a transaction."""

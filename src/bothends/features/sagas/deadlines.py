@@ -20,7 +20,11 @@ from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.brokers.contract import Broker, queues_for
 from bothends.engine.handling.transactions.delivery import read_stored
 from bothends.engine.worker.worker import Worker
-from bothends.features.lost_events.consumer_progress import ConsumerProgress, LogConsumerProgress, QueueConsumerProgress
+from bothends.features.lost_events.consumer_progress import (
+    ConsumerCatchUpProgress,
+    LogConsumerProgress,
+    QueueConsumerCatchUpProgress,
+)
 from bothends.service import Consumer
 from bothends.service.sagas.handler import SagaDeadlineMessage, request_of
 from bothends.stores import Store
@@ -135,13 +139,13 @@ class _SagaConsumerProgress:
         self._group = group
         self._idle_count = worker.idle_loop_count
         topics = worker.consumer.topics
-        self._measures: list[ConsumerProgress]
+        self._measures: list[ConsumerCatchUpProgress]
         if (queues := queues_for(broker, topics[0])) is None:
             self._measures = [LogConsumerProgress(broker, group, topics, 0.0)]
         else:
             self._measures = [
-                QueueConsumerProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), QUIET_S),
-                QueueConsumerProgress(queues, group, topics, lambda _: self._is_reading(), BUSY_S),
+                QueueConsumerCatchUpProgress(queues, group, topics, lambda _: self._was_idle() and self._is_reading(), QUIET_S),
+                QueueConsumerCatchUpProgress(queues, group, topics, lambda _: self._is_reading(), BUSY_S),
             ]
 
     def read_until_s(self, now_s: float) -> float:

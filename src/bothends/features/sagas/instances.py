@@ -15,7 +15,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTarge
 from bothends.errors import BothendsError, ConfigError
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.handler import record_change
-from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, SagaReplySignal, Signal, advance
+from bothends.service.sagas.machine import CARRIED_OUT, NOT_CARRIED_OUT, IncomingStepReplySignal, Signal, advance
 from bothends.stores.sagas import operations
 from bothends.stores.sagas.instance import SagaStepRecord, message_id
 from bothends.stores.sagas.instance_rows import SagaRow, save
@@ -140,7 +140,9 @@ class SagaInstanceAdmin:
         detail = {"step": name, "done": is_done}
         yield from audit(self._admin, actor, "sagas resolve", f"instance {row.id} of {self.name}", detail)
         return (
-            yield from self._apply(row, SagaReplySignal(steps[name], CARRIED_OUT if is_done else NOT_CARRIED_OUT, is_of_undo))
+            yield from self._apply(
+                row, IncomingStepReplySignal(steps[name], CARRIED_OUT if is_done else NOT_CARRIED_OUT, is_of_undo)
+            )
         )
 
     def _apply(self, row: SagaRow, signal: Signal) -> Steps[str]:

@@ -1,7 +1,7 @@
 """Adds a saga's open and stuck instances to the status, with the findings and gauges that follow."""
 
 from bothends.admin.console import AdminDatabase
-from bothends.admin.hooks import ConsumerHealthProblem, StatusHooks
+from bothends.admin.hooks import ConsumerProblem, StatusHooks
 from bothends.admin.status_types import ConsumerStatus
 from bothends.core.command_texts import argument
 from bothends.core.display import amount
@@ -35,7 +35,7 @@ class SagaStatusHooks(StatusHooks):
         if (count := database.ask(operations.count_open(admin, row.id))) or declared is not None:
             consumer["saga"] = {"open": count, "stuck": database.ask(operations.count_troubles(admin, row.id))}
 
-    def problems(self, consumer: ConsumerStatus) -> list[ConsumerHealthProblem]:
+    def problems(self, consumer: ConsumerStatus) -> list[ConsumerProblem]:
         if "saga" not in consumer:
             return []
         listing = f"`bothends sagas list {argument(consumer['consumer'])} --stuck` names them"
@@ -43,9 +43,7 @@ class SagaStatusHooks(StatusHooks):
         for trouble, count in consumer["saga"]["stuck"].items():
             what, fix = _TROUBLES.get(trouble, (trouble, "look with the newest release"))
             kind = "saga_overdue" if trouble == "overdue" else "saga_stuck"
-            problems.append(
-                ConsumerHealthProblem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble)
-            )
+            problems.append(ConsumerProblem(f"in {amount(count, 'instance')} {what}", f"{listing}; {fix}", kind, None, trouble))
         return problems
 
     def gauges(self, consumer: ConsumerStatus) -> dict[Series, float]:

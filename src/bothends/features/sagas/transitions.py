@@ -12,9 +12,9 @@ from bothends.service.sagas.definition import AbortRequested, SagaDefinition
 from bothends.service.sagas.machine import (
     CARRIED_OUT,
     NOT_CARRIED_OUT,
+    IncomingStepReplySignal,
     SagaDeadlineSignal,
     SagaEventSignal,
-    SagaReplySignal,
     Signal,
 )
 from bothends.service.sagas.values import pack_value, unpack
@@ -44,7 +44,7 @@ class SagaTransitionTrigger(NamedTuple):
         """Returns the signal with a newly decoded copy of its message, as a worker would pass it, since a handler may modify
         the message."""
         signal = self.signal
-        if not isinstance(signal, SagaEventSignal | SagaReplySignal) or isinstance(signal.value, FailureReply):
+        if not isinstance(signal, SagaEventSignal | IncomingStepReplySignal) or isinstance(signal.value, FailureReply):
             return signal
         declared = describe(type(signal.value))
         return signal._replace(value=unpack(pack_value(signal.value, declared), declared))
@@ -91,16 +91,18 @@ class SagaTransitionGenerator:
             if step.is_awaited:
                 for answer in self._list_answers(step):
                     yield SagaTransitionTrigger(
-                        f"{step.name} is answered with {type(answer).__qualname__}", SagaReplySignal(step, answer)
+                        f"{step.name} is answered with {type(answer).__qualname__}", IncomingStepReplySignal(step, answer)
                     )
-                yield SagaTransitionTrigger(f"{step.name} fails, and is a dead letter", SagaReplySignal(step, _FAILURE))
+                yield SagaTransitionTrigger(f"{step.name} fails, and is a dead letter", IncomingStepReplySignal(step, _FAILURE))
                 yield SagaTransitionTrigger(
-                    f"{step.name} is carried out, and its receiver does not reply", SagaReplySignal(step, CARRIED_OUT)
+                    f"{step.name} is carried out, and its receiver does not reply", IncomingStepReplySignal(step, CARRIED_OUT)
                 )
                 if step.due_s is not None:
                     yield SagaTransitionTrigger(f"{step.name} times out", SagaDeadlineSignal(step.name))
                 if step.due_s is not None and step.undo is not None:
-                    yield SagaTransitionTrigger(f"{step.name} is withdrawn by its receiver", SagaReplySignal(step, WITHDRAWN))
+                    yield SagaTransitionTrigger(
+                        f"{step.name} is withdrawn by its receiver", IncomingStepReplySignal(step, WITHDRAWN)
+                    )
         for wait in instance.waits:
             if wait.due_s is not None:
                 yield SagaTransitionTrigger(f"the wait for {' or '.join(wait.types)} times out", SagaDeadlineSignal(wait.name))
@@ -124,12 +126,12 @@ class SagaTransitionGenerator:
         unsettled = [step for step in instance.steps if step.is_unsettled]
         step = min(unsettled, key=lambda step: (step.status != "undoing", step.name), default=None)
         if step is not None and step.status == "undoing":
-            yield SagaTransitionTrigger(f"{step.name} is undone", SagaReplySignal(step, CARRIED_OUT, is_of_undo=True))
+            yield SagaTransitionTrigger(f"{step.name} is undone", IncomingStepReplySignal(step, CARRIED_OUT, is_of_undo=True))
         elif step is not None:
             # Raises if the step is no longer declared, since a worker could then not read its late reply.
             self._saga.step_of(step.command.type)
-            yield SagaTransitionTrigger(f"{step.name} is never carried out", SagaReplySignal(step, NOT_CARRIED_OUT))
-            yield SagaTransitionTrigger(f"{step.name} is carried out after all", SagaReplySignal(step, CARRIED_OUT))
+            yield SagaTransitionTrigger(f"{step.name} is never carried out", IncomingStepReplySignal(step, NOT_CARRIED_OUT))
+            yield SagaTransitionTrigger(f"{step.name} is carried out after all", IncomingStepReplySignal(step, CARRIED_OUT))
 
     def _list_answers(self, step: SagaStepRecord) -> list[object]:
         if step.command not in self._answers:

@@ -11,13 +11,13 @@ from dataclasses import replace
 from typing import Any
 
 from bothends.base.codecs.requests import WITHDRAW_AFTER, WITHDRAWN
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
 from bothends.engine.handling.transactions.delivery import Delivery, needs_run, skip_run
 from bothends.engine.handling.transactions.hooks import AfterTransaction, HandlerTransactionHook
 from bothends.features.requests.replies import EXPIRED, has_deadline
 from bothends.service.requests.reply_rows import is_over
 from bothends.stores.common.begun import (
-    UnfinishedMessageHistory,
+    WaitingMessageRunHistory,
     count_runs,
     record_withdrawals,
     select_not_begun,
@@ -29,10 +29,10 @@ from bothends.telemetry import logs
 _log = logs.get("worker")
 
 
-class SagaStepWithdrawalHook(HandlerTransactionHook):
+class WithdrawLateSagaStepsHook(HandlerTransactionHook):
     """Withdraws late saga steps, and records the runs of the others, so that no other worker withdraws them."""
 
-    def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    def skip_needless_runs(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Steps[None]:
         steps = _select_withdrawable(deliveries)
         late = [step for step in steps if is_over(dict(step.record.headers), config.now(), WITHDRAW_AFTER)]
         not_begun = yield from select_not_begun(config.store, config.number, map(_as_waiting, late))
@@ -41,7 +41,7 @@ class SagaStepWithdrawalHook(HandlerTransactionHook):
             if delivery.name in withdrawn:
                 skip_run(delivery, _WITHDRAWAL)
 
-    def before_runs(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[AfterTransaction | None]:
+    def before_runs(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[AfterTransaction | None]:
         """Records a run for each step that could be withdrawn later. A step whose withdrawal is already stored, for example by
         a worker with another copy of it, is withdrawn instead."""
         steps = _select_withdrawable(part)
@@ -64,9 +64,9 @@ def _select_withdrawable(deliveries: Sequence[Delivery]) -> list[Delivery]:
     return [step for step in steps if not (step.resent is not None or step.doubtful_runs or _as_waiting(step).has_run)]
 
 
-def _as_waiting(delivery: Delivery) -> UnfinishedMessageHistory:
+def _as_waiting(delivery: Delivery) -> WaitingMessageRunHistory:
     redrives = 0 if delivery.stored is None else delivery.stored.redrives
-    return UnfinishedMessageHistory(delivery.name, delivery.history, delivery.crashes, redrives)
+    return WaitingMessageRunHistory(delivery.name, delivery.history, delivery.crashes, redrives)
 
 
 def _reply_withdrawn(_: object, ctx: Any) -> None:

@@ -18,7 +18,7 @@ from bothends.stores.contract import TimerSteps
 from bothends.stores.faults import fault_of, is_refusal, sqlstate_of
 from bothends.stores.steps import StepFunctionRunner, run
 from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S
-from bothends.stores.troubles import OUTBOX, PermanentErrorReporter, safe_error_text
+from bothends.stores.troubles import OUTBOX, ServerErrorHealthReporter, safe_error_text
 from bothends.telemetry import logs
 
 SWEEP_S = 10.0
@@ -78,7 +78,7 @@ class TimerFiringSchedule:
         self.fire_at = max(self.fire_at, self._rest_until)
 
 
-class DueTimerFirer:
+class DueTimerOutboxWriter:
     """Fires due timers in batches, which adds their events to the outbox. ``ahead_s`` is how far ahead a probe looks for the
     next due timer, and must be longer than the time between two probes."""
 
@@ -138,10 +138,10 @@ class DueTimerFirer:
         return fired
 
 
-class RelayTimerSchedule(RelaySchedulerHook):
+class RelayTimerFiringHook(RelaySchedulerHook):
     """Lets a relay fire timers, on its own thread and connection."""
 
-    def __init__(self, firing: DueTimerFirer, run: StepFunctionRunner) -> None:
+    def __init__(self, firing: DueTimerOutboxWriter, run: StepFunctionRunner) -> None:
         self._firing = firing
         self._run = run
 
@@ -166,7 +166,7 @@ def _describe(error: Exception) -> str:
     return safe_error_text(error) if code is None else f"{safe_error_text(error)} (SQLSTATE {code})"
 
 
-class DebeziumTimerFiringLoop:
+class DebeziumTimerLoop:
     """Fires the due timers of an outbox that Debezium publishes. It looks for timers as often as a relay would renew a lease of
     ``lease_s``. ``connect`` lends a connection for each iteration."""
 
@@ -174,8 +174,8 @@ class DebeziumTimerFiringLoop:
         self._url = store.url
         self._connect = connect
         self._probe_every_s = lease_s / 4
-        self._firing = DueTimerFirer(store.timers, lease_s)
-        self._refusals = PermanentErrorReporter(store, OUTBOX, "timers", "the firing of timers", connect)
+        self._firing = DueTimerOutboxWriter(store.timers, lease_s)
+        self._refusals = ServerErrorHealthReporter(store, OUTBOX, "timers", "the firing of timers", connect)
 
     def run(self, stop: threading.Event, ready: threading.Event) -> None:
         ready.set()

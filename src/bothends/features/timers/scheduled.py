@@ -22,9 +22,9 @@ from bothends.stores.timers.scheduled_rows import (
     LAST_S,
     Kind,
     ScheduledEventContent,
+    ScheduledEventCriteria,
     ScheduledEventCursor,
     ScheduledEventRow,
-    ScheduledEventSearchCriteria,
 )
 
 Places = Mapping[AdminDatabase, Sequence[str]]
@@ -110,7 +110,7 @@ def page(where: Places, search: ScheduledEventFilter, limit: int, after: str | N
     now_s = first.ask(scheduled_rows.now_s(first.store.admin))
     since_s = max(cursor.due_s, _parse_time(search.since, now_s) if search.since else 0.0)
     until_s = _parse_time(search.until, now_s) if search.until else LAST_S
-    wanted = ScheduledEventSearchCriteria((), since_s, until_s, search.key, search.name)
+    wanted = ScheduledEventCriteria((), since_s, until_s, search.key, search.name)
     end_s = min(database.ask(scheduled_rows.search_end(database.store.admin, wanted)) for database in where)
     matches: list[ScheduledEventMatch] = []
     for database, sources in where.items():
@@ -202,9 +202,9 @@ def _search(where: Places, id: str | None, timer: str | None, due_s: float | Non
         entries = [] if timer is None else database.ask(scheduled_rows.with_timer_name(admin, sources, timer))
         if not entries and id is not None:
             wanted = (
-                ScheduledEventSearchCriteria(sources)
+                ScheduledEventCriteria(sources)
                 if due_s is None
-                else ScheduledEventSearchCriteria(sources, due_s - 0.001, due_s + 0.001)
+                else ScheduledEventCriteria(sources, due_s - 0.001, due_s + 0.001)
             )
             entries = database.ask(scheduled_rows.with_id(admin, _KINDS, wanted, id))
         matches += [ScheduledEventMatch(database, entry) for entry in entries]

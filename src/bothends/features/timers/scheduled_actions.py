@@ -21,7 +21,7 @@ from bothends.stores.common import tasks
 from bothends.stores.contract import AdminSteps
 from bothends.stores.steps import Steps
 from bothends.stores.timers import scheduled_rows
-from bothends.stores.timers.scheduled_rows import ScheduledEventRow, ScheduledEventSearchCriteria, Withdrawn
+from bothends.stores.timers.scheduled_rows import ScheduledEventCriteria, ScheduledEventRow, Withdrawn
 from bothends.stores.timers.timer_rows import TimerName
 
 READ_S = 1.0
@@ -97,7 +97,7 @@ def cancel_all(database: AdminDatabase, seen: ScheduledEventRow, actor: AuditAct
     if seen.kind == "timer" or not outcome.is_done:
         return outcome
     while others := database.ask(
-        scheduled_rows.with_id(database.store.admin, ["delayed"], ScheduledEventSearchCriteria([seen.source]), seen.id)
+        scheduled_rows.with_id(database.store.admin, ["delayed"], ScheduledEventCriteria([seen.source]), seen.id)
     ):
         if not all(cancel(database, other, actor).is_done for other in others):
             return ScheduledEventActionResult(
@@ -162,7 +162,7 @@ def _take(store: Store, seen: ScheduledEventRow) -> Steps[_WithdrawnDelayedEvent
     admin = store.admin
     yield from admin.give_way(_LOCK_S, _SILENT_S)
     yield from admin.lock(f"scheduled {seen.seq}")
-    wanted = ScheduledEventSearchCriteria([seen.source], seen.due_s - 0.001, seen.due_s + 0.001)
+    wanted = ScheduledEventCriteria([seen.source], seen.due_s - 0.001, seen.due_s + 0.001)
     entries = yield from scheduled_rows.with_id(admin, ["delayed"], wanted, seen.id)
     if (entry := next((candidate for candidate in entries if candidate.seq == seen.seq), None)) is None:
         return NOT_SCHEDULED

@@ -46,7 +46,7 @@ class RequestReplyClient(Protocol):
     async def ask_async(self, request: RequestReplyCall) -> Any: ...
 
 
-class DatabaseRequestReplyClient:
+class DbRequestReplyClient:
     """Sends the requests of ``Service.ask`` through the outbox, and polls the database for their replies. Any thread and any
     event loop may use it."""
 

@@ -30,7 +30,7 @@ class _RawReplyBody(bytes):
     """The undecoded body of any record in the reply topic. The caller that waits for the reply decodes it."""
 
 
-class _ReplyMessageFormat(ForeignJson):
+class _SingleTypeReplyFormat(ForeignJson):
     """The format of the reply topic. It gives every record, even a CloudEvent, the single type that the reply consumer handles,
     and leaves the headers unchanged."""
 
@@ -60,6 +60,6 @@ def declare_replies(consumer: Callable[..., Any], topic: str, source: str, schem
         ):
             _log.warning("reply_unexpected", request=id, effect="this service knows no such request; the reply is dropped")
 
-    replies = consumer("replies", topic=topic, format=_ReplyMessageFormat(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
+    replies = consumer("replies", topic=topic, format=_SingleTypeReplyFormat(id=ForeignJson.POSITION, type=_TYPE), inbox=False)
     replies.built_in = True
     replies.handle(_RawReplyBody)(store_reply)

@@ -39,7 +39,7 @@ from bothends.message import Message
 from bothends.outbox import Outbox
 from bothends.stores import Store
 from bothends.stores.requests.request_rows import ASK, add_request, ask_again, record_call
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Steps
 
 _TIMEOUT_MAX_S = 86_400
@@ -49,12 +49,12 @@ _read_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 @dataclass(eq=False)
-class HandlerSentRequestTracker:
+class HandlerOutgoingAskTracker:
     """Tracks the requests that one run of a handler with ``effects=True`` sends with ``ask``."""
 
     store: Store
     service: str
-    message: ExternalCallKey
+    message: ExternalCallPrimaryKey
     """Identifies the handler's message. Its ``name`` is not set."""
     key_digest: bytes
     is_over: Callable[[], bool]
@@ -68,7 +68,7 @@ class HandlerSentRequestTracker:
     """The latest ``ReplyTimeout`` that the consumer's own database has caused."""
 
 
-ASKING: ContextVar[HandlerSentRequestTracker | None] = ContextVar("bothends_asking", default=None)
+ASKING: ContextVar[HandlerOutgoingAskTracker | None] = ContextVar("bothends_asking", default=None)
 """The requests of the current handler run. None within a call of ``ctx.once``, which records the outcome of all that it
 sends."""
 BLOCKS: ContextVar[Callable[[str, str], bool] | None] = ContextVar("bothends_blocks", default=None)
@@ -201,7 +201,7 @@ class RequestReplyCall:
         if (run := self._run) is not None and self._is_in_database_of(run, store):
             yield from record_call(store.admin, run.message._replace(name=ASK + self.id), run.key_digest, reply, is_new=is_new)
 
-    def _is_in_database_of(self, run: HandlerSentRequestTracker, store: Store) -> bool:
+    def _is_in_database_of(self, run: HandlerOutgoingAskTracker, store: Store) -> bool:
         other = run.store
         return self._outbox.service == run.service or database_of(store.url, store.schema) == database_of(
             other.url, other.schema

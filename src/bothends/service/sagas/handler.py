@@ -17,8 +17,8 @@ from bothends.core.times import rfc3339
 from bothends.errors import Transient
 from bothends.message import Message
 from bothends.service.sagas.definition import SagaDefinition
-from bothends.service.sagas.machine import SagaDeadlineSignal, SagaEventSignal, SagaReplySignal, Signal, advance
-from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange, SagaStepIndex
+from bothends.service.sagas.machine import IncomingStepReplySignal, SagaDeadlineSignal, SagaEventSignal, Signal, advance
+from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaStateChange, SagaStepLookupTable
 from bothends.service.sagas.values import list_readings
 from bothends.stores.sagas import instance_rows
 from bothends.stores.sagas.instance import SagaInstanceState, SagaTimelineEntry, instance_of, message_id
@@ -69,7 +69,7 @@ def handle(saga: SagaDefinition, values: Sequence[object], messages: Sequence[Me
     keys = {row.id: row.key for row in by_id}
     rows = {row.key: row for row in by_id + by_key}
     scope.delivery.may_quote(body for row in rows.values() for body in _list_stored(saga, row.record.instance))
-    indexes = {key: SagaStepIndex(row.record.instance.steps) for key, row in rows.items()}
+    indexes = {key: SagaStepLookupTable(row.record.instance.steps) for key, row in rows.items()}
     changed: dict[str, SagaRow] = {}
     ignored = [] if arrivals else ["ignored: the saga does not accept it"]
     unix_s = datetime.fromisoformat(config.now()).timestamp()
@@ -141,8 +141,8 @@ def _warn(change: SagaStateChange, message: Message) -> None:
 
 
 def _match_answer(
-    saga: SagaDefinition, row: SagaRow | None, indexes: dict[str, SagaStepIndex], message: Message, value: object
-) -> SagaReplySignal:
+    saga: SagaDefinition, row: SagaRow | None, indexes: dict[str, SagaStepLookupTable], message: Message, value: object
+) -> IncomingStepReplySignal:
     """Finds the saga step that a reply belongs to. Raises Transient if there is none, so that the reply is retried: after a
     database restore, a reply can arrive before its command is sent again."""
     request = request_of(message)
@@ -150,14 +150,14 @@ def _match_answer(
     if row is not None and (place := indexes[row.key].by_digest.get(digest)) is not None:
         step = row.record.instance.steps[place]
         if request == message_id(row.id, step.name, "do"):
-            return SagaReplySignal(step, value)
+            return IncomingStepReplySignal(step, value)
         if request == message_id(row.id, step.name, "undo"):
             if step.status not in ("undoing", "undone"):
                 raise Transient(
                     f"saga {saga.name}: {step.name} of {row.key!r} was undone before a restore, and the instance is "
                     f"{row.record.instance.status} now; abort it, or put it right by hand"
                 )
-            return SagaReplySignal(step, value, is_of_undo=True)
+            return IncomingStepReplySignal(step, value, is_of_undo=True)
     raise Transient(
         f"saga {saga.name} knows no command {request!r:.100}, so nothing will undo it; if its instance was purged or erased, "
         f"discard this answer"

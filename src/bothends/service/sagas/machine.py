@@ -13,7 +13,7 @@ from bothends.base.events import EventType, describe
 from bothends.core.on_dead import DOUBTFUL_REASONS
 from bothends.errors import ConfigError, NotAwaited, Permanent, Undecodable
 from bothends.service.sagas.definition import AbortRequested, SagaDefinition, StepFailed, TimedOut
-from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange, SagaStepIndex
+from bothends.service.sagas.saga_context import OutgoingSagaMessage, SagaContext, SagaStateChange, SagaStepLookupTable
 from bothends.service.sagas.values import pack_state, pack_value, unpack, unpack_state
 from bothends.stores.sagas.instance import EncodedSagaValue, SagaInstanceState, SagaStepRecord
 
@@ -32,7 +32,7 @@ class SagaEventSignal(NamedTuple):
     value: object
 
 
-class SagaReplySignal(NamedTuple):
+class IncomingStepReplySignal(NamedTuple):
     """The reply to a saga step's command, or to its undo. ``value`` may be a ``FailureReply``."""
 
     step: SagaStepRecord
@@ -46,7 +46,7 @@ class SagaDeadlineSignal(NamedTuple):
     name: str
 
 
-Signal = SagaEventSignal | SagaReplySignal | SagaDeadlineSignal | AbortRequested
+Signal = SagaEventSignal | IncomingStepReplySignal | SagaDeadlineSignal | AbortRequested
 
 
 def advance(
@@ -55,19 +55,19 @@ def advance(
     instance: SagaInstanceState,
     signal: Signal,
     now_s: float = 0.0,
-    index: SagaStepIndex | None = None,
+    index: SagaStepLookupTable | None = None,
 ) -> SagaStateChange:
     """Applies one signal (event, reply, deadline or abort) to a saga instance, and returns the resulting change.
 
     Errors of the saga's handlers pass through. A duplicate reply or deadline changes nothing, and leaves no note. ``index`` is
     the step index from the instance's previous change, and is modified.
     """
-    change = SagaStateChange(key, now_s, instance, index or SagaStepIndex(instance.steps))
+    change = SagaStateChange(key, now_s, instance, index or SagaStepLookupTable(instance.steps))
     match signal:
         case SagaEventSignal(value):
             _take_event(saga, change, value)
             change.what = describe(type(value)).type
-        case SagaReplySignal(step, value, is_of_undo):
+        case IncomingStepReplySignal(step, value, is_of_undo):
             change.step = step.name
             prefix = "undo of " if is_of_undo else ""
             change.what = f"{prefix}{step.name}: {_describe_answer(value)}"

@@ -46,7 +46,7 @@ class SagaStateChange:
     key: str
     now_s: float
     instance: SagaInstanceState
-    index: SagaStepIndex = field(compare=False)
+    index: SagaStepLookupTable = field(compare=False)
     what: str = ""
     step: str = ""
     """The name of the step that the message is a reply or timeout for."""
@@ -84,7 +84,7 @@ class SagaStateChange:
 
     def abort(self) -> None:
         self.update(stage="aborted", waits=(), steps=tuple(replace(step, is_given_up=True) for step in self.instance.steps))
-        self.index = SagaStepIndex(self.instance.steps)
+        self.index = SagaStepLookupTable(self.instance.steps)
 
     def refuse_late_start(self, saga: SagaDefinition, why: str) -> Permanent:
         return Permanent(
@@ -225,7 +225,7 @@ class SagaContext(Generic[S]):
         return self._change.now_s + within.total_seconds()
 
 
-class SagaStepIndex:
+class SagaStepLookupTable:
     """An index of one saga instance's steps by name and status. It is built when the instance is read, and serves all its
     messages in that transaction. A step's place is its position in ``SagaInstanceState.steps``.
 

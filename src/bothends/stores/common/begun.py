@@ -12,7 +12,7 @@ from bothends.stores.steps import Steps
 Name = tuple[str, str]
 
 
-class UnfinishedMessageHistory(NamedTuple):
+class WaitingMessageRunHistory(NamedTuple):
     """An unfinished message, with the columns of its row in ``parked`` that show whether it has run. The defaults describe a
     message without such a row."""
 
@@ -27,7 +27,7 @@ class UnfinishedMessageHistory(NamedTuple):
         return bool(self.crashes or self.redrives or history_has_run(self.history))
 
 
-def select_not_begun(store: Store, consumer: int, messages: Iterable[UnfinishedMessageHistory]) -> Steps[set[Name]]:
+def select_not_begun(store: Store, consumer: int, messages: Iterable[WaitingMessageRunHistory]) -> Steps[set[Name]]:
     """Returns the (source, id) of those ``messages`` that have never started: no run is in progress, and none can have had an
     effect. Runs in or outside a transaction.
 

@@ -4,7 +4,7 @@ Every step function is one statement, and so one durable commit."""
 from typing import Any
 
 from bothends.stores.dialect import SqlBuilder
-from bothends.stores.rows import ExternalCallKey, ExternalCallRow
+from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow
 from bothends.stores.steps import Sql, Steps
 
 _ROW = "consumer = :consumer and message_id = :message_id and source = :source and name = :name"
@@ -21,14 +21,14 @@ class ExternalCallSteps:
     def __init__(self, texts: SqlBuilder) -> None:
         self._texts = texts
 
-    def _params(self, effect: ExternalCallKey) -> dict[str, Any]:
+    def _params(self, effect: ExternalCallPrimaryKey) -> dict[str, Any]:
         return effect._asdict() | self._texts.lease_clock()
 
-    def _sql(self, text: str, effect: ExternalCallKey, **params: Any) -> Sql:
+    def _sql(self, text: str, effect: ExternalCallPrimaryKey, **params: Any) -> Sql:
         return self._texts.sql(text, **self._params(effect), **params)
 
     def start(
-        self, effect: ExternalCallKey, *, key: str, worker: str, lease_s: float, key_digest: bytes | None = None
+        self, effect: ExternalCallPrimaryKey, *, key: str, worker: str, lease_s: float, key_digest: bytes | None = None
     ) -> Steps[int | None]:
         """Inserts the row for an external call, as ``in_progress`` with the idempotency ``key``. Returns 1, the number of this
         attempt, or None if the row exists already; it is then left unchanged. ``key_digest`` is the digest of the message's
@@ -45,7 +45,7 @@ class ExternalCallSteps:
         )
         return int(result.rows[0][0]) if result.rows else None
 
-    def read(self, effect: ExternalCallKey, *, worker: str, lease_s: float) -> Steps[ExternalCallRow | None]:
+    def read(self, effect: ExternalCallPrimaryKey, *, worker: str, lease_s: float) -> Steps[ExternalCallRow | None]:
         """Returns the stored state of an external call, or None. ``leased`` is True only if *another* worker has a lease on the
         call."""
         # A lease that ends much later than possible was written before the clock was set back, so it counts as expired. The
@@ -63,7 +63,7 @@ class ExternalCallSteps:
         state, key, value, error, runs, leased, left_s = result.rows[0]
         return ExternalCallRow(state, key, value, error, runs, bool(leased), float(left_s) if leased else 0.0)
 
-    def claim(self, effect: ExternalCallKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
+    def claim(self, effect: ExternalCallPrimaryKey, *, worker: str, lease_s: float, runs: int) -> Steps[int | None]:
         """Claims an external call for another attempt, if it is not completed and its count of ``runs`` is unchanged since it
         was read. Returns the number of the new attempt, or None if another worker was faster."""
         result = yield from self._texts.change_returning(
@@ -77,7 +77,7 @@ class ExternalCallSteps:
         )
         return int(result.rows[0][0]) if result.rows else None
 
-    def renew(self, effect: ExternalCallKey, *, worker: str, lease_s: float) -> Steps[None]:
+    def renew(self, effect: ExternalCallPrimaryKey, *, worker: str, lease_s: float) -> Steps[None]:
         """Extends this worker's lease on an external call in progress. Called three times per lease period. Safe to repeat."""
         yield self._sql(
             f"update {{s}}.effects set lease_until = {{lease:lease_s}} where {_ROW} and worker = :worker "
@@ -87,7 +87,7 @@ class ExternalCallSteps:
             lease_s=lease_s,
         )
 
-    def complete(self, effect: ExternalCallKey, *, result: bytes) -> Steps[bool]:
+    def complete(self, effect: ExternalCallPrimaryKey, *, result: bytes) -> Steps[bool]:
         """Marks an external call as ``completed`` and stores its result, whichever attempt made the call. Returns False, and
         keeps the first result, if it was completed already."""
         done = yield self._sql(
@@ -98,7 +98,7 @@ class ExternalCallSteps:
         )
         return done.count == 1
 
-    def fail(self, effect: ExternalCallKey, *, worker: str, runs: int, state: str, error: str) -> Steps[None]:
+    def fail(self, effect: ExternalCallPrimaryKey, *, worker: str, runs: int, state: str, error: str) -> Steps[None]:
         """Stores how attempt number ``runs`` of an external call failed (``refused``, ``not_sent``, ``unknown``). Changes
         nothing if a later attempt has begun."""
         yield self._sql(

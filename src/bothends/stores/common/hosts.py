@@ -14,7 +14,7 @@ from bothends.stores.dialect import AdminSteps
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.lost_events import received_manifests
 from bothends.stores.meta import Seen
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Steps
 
 
@@ -59,7 +59,7 @@ class ConsumerStatePollResult(NamedTuple):
     """The database's clock in Unix seconds; None without ``news``."""
 
 
-class ConsumerProgressReport(NamedTuple):
+class ProcessedCountReport(NamedTuple):
     """A consumer's periodic progress report: how many messages it has processed since the last one, and whether to record a
     worker's heartbeat. These are the arguments of ``InboxSteps.consumed``."""
 
@@ -130,7 +130,7 @@ class HostSteps:
             else ConsumerStatePollResult(news, False, None)
         )
 
-    def report(self, reports: Sequence[ConsumerProgressReport]) -> Steps[set[int]]:
+    def report(self, reports: Sequence[ProcessedCountReport]) -> Steps[set[int]]:
         """Stores the progress reports of several consumers at once, like ``InboxSteps.consumed``. Returns the consumers whose
         report was stored; the caller stores the others one by one."""
         yield from ()
@@ -155,7 +155,7 @@ class HostSteps:
         for consumer, consumer_leases in leases.items():
             yield from self._store.inbox.renew(consumer, consumer_leases, lease_s=lease_s)
 
-    def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:
+    def renew_calls(self, effects: Sequence[ExternalCallPrimaryKey], *, worker: str, lease_s: float) -> Steps[None]:
         """Extends this worker's leases on several external calls in progress, like ``ExternalCallSteps.renew``."""
         for effect in effects:
             yield from self._store.effects.renew(effect, worker=worker, lease_s=lease_s)

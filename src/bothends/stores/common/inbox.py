@@ -12,11 +12,11 @@ from bothends.stores.common.parked_messages import Name
 from bothends.stores.consumers import LOST_TOPIC, SEEN_MAX, StoredConsumer, applications, by_name, recorded
 from bothends.stores.coverage import note_start
 from bothends.stores.inbox_types import (
+    ConsumerRow,
     InboxAdmission,
     InboxEntryState,
     NewInboxEntry,
     ProgressReportReply,
-    RegisteredConsumerRow,
     UnfinishedHandlerRun,
 )
 from bothends.stores.limits.counter_rows import RateLimitSteps
@@ -60,7 +60,7 @@ class InboxSteps(RateLimitSteps):
         database: str = "",
         adopt: bool = False,
         find: Callable[[list[StoredConsumer]], StoredConsumer | None] | None = None,
-    ) -> Steps[RegisteredConsumerRow]:
+    ) -> Steps[ConsumerRow]:
         """Creates the consumer's row at its first start, and finds and updates it at each later one. Two workers that register
         at the same time must get the same row. Runs in the caller's transaction.
 
@@ -101,7 +101,7 @@ class InboxSteps(RateLimitSteps):
         for topic in sorted(set(topics) - set(known.topics)) if known is not None else ():
             yield from note_start(self._texts, id, topic)
         first = known is None or not known.topics or group != known.group
-        return RegisteredConsumerRow(id, start, bool(paused), first, processed, group, json.loads(topic_ids), broker)
+        return ConsumerRow(id, start, bool(paused), first, processed, group, json.loads(topic_ids), broker)
 
     def reads(self, consumer: int, broker: str, topic_ids: Mapping[str, str]) -> Steps[list[str]]:
         """Records which topics a consumer reads, with the ids that the ``broker`` has given them. Returns the topics whose id

@@ -19,7 +19,7 @@ _BEGUN = """
     from {s}.runs r where r.consumer {any:consumers} and not r.voided order by r.id desc limit :most"""
 
 
-class HandlerRunInProgress(NamedTuple):
+class ActiveHandlerRun(NamedTuple):
     """A handler run that has begun and not ended, as read from its start marker."""
 
     id: int
@@ -37,7 +37,7 @@ class HandlerRunInProgress(NamedTuple):
     """Whether the worker's process is alive; None if this process cannot determine that."""
 
 
-class RunningCallNote(NamedTuple):
+class CurrentCallInBatch(NamedTuple):
     """Identifies the handler call that is currently running within a batch, whose start marker is ``run``."""
 
     worker: str
@@ -58,13 +58,13 @@ class RunningSteps:
     def __init__(self, texts: AdminSteps) -> None:
         self._texts = texts
 
-    def begun(self, consumers: Collection[int]) -> Steps[list[HandlerRunInProgress]]:
+    def begun(self, consumers: Collection[int]) -> Steps[list[ActiveHandlerRun]]:
         """Returns the open start markers of these consumers, the newest first and at most MARKERS_MAX. Only reads. Runs outside
         a transaction."""
         result = yield self._texts.sql(_BEGUN, consumers=self._texts.values(consumers), most=MARKERS_MAX)
         local_liveness = {name: lives(name, self._texts.dialect.has_server) for name in {row[2] for row in result.rows}}
         markers = [
-            HandlerRunInProgress(
+            ActiveHandlerRun(
                 id,
                 consumer,
                 worker,
@@ -79,12 +79,12 @@ class RunningSteps:
         ]
         return (yield from self._completed(markers)) if markers else []
 
-    def _completed(self, markers: Sequence[HandlerRunInProgress]) -> Steps[list[HandlerRunInProgress]]:
+    def _completed(self, markers: Sequence[ActiveHandlerRun]) -> Steps[list[ActiveHandlerRun]]:
         """Returns the start markers with any details added that only this kind of database can supply."""
         yield from ()
         return list(markers)
 
-    def note(self, notes: Sequence[RunningCallNote]) -> Steps[bool]:
+    def note(self, notes: Sequence[CurrentCallInBatch]) -> Steps[bool]:
         """Stores which call of each batch is running, for ``begun``. Returns False if that must be tried again. Runs outside a
         transaction. Safe to repeat.
 

@@ -11,8 +11,8 @@ from typing import Any, Literal, NamedTuple
 
 from bothends.core.begun import failed_runs
 from bothends.stores import Store
-from bothends.stores.common.begun import UnfinishedMessageHistory, select_not_begun
-from bothends.stores.common.running import HandlerRunInProgress
+from bothends.stores.common.begun import WaitingMessageRunHistory, select_not_begun
+from bothends.stores.common.running import ActiveHandlerRun
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.steps import Sql, Steps, prefixed
 
@@ -147,7 +147,7 @@ def is_parked_and_not_begun(store: Store, call: TaskCallRow) -> Steps[bool]:
     )
     for consumer, *columns in result.rows:
         return bool(
-            (yield from select_not_begun(store, consumer, [UnfinishedMessageHistory((call.source, call.id), *columns)]))
+            (yield from select_not_begun(store, consumer, [WaitingMessageRunHistory((call.source, call.id), *columns)]))
         )
     return False
 
@@ -229,7 +229,7 @@ def end(admin: AdminSteps, source: str, id: str, progress: DjangoTaskStatusRecor
 
 def read(
     store: Store, source: str, id: str
-) -> Steps[tuple[TaskCallRow, DjangoTaskStatusRecord, list[HandlerRunInProgress]] | None]:
+) -> Steps[tuple[TaskCallRow, DjangoTaskStatusRecord, list[ActiveHandlerRun]] | None]:
     """Returns a task call, its progress, and, if it is unfinished, its start markers, the newest first. Returns None for an
     unknown call. Runs in or outside a transaction."""
     if (call := (yield from row(store.admin, source, id))) is None:
@@ -259,7 +259,7 @@ def row(admin: AdminSteps, source: str, id: str) -> Steps[TaskCallRow | None]:
     return TaskCallRow(*result.rows[0]) if result.rows else None
 
 
-def _look(store: Store, call: TaskCallRow) -> Steps[tuple[list[HandlerRunInProgress], DjangoTaskStatusRecord | None]]:
+def _look(store: Store, call: TaskCallRow) -> Steps[tuple[list[ActiveHandlerRun], DjangoTaskStatusRecord | None]]:
     """Returns a task call's start markers, and its progress according to the inbox. A marker is deleted only when the inbox has
     the outcome, so reading in this order misses no run."""
     [(number,)] = (yield store.admin.sql(_NAMED_CONSUMER, name=call.consumer)).rows

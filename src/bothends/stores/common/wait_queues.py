@@ -5,7 +5,7 @@ import json
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from bothends.core.consuming import BlockedKeyState
+from bothends.core.consuming import KeyBlockReason
 from bothends.stores.common.parked_messages import KEY, ParkedMessageSteps
 from bothends.stores.inbox_types import BlockedKeyLease
 from bothends.stores.rows import OrderingKey
@@ -90,7 +90,7 @@ class WaitQueueSteps(ParkedMessageSteps):
         """Ends the lease on a key, and puts the key into a wait queue: at its own place, or as the ``last``. Messages that were
         parked behind a failure count as merely waiting from now on, and no longer against ``parked_max``. Runs in the caller's
         transaction, after ``hold``."""
-        if lease.state != BlockedKeyState.WAITING.value:
+        if lease.state != KeyBlockReason.WAITING.value:
             yield self._of(f"update {{s}}.parked set reason = 'waiting' where {KEY} and reason = 'behind'", consumer, lease.key)
         end = f"(select turn + 1 from {{s}}.blocked_keys where {IN_LINE} and line = :line order by turn desc limit 1)"
         yield self._of(

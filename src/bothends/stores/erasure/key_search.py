@@ -79,7 +79,7 @@ _MAY_BE_TASK = f"e.type in ('', '{TASK_TYPE}')"
 headers."""
 
 
-class ErasureSearchCriteria(NamedTuple):
+class ErasureCriteria(NamedTuple):
     """The criteria of a search for rows to erase: rows with one of ``keys``, and rows without a key whose id or a header value
     is one of them."""
 
@@ -191,7 +191,7 @@ def _has_marker(admin: AdminSteps, column: str, marker: bytes | str) -> str:
     return admin.contains(column, "marker") if marker else f"{column} is not null"
 
 
-def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: ErasureSearchCriteria) -> str:
+def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: ErasureCriteria) -> str:
     """Returns three SQL columns that are only filled for rows without a key: the id, the headers, and whether the row may be a
     matching task call."""
     is_call = "false" if wanted.header else f"{_MAY_BE_TASK} and {_has_marker(admin, 'e.body', wanted.marker)}"
@@ -202,7 +202,7 @@ def _if_keyless(admin: AdminSteps, key: str, id: str, wanted: ErasureSearchCrite
     )
 
 
-def event_scan(admin: AdminSteps, table: EventTable, wanted: ErasureSearchCriteria) -> ErasureTableScan:
+def event_scan(admin: AdminSteps, table: EventTable, wanted: ErasureCriteria) -> ErasureTableScan:
     def selects(key: bytes | None, id: str | None, headers: bytes | None, is_call: bool) -> bool:
         return is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys
 
@@ -226,7 +226,7 @@ def _as_fetched(id: str, *fields: Any) -> tuple[Any, ...]:
     return 0, 0, 0, id.encode(), *before, time.encode(), version, attributes, headers
 
 
-def kept_scan(admin: AdminSteps, wanted: ErasureSearchCriteria) -> ErasureTableScan:
+def kept_scan(admin: AdminSteps, wanted: ErasureCriteria) -> ErasureTableScan:
     return ErasureTableScan("kept", _has_marker(admin, "e.events", wanted.marker), bool, {"marker": wanted.marker})
 
 
@@ -237,7 +237,7 @@ def kept_rows(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[ErasableEven
 
 
 def received_scan(
-    admin: AdminSteps, table: ReceivedTable, wanted: ErasureSearchCriteria, short_keys: Collection[bytes]
+    admin: AdminSteps, table: ReceivedTable, wanted: ErasureCriteria, short_keys: Collection[bytes]
 ) -> ErasureTableScan:
     """Returns the scan that finds the ``wanted`` parked messages or dead letters. ``short_keys`` are the keys as ``queue_key``
     shortens them."""
@@ -271,7 +271,7 @@ def digest_scan(table: DigestTable, consumer: int | None, selects: Callable[[byt
     )
 
 
-def saga_scan(admin: AdminSteps, wanted: ErasureSearchCriteria, ids: Collection[str]) -> ErasureTableScan:
+def saga_scan(admin: AdminSteps, wanted: ErasureCriteria, ids: Collection[str]) -> ErasureTableScan:
     """Returns the scan that finds saga instances with a ``wanted`` key or one of the ``ids``, and those that seem to have
     stored a message with such a key."""
 
@@ -284,7 +284,7 @@ def saga_scan(admin: AdminSteps, wanted: ErasureSearchCriteria, ids: Collection[
 
 
 def saga_instances(
-    admin: AdminSteps, wanted: ErasureSearchCriteria, ids: Collection[str], refs: Sequence[Ref]
+    admin: AdminSteps, wanted: ErasureCriteria, ids: Collection[str], refs: Sequence[Ref]
 ) -> Steps[list[tuple[Ref, SagaRow]]]:
     """Reads and decodes those saga instances among ``refs`` that may concern the ``wanted`` keys. Others are not decoded, so
     that a damaged instance of another key stops nothing."""
@@ -303,7 +303,7 @@ def _stored_keys(record: bytes) -> Iterator[bytes]:
         yield record[begin : begin + (short[0] & 0x1F if short else int.from_bytes(longer))]
 
 
-def task_scan(admin: AdminSteps, wanted: ErasureSearchCriteria) -> ErasureTableScan:
+def task_scan(admin: AdminSteps, wanted: ErasureCriteria) -> ErasureTableScan:
     """Returns the scan that finds task calls whose id is a ``wanted`` key, or whose arguments or result may contain one."""
     marker = wanted.marker.decode() if wanted.marker.isascii() else ""  # this table's JSON escapes all other characters
     has_marker = f"{_has_marker(admin, 'e.call', marker)} or {_has_marker(admin, 'e.outcome', marker)}"

@@ -24,7 +24,7 @@ _CONSUMERS_MAX = 200
 it asks again."""
 
 
-class RateLimitCountersSnapshot(NamedTuple):
+class RateLimitLastGrantTimes(NamedTuple):
     """The stored state of some rate limit counters: the Unix time of each one's latest granted slot, its ``turns``, and the
     database's time. A counter without a row has the time 0."""
 
@@ -33,9 +33,9 @@ class RateLimitCountersSnapshot(NamedTuple):
     now_s: float
 
 
-def _to_slots(rows: Sequence[tuple[str, float, str, float]]) -> RateLimitCountersSnapshot:
+def _to_slots(rows: Sequence[tuple[str, float, str, float]]) -> RateLimitLastGrantTimes:
     latest = {name: slot_at for name, slot_at, _, _ in rows}
-    return RateLimitCountersSnapshot(
+    return RateLimitLastGrantTimes(
         latest, {name: SharedLimitTurns.parse(turns) for name, _, turns, _ in rows}, max(row[3] for row in rows)
     )
 
@@ -44,7 +44,7 @@ def _as_rows(names: Collection[str]) -> str:
     return json.dumps([{"name": name} for name in names])
 
 
-def read_slots(texts: SqlBuilder, counters: Collection[str]) -> Steps[RateLimitCountersSnapshot]:
+def read_slots(texts: SqlBuilder, counters: Collection[str]) -> Steps[RateLimitLastGrantTimes]:
     """Reads the state of these rate limit counters without locking them. ``counters`` must not be empty. Runs outside a
     transaction."""
     result = yield texts.sql(
@@ -90,7 +90,7 @@ class RateLimitSteps(WaitQueueSteps):
     so it is freed when the marker is deleted or its worker dies.
     """
 
-    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitCountersSnapshot]:
+    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitLastGrantTimes]:
         """Locks these limit counters, creating missing ones, and returns their state. Locks in the order of their names to
         avoid deadlocks. Must be the first step of the caller's transaction."""
         result = yield from self._texts.upsert(

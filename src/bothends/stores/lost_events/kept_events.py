@@ -29,7 +29,7 @@ _ID, _ATTRIBUTES = 3, 12
 _HEAD = "select id, source, topic, at, count, size, coalesce(manifest, 0), length(ids) from {s}.kept"
 
 
-class PublishedEventRetention(NamedTuple):
+class ResendRetentionPolicy(NamedTuple):
     """How long a source's published events are kept for resending. After keeping is turned off, the period still applies to the
     events that are stored."""
 
@@ -52,7 +52,7 @@ class EventBatchToRetain(NamedTuple):
     events: bytes
 
 
-class RetainedPageMetadata(NamedTuple):
+class ResendArchivePageHeader(NamedTuple):
     """The metadata of a stored page of published events, without the events themselves."""
 
     id: int
@@ -66,7 +66,7 @@ class RetainedPageMetadata(NamedTuple):
     ids_size: int
 
 
-class EventManifestCountersRow(NamedTuple):
+class ManifestCountersRow(NamedTuple):
     """The manifest counters of one source and topic whose published events are kept: a row of ``kept_topics``."""
 
     source: str
@@ -87,22 +87,22 @@ def now_s(texts: SqlBuilder) -> Steps[float]:
 # What each source has declared. Any relay of an outbox may publish any source's events.
 
 
-def keeps(texts: SqlBuilder) -> Steps[dict[str, PublishedEventRetention]]:
+def keeps(texts: SqlBuilder) -> Steps[dict[str, ResendRetentionPolicy]]:
     """Returns, by source, how long its published events are kept. An unreadable row stops no relay: all events of that source
     are kept, but no period counts as completely kept."""
     result = yield texts.sql(
         f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most", **beginning(meta.KEEP), most=_SOURCES_MAX
     )
     return {
-        name.removeprefix(meta.KEEP): PublishedEventRetention(math.inf, True, at, at)
+        name.removeprefix(meta.KEEP): ResendRetentionPolicy(math.inf, True, at, at)
         if fields is None
-        else PublishedEventRetention(*astuple(fields))
+        else ResendRetentionPolicy(*astuple(fields))
         for name, value, at in result.rows
         for fields in [meta.parsed(value, meta.EventRetentionFields)]
     }
 
 
-def set_keep(texts: SqlBuilder, source: str, declared: PublishedEventRetention) -> Steps[None]:
+def set_keep(texts: SqlBuilder, source: str, declared: ResendRetentionPolicy) -> Steps[None]:
     yield from texts.upsert(
         "insert into {s}.meta (name, value) values (:name, :value)",
         unique="name",
@@ -141,26 +141,26 @@ def keep(admin: AdminSteps, held: HeldEventSteps, me: int, pages: Sequence[Event
     return held.fenced(me, [FenceableStatement(text, params, " order by n" if len(pages) > 1 else "")], flush=False)
 
 
-def topics(texts: SqlBuilder) -> Steps[list[EventManifestCountersRow]]:
+def topics(texts: SqlBuilder) -> Steps[list[ManifestCountersRow]]:
     result = yield texts.sql(
-        f"select {', '.join(EventManifestCountersRow._fields)} from {{s}}.kept_topics order by ended, source, topic limit "
+        f"select {', '.join(ManifestCountersRow._fields)} from {{s}}.kept_topics order by ended, source, topic limit "
         f"{_TOPICS_MAX}"
     )
-    return [EventManifestCountersRow(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
+    return [ManifestCountersRow(*row[:-1], bool(row[-1])) for row in result.rows]  # type: ignore[call-arg]
 
 
-def unlisted(texts: SqlBuilder, most: int) -> Steps[list[RetainedPageMetadata]]:
+def unlisted(texts: SqlBuilder, most: int) -> Steps[list[ResendArchivePageHeader]]:
     """Returns the oldest pages of kept events that no manifest lists yet."""
     result = yield texts.sql(f"{_HEAD} where manifest is null order by id limit :most", most=most)
-    return [RetainedPageMetadata(*row) for row in result.rows]
+    return [ResendArchivePageHeader(*row) for row in result.rows]
 
 
 def list_pages(
     held: HeldEventSteps,
     texts: SqlBuilder,
     me: int,
-    now: EventManifestCountersRow,
-    pages: Sequence[Sequence[RetainedPageMetadata]],
+    now: ManifestCountersRow,
+    pages: Sequence[Sequence[ResendArchivePageHeader]],
 ) -> Steps[bool]:
     """Assigns each group of kept ``pages`` to a manifest, numbered up to ``now.listed``, and stores the topic's new state
     ``now``. Returns False, and changes nothing, if the relay's registration ``me`` has ended."""
@@ -170,7 +170,7 @@ def list_pages(
     ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
     values = ", ".join(
-        f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(EventManifestCountersRow._fields, casts, strict=True)
+        f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(ManifestCountersRow._fields, casts, strict=True)
     )
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
     return held.fenced(
@@ -182,7 +182,7 @@ def list_pages(
                 {"numbers": json.dumps(listed), "pages": texts.values(entry["page"] for entry in listed)},
             ),
             FenceableStatement(
-                f"insert into {{s}}.kept_topics ({', '.join(EventManifestCountersRow._fields)}) select {values} where true",
+                f"insert into {{s}}.kept_topics ({', '.join(ManifestCountersRow._fields)}) select {values} where true",
                 now._asdict(),
                 texts.on_conflict("source, topic", changed),
             ),
@@ -190,7 +190,7 @@ def list_pages(
     )
 
 
-def note_added(texts: SqlBuilder, topic: EventManifestCountersRow, number: int) -> Steps[None]:
+def note_added(texts: SqlBuilder, topic: ManifestCountersRow, number: int) -> Steps[None]:
     """Records that the topic's manifests up to ``number`` have been added to the outbox. Safe to repeat."""
     yield texts.change(
         "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number",
@@ -244,7 +244,7 @@ def first_page(
 
 def manifests_of(
     texts: SqlBuilder,
-    topic: EventManifestCountersRow,
+    topic: ManifestCountersRow,
     *,
     since: float | None,
     until: float | None,
@@ -262,13 +262,13 @@ def manifests_of(
     return None if result.rows[0][0] is None else (result.rows[0][0], result.rows[0][1])
 
 
-def heads(texts: SqlBuilder, source: str, topic: str | None, after: int) -> Steps[tuple[list[RetainedPageMetadata], int]]:
+def heads(texts: SqlBuilder, source: str, topic: str | None, after: int) -> Steps[tuple[list[ResendArchivePageHeader], int]]:
     """Scans the next pages of kept events after the id ``after``. Returns the metadata of those with events of this source and
     topic (None: any), at most 8 MB, and the id at which to continue. That id equals ``after`` when no pages are left."""
-    selected: list[RetainedPageMetadata] = []
+    selected: list[ResendArchivePageHeader] = []
     size = 0
     for row in (yield texts.sql(f"{_HEAD} where id > :after order by id limit {_HEADS_MAX}", after=after)).rows:
-        head = RetainedPageMetadata(*row)
+        head = ResendArchivePageHeader(*row)
         if head.count and head.source == source and topic in (None, head.topic):
             if selected and size + head.size > _READ_BYTES:
                 break
@@ -306,7 +306,7 @@ def attributes_of(texts: SqlBuilder, source: str, topic: str, manifest: int, ids
 
 def manifest_rows(
     texts: SqlBuilder,
-    topic: EventManifestCountersRow,
+    topic: ManifestCountersRow,
     first: int,
     last: int,
     *,
@@ -352,7 +352,7 @@ def manifest_rows(
     }
 
 
-def _last_page_time(texts: SqlBuilder, topic: EventManifestCountersRow) -> Steps[float]:
+def _last_page_time(texts: SqlBuilder, topic: ManifestCountersRow) -> Steps[float]:
     """Returns the time of the topic's last page, except for the empty one that ends it. After that time this database may
     have been a backup, whose original went on publishing."""
     result = yield texts.sql(

@@ -23,7 +23,7 @@ class MissingEventTotals(NamedTuple):
     """How many of the missing events belong to manifests that a restored producer no longer knows."""
 
 
-class DismissedEventManifest(NamedTuple):
+class DismissedManifest(NamedTuple):
     """A manifest that an operator has dismissed, with the events that were still missing from it."""
 
     origin: int
@@ -75,7 +75,7 @@ def incomplete_manifests(
     return [(number, decode_pages(pages) if with_pages else ()) for number, pages in result.rows]
 
 
-def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[DismissedEventManifest]]:
+def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[DismissedManifest]]:
     """Locks the consumer's manifests, deletes those that have missing events, and returns them."""
     yield from admin.lock(f"manifests {consumer}")
     gone = yield from admin.change_returning(
@@ -83,7 +83,7 @@ def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[DismissedEven
         returning="origin, count, pages",
         consumer=consumer,
     )
-    return [DismissedEventManifest(*row) for row in gone.rows]
+    return [DismissedManifest(*row) for row in gone.rows]
 
 
 def now_s(texts: SqlBuilder) -> Steps[float]:

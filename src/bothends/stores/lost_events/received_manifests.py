@@ -12,7 +12,7 @@ import msgspec
 from bothends.base.codecs import manifests
 from bothends.base.codecs.cloudevents import is_name
 from bothends.base.codecs.manifests import Page, PublishedEventsManifest
-from bothends.core.gaps import MissingNumberRange, filled, opened
+from bothends.core.gaps import MissingIntegerRange, filled, opened
 from bothends.core.times import plausible_time
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.steps import Steps
@@ -42,7 +42,7 @@ class EventLossTrackingRow(NamedTuple):
     epoch: str
     began: float
     number: int
-    gaps: list[MissingNumberRange]
+    gaps: list[MissingIntegerRange]
     since: float
     until: float
     stated: float
@@ -52,7 +52,7 @@ class EventLossTrackingRow(NamedTuple):
     checked_at: float
 
 
-class IncompleteEventManifest(NamedTuple):
+class ManifestWithMissingEvents(NamedTuple):
     """A received manifest that is not fully accounted for, with the events that the inbox lacked at the last check."""
 
     id: int
@@ -81,7 +81,8 @@ def source_of(stored: EventLossTrackingRow, now_s: float) -> EventLossTrackingRo
     """Converts the raw values of a ``sources`` row: parses its gaps, and replaces implausible times by 0."""
     return stored._replace(
         gaps=[
-            MissingNumberRange(first, last, plausible_time(since, now_s)) for first, last, since in json.loads(str(stored.gaps))
+            MissingIntegerRange(first, last, plausible_time(since, now_s))
+            for first, last, since in json.loads(str(stored.gaps))
         ],
         ended=bool(stored.ended),
         began=plausible_time(stored.began, now_s),
@@ -273,7 +274,7 @@ def _advanced(was: EventLossTrackingRow, manifest: PublishedEventsManifest, unti
         return None
     # An old number with a later time fills no gap: the producer's file was restored, and counts on from there.
     if manifest.number > was.number + 1:
-        gaps = opened(gaps, MissingNumberRange(was.number + 1, manifest.number - 1, was.until))
+        gaps = opened(gaps, MissingIntegerRange(was.number + 1, manifest.number - 1, was.until))
     return was._replace(number=manifest.number, gaps=gaps, until=until, stated=manifest.until, ended=manifest.last)
 
 
@@ -350,7 +351,7 @@ def open_manifests(
     after: int,
     most: int,
     but: Sequence[int] = (),
-) -> Steps[list[IncompleteEventManifest]]:
+) -> Steps[list[ManifestWithMissingEvents]]:
     """Returns up to ``most`` of the consumer's manifests after the id ``after``: those with ``missing`` events, or else those
     that await their check. Leaves out manifests of the sources in ``but``."""
     result = yield texts.sql(
@@ -362,7 +363,7 @@ def open_manifests(
         but=texts.values(but),
     )
     return [
-        IncompleteEventManifest(id, origin, number, missing, manifests.decode_pages(pages))
+        ManifestWithMissingEvents(id, origin, number, missing, manifests.decode_pages(pages))
         for id, origin, number, pages in result.rows
     ]
 
@@ -382,7 +383,7 @@ def absent(texts: SqlBuilder, consumer: int, source: str, ids: Sequence[str]) ->
 
 
 def settle(
-    texts: SqlBuilder, was: IncompleteEventManifest, left: Sequence[Page], *, missing: bool, unverified: int = 0
+    texts: SqlBuilder, was: ManifestWithMissingEvents, left: Sequence[Page], *, missing: bool, unverified: int = 0
 ) -> Steps[None]:
     """Stores which events of a manifest are still absent (``left``), and whether they count as missing. Deletes the manifest if
     none are. Runs in the caller's transaction."""

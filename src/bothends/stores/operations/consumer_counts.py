@@ -21,7 +21,7 @@ _LINES = f"""
     from named where name is not null"""
 
 
-class ConsumerState(NamedTuple):
+class ConsumerLivenessRow(NamedTuple):
     """A consumer's names, topics and pause state, with the seconds since its last heartbeat and its first start."""
 
     id: int
@@ -71,7 +71,7 @@ class ProcessedMessageStats(NamedTuple):
     oldest_age_s: float | None
 
 
-def states(texts: SqlBuilder, only: Collection[int] | None) -> Steps[list[ConsumerState]]:
+def states(texts: SqlBuilder, only: Collection[int] | None) -> Steps[list[ConsumerLivenessRow]]:
     """Returns all consumers, or those with the ids ``only``, by name."""
     result = yield texts.sql(
         "select id, name, group_name, owner, paused, parked_full, {age:seen_at}, former, topics, {age:started_at} "
@@ -80,7 +80,9 @@ def states(texts: SqlBuilder, only: Collection[int] | None) -> Steps[list[Consum
         most=CONSUMERS_MAX,
     )
     return [
-        ConsumerState(id, name, group, owner, bool(paused), bool(full), seen_s, json.loads(former), json.loads(topics), age_s)
+        ConsumerLivenessRow(
+            id, name, group, owner, bool(paused), bool(full), seen_s, json.loads(former), json.loads(topics), age_s
+        )
         for id, name, group, owner, paused, full, seen_s, former, topics, age_s in result.rows
     ]
 

@@ -103,7 +103,7 @@ def mark_forgotten(admin: AdminSteps, consumer: int) -> Steps[None]:
     )
 
 
-class FutureWorkKind(NamedTuple):
+class FutureWorkCountKey(NamedTuple):
     """A kind of future work that is in no topic yet, such as a timer or a saga step. It is meant for the readers of ``topic``,
     or for one ``consumer``."""
 
@@ -114,13 +114,13 @@ class FutureWorkKind(NamedTuple):
     consumer: int | None = None
 
 
-def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[FutureWorkKind, int]]:
+def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[FutureWorkCountKey, int]]:
     """Counts, by kind, the future work that is in no topic yet. No index has the topic, so a ``whole`` search reads every row.
     Otherwise it reads only the events that are due first, and the first saga instances by key. Runs outside a transaction.
 
     The outbox is read before ``delayed``, so an event that a relay moves meanwhile may be counted twice, but is not missed.
     """
-    counts = Counter[FutureWorkKind]()
+    counts = Counter[FutureWorkCountKey]()
     for kind, table, order, condition in (
         ("delayed event", admin.unread_events(), "", f"{NOT_WITHDRAWN} and {_NOT_CANCELLED}"),
         ("delayed event", "{s}.delayed", "order by deliver_at", f"{NOT_WITHDRAWN} and {_NOT_CANCELLED}"),
@@ -131,18 +131,18 @@ def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[FutureWorkKind, i
             f"select count(*), topic, type, version from {rows} e where {condition} group by topic, type, version",
             scan_max=2**62 if whole else SAMPLE,
         )
-        counts.update({FutureWorkKind._make((kind, *names, None)): count for count, *names in groups.rows})
+        counts.update({FutureWorkCountKey._make((kind, *names, None)): count for count, *names in groups.rows})
     sagas = yield from find_consumers(admin)
     for row in (yield from recorded(admin.table)):
         if row.service and row.id in sagas:
             counts.update((yield from _of_saga(admin, row.id, whole=whole)))
         elif row.service and not (row.topics or row.loop) and (yield from first_parked(admin, row.id)):
-            counts[FutureWorkKind("open run", consumer=row.id)] += 1
+            counts[FutureWorkCountKey("open run", consumer=row.id)] += 1
     return dict(counts)
 
 
-def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[FutureWorkKind]]:
-    counts = Counter[FutureWorkKind]()
+def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[FutureWorkCountKey]]:
+    counts = Counter[FutureWorkCountKey]()
     after = b""
     while True:
         page = yield admin.sql(
@@ -152,7 +152,7 @@ def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[
             after=after,
         )
         for values in page.rows:
-            counts[FutureWorkKind("open instance", consumer=consumer)] += 1
+            counts[FutureWorkCountKey("open instance", consumer=consumer)] += 1
             with suppress(ConfigError):  # an unreadable instance must not hide the others; `sagas list` reports it
                 counts.update(_of_instance(row_of(values).record.instance))
         if not whole or len(page.rows) < SAMPLE:
@@ -160,11 +160,11 @@ def _of_saga(admin: AdminSteps, consumer: int, *, whole: bool) -> Steps[Counter[
         after = bytes(page.rows[-1][1])
 
 
-def _of_instance(instance: SagaInstanceState) -> Iterator[FutureWorkKind]:
+def _of_instance(instance: SagaInstanceState) -> Iterator[FutureWorkCountKey]:
     """Yields the commands that a saga instance may still send: unfinished steps, and undo commands. A finished instance cannot
     abort, so it only undoes the steps that it has given up."""
     for step in instance.steps:
         if step.status in ("open", "failed"):
-            yield FutureWorkKind("saga step", step.command.topic, step.command.type, step.command.version)
+            yield FutureWorkCountKey("saga step", step.command.topic, step.command.type, step.command.version)
         if step.undo and step.status not in ("refused", "undone") and (step.is_given_up or instance.stage != "finished"):
-            yield FutureWorkKind("undo", step.undo.topic, step.undo.type, step.undo.version)
+            yield FutureWorkCountKey("undo", step.undo.topic, step.undo.type, step.undo.version)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from bothends.stores import Store
-from bothends.stores.common.begun import UnfinishedMessageHistory, select_not_begun
+from bothends.stores.common.begun import WaitingMessageRunHistory, select_not_begun
 from bothends.stores.common.parked_messages import MESSAGE, key_values
 from bothends.stores.dialect import AdminSteps
 from bothends.stores.inbox_types import HEADS_BYTES_MAX
@@ -73,7 +73,7 @@ def not_begun(store: Store, consumer: int, messages: Collection[tuple[str, int |
         f"select position, source, id, history, crashes, redrives from {{s}}.parked where {_MESSAGES}",
         **_of_messages(store.admin, consumer, messages),
     )
-    waiting = {position: UnfinishedMessageHistory((source, id), *rest) for position, source, id, *rest in result.rows}
+    waiting = {position: WaitingMessageRunHistory((source, id), *rest) for position, source, id, *rest in result.rows}
     names = yield from select_not_begun(store, consumer, waiting.values())
     return {position for position, message in waiting.items() if message.name in names and not message.has_run}
 

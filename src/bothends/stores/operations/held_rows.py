@@ -31,7 +31,7 @@ class HeldEvent(NamedTuple):
     name: str
 
 
-class HeldEventState(NamedTuple):
+class HeldOutboxEventState(NamedTuple):
     """The state of an event that a relay could not publish, and any operator's request for it that the relay has yet to carry
     out."""
 
@@ -95,10 +95,10 @@ def heads_of_key(admin: AdminSteps, key: bytes, topic: str | None) -> Steps[dict
     return {held_topic: int(seq) for held_topic, seq in result.rows}
 
 
-def lock(admin: AdminSteps, seq: int) -> Steps[HeldEventState | None]:
+def lock(admin: AdminSteps, seq: int) -> Steps[HeldOutboxEventState | None]:
     """Locks a held event, and returns its state; None if it is not held. Runs in the caller's transaction."""
     row = yield admin.sql("select id, source, state, owner_request from {s}.held where seq = :seq {lock}", seq=seq)
-    return HeldEventState(*row.rows[0]) if row.rows else None
+    return HeldOutboxEventState(*row.rows[0]) if row.rows else None
 
 
 def lock_dead(admin: AdminSteps, seq: int) -> Steps[tuple[str, bytes | None] | None]:

@@ -36,7 +36,7 @@ class HeldEventCount(NamedTuple):
     oldest: str | None
 
 
-class RelayStatus(TypedDict):
+class LiveRelayInfo(TypedDict):
     """A live relay. It `wants` the `relay_source` of its settings, and reads another `source` for a `reason`."""
 
     name: str
@@ -102,7 +102,7 @@ def recent_times(admin: AdminSteps, rows_max: int) -> Steps[list[str | None]]:
     return [row[0] for row in (yield admin.recent_times(rows_max)).rows]
 
 
-def live_relays(admin: AdminSteps) -> Steps[list[RelayStatus]]:
+def live_relays(admin: AdminSteps) -> Steps[list[LiveRelayInfo]]:
     result = yield admin.sql(
         """select r.name, r.host, r.pid, r.state, r.detail, r.wants, r.source, r.reason, {age:r.started_at},
                (select count(*) from {s}.relay_lanes l where l.relay = r.id)

@@ -42,7 +42,7 @@ class TracedOutboxRow(NamedTuple):
     name: str | None
 
 
-class InboxTrace(NamedTuple):
+class TracedInboxRow(NamedTuple):
     source: str
     state: str
     """The inbox state, as the single letter that is stored."""
@@ -115,11 +115,11 @@ def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> S
     return [TracedOutboxRow._make(_decode_task_name(row)) for row in result.rows]
 
 
-def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[InboxTrace]]:
+def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[TracedInboxRow]]:
     result = yield texts.sql(
         f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}", consumer=consumer, id=id
     )
-    return [InboxTrace._make(row) for row in result.rows]
+    return [TracedInboxRow._make(row) for row in result.rows]
 
 
 def parked_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[ParkedMessageLookupRow]]:

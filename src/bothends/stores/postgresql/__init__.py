@@ -11,7 +11,7 @@ from bothends.base.config import passwords
 from bothends.base.config.urls import mask, parts_of
 from bothends.core.risks import ConfigurationRisk
 from bothends.errors import ConfigError
-from bothends.stores.connection import AsyncConnection, Connection, DatabaseMaxConnectionsRecord, is_pooled
+from bothends.stores.connection import AsyncConnection, Connection, DatabaseConnectionLimits, is_pooled
 from bothends.stores.contract import OutboxSteps, RelaySteps, Store
 from bothends.stores.postgresql.dialect import POSTGRESQL, PostgresqlAdminSteps
 from bothends.stores.postgresql.erasure import PostgresqlErasure
@@ -88,16 +88,16 @@ class PostgresqlStore(Store):
 
         return GuardedAsyncPsycopgConnection if is_async else GuardedPsycopgConnection
 
-    def connection_limit(self) -> Steps[DatabaseMaxConnectionsRecord]:
+    def connection_limit(self) -> Steps[DatabaseConnectionLimits]:
         return connection_limit()
 
     def risks(self, connection: Connection) -> list[ConfigurationRisk]:
         return run(risks(pooled=is_pooled(connection)), connection) + run(self.sessions.risks(), connection)
 
     def log_tables(self, time_left: Callable[[float], float]) -> BrokerTableClient:
-        from bothends.stores.postgresql.log_tables import PostgresqlBrokerTables
+        from bothends.stores.postgresql.log_tables import PostgresqlBrokerClient
 
-        return PostgresqlBrokerTables(self.url, time_left)
+        return PostgresqlBrokerClient(self.url, time_left)
 
     def replicate(self, *, name: str) -> ReplicationConnection:
         from bothends.stores.postgresql.wal.replication import ReplicationConnection

@@ -29,7 +29,7 @@ from bothends.stores.postgresql.pooler import (
     KEPT_FOR_CLIENTS,
     RESET_ALL,
     BoundSqlStatement,
-    PgBouncerSessionStateManager,
+    PgBouncerSessionState,
     has_fake_backend_pid,
 )
 from bothends.stores.steps import Calls, Sql, SqlResult, Steps, drive, drive_async, numbered
@@ -40,7 +40,7 @@ try:
     from psycopg.pq import ConnStatus, Format, TransactionStatus
     from psycopg.rows import tuple_row
 
-    from bothends.stores.postgresql.round_trips import PipelinedStatementSender
+    from bothends.stores.postgresql.round_trips import SqlPipelineSender
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
     _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
     raise MissingExtra(
@@ -168,7 +168,7 @@ class _PostgresqlConnectionBase:
     asking the server, and decides which statements are sent together."""
 
     driver: Any
-    pooler: PgBouncerSessionStateManager | None = None
+    pooler: PgBouncerSessionState | None = None
     """Set if a pooler stands between this connection and the server."""
     # Each of these returns a coroutine on an asynchronous connection.
     _at_once: Callable[..., Any]
@@ -177,7 +177,7 @@ class _PostgresqlConnectionBase:
     def __init__(self, driver: psycopg.Connection[Any] | psycopg.AsyncConnection[Any]) -> None:
         self.driver = driver
         self._guard = driver if isinstance(driver, Guard) else None
-        self._round_trips = PipelinedStatementSender(driver)
+        self._round_trips = SqlPipelineSender(driver)
         self._codec = self._round_trips.codec
 
     def in_transaction(self) -> bool:
@@ -205,7 +205,7 @@ class _PostgresqlConnectionBase:
         # Behind a pooler, a SET would stay with one server process and reach its next client. So the settings are kept here,
         # and repeated in each transaction.
         kept = {name: value for name in KEPT_FOR_CLIENTS if (value := driver.info.parameter_status(name)) is not None}
-        self.pooler = PgBouncerSessionStateManager(driver, corrections, kept)
+        self.pooler = PgBouncerSessionState(driver, corrections, kept)
         # Try the corrections once, so that a role that may not make them fails at login instead of in every transaction.
         if corrections:
             yield Sql(f"do $$ begin {''.join(f'set local {correction}; ' for correction in corrections)}end $$")
@@ -251,7 +251,7 @@ class _PostgresqlConnectionBase:
         if self.pooler is not None and self._has_session_state():
             self.driver.left_session_state = False
 
-    def _with_state(self, pooler: PgBouncerSessionStateManager, statement: Sql) -> Calls[SqlResult] | None:
+    def _with_state(self, pooler: PgBouncerSessionState, statement: Sql) -> Calls[SqlResult] | None:
         """Returns the calls that run a statement behind a pooler together with the settings that it needs, or None if it needs
         none."""
         if statement in POSTGRESQL.begin_reading:

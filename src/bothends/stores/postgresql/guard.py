@@ -28,8 +28,8 @@ from bothends.stores.connection import DriverTransactionState, NoAnswer, Pipelin
 from bothends.stores.faults import DatabaseErrorKind, fault_of, is_cancelled_twice
 from bothends.stores.guard import ConnectionGuardPhase, Guard, flushes
 from bothends.stores.postgresql.connection import BEGIN, COMMIT, limited
-from bothends.stores.postgresql.pooler import BoundSqlStatement, PgBouncerSessionStateManager, pooler_of
-from bothends.stores.postgresql.round_trips import PipelinedStatementSender
+from bothends.stores.postgresql.pooler import BoundSqlStatement, PgBouncerSessionState, pooler_of
+from bothends.stores.postgresql.round_trips import SqlPipelineSender
 from bothends.stores.steps import Sql
 
 if TYPE_CHECKING:
@@ -132,7 +132,7 @@ def _is_plain_write(text: str) -> bool:
     return _WRITE.match(text) is not None and not any(_classify_statement(text)) and not flushes(text)
 
 
-class _ChangeTrackingAdaptersMap(AdaptersMap):
+class _TrackingAdaptersMap(AdaptersMap):
     """A psycopg adapters map that records whether a handler has registered a dumper or loader, so that it can be reset."""
 
     changed = False
@@ -150,8 +150,8 @@ class _PsycopgConnectionGuard(Guard):
     """The guard logic that synchronous and asynchronous psycopg connections share."""
 
     _attribute_names = ("row_factory", "cursor_factory", "server_cursor_factory", "prepare_threshold", "prepared_max")
-    _current_adapters: _ChangeTrackingAdaptersMap | None = None
-    _saved_adapters: _ChangeTrackingAdaptersMap
+    _current_adapters: _TrackingAdaptersMap | None = None
+    _saved_adapters: _TrackingAdaptersMap
     _write_pipeline: HandlerWritePipeline | None = None
     _setup_statements: list[BoundSqlStatement] | None = None
     """The list to which an ORM's setup statements are added during ``noting_setup``, and None at other times."""
@@ -161,21 +161,21 @@ class _PsycopgConnectionGuard(Guard):
     pgconn: psycopg.pq.abc.PGconn
 
     @property
-    def adapters(self) -> _ChangeTrackingAdaptersMap:
+    def adapters(self) -> _TrackingAdaptersMap:
         if self._current_adapters is None:
-            self._current_adapters = _ChangeTrackingAdaptersMap(psycopg.adapters)
+            self._current_adapters = _TrackingAdaptersMap(psycopg.adapters)
         return self._current_adapters
 
     def use(self, adapters: AdaptersMap, cursor_factory: type[Any]) -> None:
         """Makes handlers use an ORM's type adapters and cursor class on this connection. Must be called before
         ``remember_settings``."""
-        self._current_adapters = _ChangeTrackingAdaptersMap(adapters)
+        self._current_adapters = _TrackingAdaptersMap(adapters)
         self.cursor_factory = cursor_factory
 
     def remember_settings(self, *arguments: Any, **options: Any) -> None:
         super().remember_settings(*arguments, **options)
-        self._saved_adapters = _ChangeTrackingAdaptersMap(self.adapters)
-        self._current_adapters = _ChangeTrackingAdaptersMap(self.adapters)
+        self._saved_adapters = _TrackingAdaptersMap(self.adapters)
+        self._current_adapters = _TrackingAdaptersMap(self.adapters)
 
     @contextmanager
     def noting_setup(self) -> Iterator[None]:
@@ -204,7 +204,7 @@ class _PsycopgConnectionGuard(Guard):
         super().end_run()
         # A handler registered an adapter. Restore the saved ones, or the next handler's values would be converted by it too.
         if self._current_adapters is not None and self._current_adapters.changed:
-            self._current_adapters = _ChangeTrackingAdaptersMap(self._saved_adapters)
+            self._current_adapters = _TrackingAdaptersMap(self._saved_adapters)
 
     def drop_pipeline(self) -> None:
         self.pipelining = False
@@ -281,7 +281,7 @@ class _PsycopgConnectionGuard(Guard):
         self._record_error(error := psycopg.OperationalError(*silence.args))
         return error
 
-    def _record_behind_pooler(self, pooler: PgBouncerSessionStateManager, sending: Any) -> Any:
+    def _record_behind_pooler(self, pooler: PgBouncerSessionState, sending: Any) -> Any:
         """Behind a pooler, wraps the psycopg generator ``sending`` to record the settings that an ORM makes while it sets the
         connection up. Returns the generator to wait for."""
         if (
@@ -440,7 +440,7 @@ class GuardedAsyncPsycopgConnection(_PsycopgConnectionGuard, psycopg.AsyncConnec
             await super().__aexit__(*reason)
 
 
-def recording(driver: Any, pooler: PgBouncerSessionStateManager, sending: Any, *, alters: bool) -> Any:
+def recording(driver: Any, pooler: PgBouncerSessionState, sending: Any, *, alters: bool) -> Any:
     """Wraps ``sending``, a psycopg generator that is about to run an ORM's statement outside a transaction and behind a pooler,
     so that any setting that it makes is recorded and then undone. ``alters`` says whether the statement may change a setting.
     Returns ``sending`` itself if no wrapping is needed."""
@@ -469,9 +469,7 @@ def _foreign_cursor(sending: Any) -> Any:
     return None if isinstance(cursor, _OURS) else cursor
 
 
-def _in_a_transaction(
-    driver: Any, pooler: PgBouncerSessionStateManager, sending: Any, altering: Any
-) -> Generator[Any, Any, None]:
+def _in_a_transaction(driver: Any, pooler: PgBouncerSessionState, sending: Any, altering: Any) -> Generator[Any, Any, None]:
     """Runs the statement of ``sending`` in a transaction with the settings recorded so far, and then resets the session.
     Records the statement as a new setting if ``altering``, its cursor, is given."""
     try:
@@ -496,4 +494,4 @@ def _sent_by(cursor: Any) -> BoundSqlStatement:
 
 
 def _run(driver: Any, *statements: Sql | BoundSqlStatement) -> Generator[Any, Any, None]:
-    yield from PipelinedStatementSender(driver).send(statements)
+    yield from SqlPipelineSender(driver).send(statements)

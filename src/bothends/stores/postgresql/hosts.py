@@ -9,8 +9,8 @@ from typing import Any
 from bothends.base.codecs.manifests import PublishedEventsManifest
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.core.times import unix_of
-from bothends.stores.common.hosts import ConsumerProgressReport, HostSteps, PendingHourlyCounts
-from bothends.stores.common.running import HandlerRunInProgress, RunningCallNote, RunningSteps
+from bothends.stores.common.hosts import HostSteps, PendingHourlyCounts, ProcessedCountReport
+from bothends.stores.common.running import ActiveHandlerRun, CurrentCallInBatch, RunningSteps
 from bothends.stores.consumers import CONSUMERS_MAX, WORKER_GONE_S
 from bothends.stores.groups import DIGESTS, RENEW, GroupRows
 from bothends.stores.inbox_types import BlockedKeyLease
@@ -19,7 +19,7 @@ from bothends.stores.lost_events.received_manifests import EventLossTrackingRow
 from bothends.stores.meta import BEGINS, beginning, seen_prefix, seen_row
 from bothends.stores.postgresql.dialect import booleans, byteas, texts
 from bothends.stores.postgresql.inbox import WORKER_LIVES
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Sql, Steps
 
 _REPORT = """
@@ -94,7 +94,7 @@ _NOTE = """
 class PostgresqlMultiConsumerSteps(HostSteps):
     seen_every_s = 5.0
 
-    def report(self, reports: Sequence[ConsumerProgressReport]) -> Steps[set[int]]:
+    def report(self, reports: Sequence[ProcessedCountReport]) -> Steps[set[int]]:
         done = yield self._texts.sql(
             _REPORT,
             reports=json.dumps([report._asdict() for report in reports]),
@@ -152,7 +152,7 @@ class PostgresqlMultiConsumerSteps(HostSteps):
             lease_s=float(lease_s),
         )
 
-    def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:
+    def renew_calls(self, effects: Sequence[ExternalCallPrimaryKey], *, worker: str, lease_s: float) -> Steps[None]:
         yield self._texts.change(
             _CALLS,
             consumers=texts(str(effect.consumer) for effect in effects),
@@ -211,7 +211,7 @@ class PostgresqlConsumerGroups(GroupRows):
 class PostgresqlRunningHandlers(RunningSteps):
     """Determines on PostgreSQL which handlers are running, and records a slow call in the heartbeat row of its session."""
 
-    def _completed(self, markers: Sequence[HandlerRunInProgress]) -> Steps[list[HandlerRunInProgress]]:
+    def _completed(self, markers: Sequence[ActiveHandlerRun]) -> Steps[list[ActiveHandlerRun]]:
         # A caller's transaction would else keep what it has read of pg_stat_activity, and miss the workers that came since.
         first = yield Sql("select pg_is_in_recovery(), pg_stat_clear_snapshot()::text")
         if first.rows[0][0]:  # a standby has neither the sessions nor their table
@@ -229,7 +229,7 @@ class PostgresqlRunningHandlers(RunningSteps):
             )
         return completed
 
-    def note(self, notes: Sequence[RunningCallNote]) -> Steps[bool]:
+    def note(self, notes: Sequence[CurrentCallInBatch]) -> Steps[bool]:
         """Stores in each session's heartbeat row which handler call it is running, and returns False if a row was locked. If a
         session has both an ended call and a new one, the new one is stored."""
         latest = {

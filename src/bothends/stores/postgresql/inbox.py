@@ -27,7 +27,7 @@ from bothends.stores.inbox_types import (
     ProgressReportReply,
     StartMarkerGone,
 )
-from bothends.stores.limits.counter_rows import RateLimitCountersSnapshot, RateLimitSteps
+from bothends.stores.limits.counter_rows import RateLimitLastGrantTimes, RateLimitSteps
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps, apply_corrections, booleans, byteas, texts, wrong_settings
 from bothends.stores.postgresql.pooler import AS_NEW
 from bothends.stores.postgresql.sessions import LIVE_WORKERS
@@ -109,7 +109,7 @@ class PostgresqlWaitQueues(WaitQueueSteps):
 class PostgresqlRateLimits(RateLimitSteps):
     """Keeps the transaction that takes rate limit slots short on PostgreSQL, since all workers wait for its locks."""
 
-    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitCountersSnapshot]:
+    def lock_counters(self, counters: Collection[str]) -> Steps[RateLimitLastGrantTimes]:
         yield _SHORT_TRANSACTION_SETTINGS
         return (yield from super().lock_counters(counters))
 

@@ -252,7 +252,7 @@ def _partitions(payloads: Iterable[str]) -> set[tuple[str, int]]:
     return {(topic, int(number)) for number, _, topic in parts if number.isdecimal()}
 
 
-class PostgresqlBrokerTables:
+class PostgresqlBrokerClient:
     """Accesses the tables in which PostgreSQL serves as a broker: see ``BrokerTableClient``. ``time_left`` gets a timeout in
     seconds and returns it, shortened to the caller's deadline."""
 

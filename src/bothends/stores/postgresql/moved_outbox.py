@@ -45,7 +45,7 @@ _LAST = "(select last_value - (not is_called)::int from {s}.outbox_seq)"
 _FUTURE = "o.xid >= pg_snapshot_xmax(pg_current_snapshot()) and o.xid <> pg_current_xact_id()"
 
 
-class _RestoredOutboxSequenceNumbers(NamedTuple):
+class _RestoredOutboxSequence(NamedTuple):
     """The row numbers of a restored outbox that show whether its sequence has fallen behind, or has given out a number
     twice."""
 
@@ -75,7 +75,7 @@ def last_copied(texts: PostgresqlAdminSteps) -> Steps[int]:
     return (yield from _numbers(texts)).copied
 
 
-def _numbers(texts: PostgresqlAdminSteps) -> Steps[_RestoredOutboxSequenceNumbers]:
+def _numbers(texts: PostgresqlAdminSteps) -> Steps[_RestoredOutboxSequence]:
     result = yield texts.sql(
         f"""with {_ROWS}
         select greatest(0, (select max(hwm) from arrived), (select max(seq) from {{s}}.held where seq < :messages),
@@ -85,7 +85,7 @@ def _numbers(texts: PostgresqlAdminSteps) -> Steps[_RestoredOutboxSequenceNumber
             {_LAST}, (select coalesce(max(seq), 0) from stored), exists (select from native where reused)""",
         messages=MESSAGE_SEQ,
     )
-    return _RestoredOutboxSequenceNumbers(*result.rows[0])
+    return _RestoredOutboxSequence(*result.rows[0])
 
 
 def _has_other_ids(texts: PostgresqlAdminSteps) -> Steps[bool]:

@@ -53,7 +53,7 @@ class HandlerWritePipeline:
         self._needed: set[str] = set()
         """Statements whose result a handler has asked for."""
 
-    def add(self, text: str, params: Any) -> PipelinedWriteCursor | None:
+    def add(self, text: str, params: Any) -> QueuedWriteDummyCursor | None:
         """Queues a write statement, and returns a placeholder for its cursor. Returns None if it must be sent now instead.
         Raises psycopg's errors for wrong parameters. Only one thread at a time may call this."""
         pgconn = self._connection.pgconn
@@ -84,7 +84,7 @@ class HandlerWritePipeline:
             return None
         self.writes.append((arguments, size - self._bytes + _WRITE_BYTES + _VALUE_BYTES * len(values)))
         self._bytes = size
-        return PipelinedWriteCursor(self, text)
+        return QueuedWriteDummyCursor(self, text)
 
     def clear(self) -> None:
         self.writes.clear()
@@ -132,7 +132,7 @@ class HandlerWritePipeline:
             raise psycopg.errors.error_from_result(failed)
 
 
-class PipelinedWriteCursor:
+class QueuedWriteDummyCursor:
     """A placeholder for the cursor of a write that is queued and not yet sent. Any use of it makes the message run again
     without pipelining, so no handler sees a wrong result."""
 

@@ -82,13 +82,13 @@ def has_fake_backend_pid(driver: Any, server_pid: int) -> bool:
     return bool(driver.pgconn.backend_pid != server_pid)
 
 
-def pooler_of(driver: object) -> PgBouncerSessionStateManager | None:
+def pooler_of(driver: object) -> PgBouncerSessionState | None:
     """Returns the pooler state of a driver connection that bothends has opened, or None if it leads directly to the server."""
-    pooler: PgBouncerSessionStateManager | None = getattr(driver, _ATTRIBUTE, None)
+    pooler: PgBouncerSessionState | None = getattr(driver, _ATTRIBUTE, None)
     return pooler
 
 
-class PgBouncerSessionStateManager:
+class PgBouncerSessionState:
     """The session state of one connection behind a pooler. It belongs to the connection's owner.
 
     ``corrections`` are settings of the role or the database that bothends must override, each as ``name = value``. ``kept``

@@ -59,7 +59,7 @@ _SURVEY = f"""
     order by o.id"""
 
 
-class RelayDatabaseConnection(psycopg.Connection[Any]):
+class RelayBinaryConnection(psycopg.Connection[Any]):
     """A relay's psycopg connection, which returns binary results, and varchar as bytes. No statement is prepared: a pooler may
     change servers between statements, and a plan made for an empty table would be kept for a full one."""
 
@@ -82,7 +82,7 @@ class _PendingQueryResult:
     result: Any = None
 
 
-class RelaySqlExecutor:
+class RelaySendAheadSqlExecutor:
     """Executes a relay's statements on PostgreSQL, and can send one ahead and fetch its result later. Statements run in the
     order in which they are given, each in a transaction of its own."""
 
@@ -271,7 +271,7 @@ class PostgresqlRelayLeases(RelayLeaseSteps):
         return bool(before)
 
 
-class PostgresqlHeldEvents(HeldEventSteps):
+class PostgresqlHeldOutboxEvents(HeldEventSteps):
     """Manages held and delayed events on PostgreSQL. The table itself keeps track of which row of a key is due (``held_heads``,
     see ADR 18): a statement changes its own rows, and a trigger makes the next row of the key due."""
 
@@ -301,13 +301,13 @@ class PostgresqlHeldEvents(HeldEventSteps):
 
 class PostgresqlRelaySteps(RelaySteps):
     dialect = POSTGRESQL
-    connection_factory = RelayDatabaseConnection
-    executor = RelaySqlExecutor
+    connection_factory = RelayBinaryConnection
+    executor = RelaySendAheadSqlExecutor
 
     def __init__(self, texts: PostgresqlAdminSteps) -> None:
         self.leases = PostgresqlRelayLeases(texts)
         self.rows = PostgresqlOutboxReader(texts)
-        self.held = PostgresqlHeldEvents(texts)
+        self.held = PostgresqlHeldOutboxEvents(texts)
         self._schema = texts.schema
 
     def log(self, *, messages: bool) -> WalRelaySteps:

@@ -13,7 +13,7 @@ from bothends.core.relay_rules import (
     EVERY_LANE,
     PAGE_BYTES,
     FetchedOutboxPage,
-    LaneGroupCursor,
+    OutboxLaneGroupCursor,
     OutboxRowToHold,
     RelayCheckpoint,
     advance,
@@ -21,7 +21,7 @@ from bothends.core.relay_rules import (
     signed,
 )
 from bothends.core.snapshots import PostgresqlSnapshot
-from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateCommittedOutboxRanges
+from bothends.core.spans import SPAN_WIDTH, SPANS_MAX, LateOutboxRanges
 from bothends.stores.common.held import columns_of, delayed_rows, flag_of, held_rows, holding
 from bothends.stores.postgresql import rotation
 from bothends.stores.postgresql.dialect import PostgresqlAdminSteps
@@ -56,7 +56,7 @@ class PostgresqlOutboxReader:
     def __init__(self, texts: PostgresqlAdminSteps) -> None:
         self._texts = texts
 
-    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
+    def fetch(self, streams: Sequence[OutboxLaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         """Reads the next page of the outbox for all streams with one statement. They share its snapshot, so no row is missed
         between them."""
         params: dict[str, Any] = {"rows": limit, "bytes": PAGE_BYTES}
@@ -121,12 +121,12 @@ class PostgresqlOutboxReader:
             full = full or late_full or new_full or stream.target is not None
         return FetchedOutboxPage(kept, moved, full)
 
-    def _spans(self, stream: LaneGroupCursor, target: str) -> Steps[LateCommittedOutboxRanges]:
+    def _spans(self, stream: OutboxLaneGroupCursor, target: str) -> Steps[LateOutboxRanges]:
         """Looks up the ranges of row numbers that contain the stream's remaining late rows. The index on xid cannot return them
         in order, so each page that used it would read all of them."""
         ended = PostgresqlSnapshot.parse(target).ended_since(PostgresqlSnapshot.parse(stream.snapshot))
         params = {"lanes": signed(stream.lanes), "hwm": stream.hwm, "after": stream.after, "most": SPANS_MAX} | _bounds(ended)
-        return LateCommittedOutboxRanges((yield Sql(_spans_text(self._texts), params)).rows)
+        return LateOutboxRanges((yield Sql(_spans_text(self._texts), params)).rows)
 
     def settle(
         self, me: int, segments: Sequence[RelayCheckpoint], holds: Sequence[OutboxRowToHold], delays: Sequence[int]

@@ -4,7 +4,7 @@ objects of our schema. Needs no special privileges."""
 import math
 
 from bothends.core.risks import ConfigurationRisk
-from bothends.stores.connection import DatabaseMaxConnectionsRecord
+from bothends.stores.connection import DatabaseConnectionLimits
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.identity import identity
 from bothends.stores.steps import Sql, Steps
@@ -56,9 +56,9 @@ _POOLER = ConfigurationRisk(
 )
 
 
-def connection_limit() -> Steps[DatabaseMaxConnectionsRecord]:
+def connection_limit() -> Steps[DatabaseConnectionLimits]:
     result = yield _LIMITS
-    return DatabaseMaxConnectionsRecord(*(math.inf if most < 0 else most for row in result.rows for most in row))
+    return DatabaseConnectionLimits(*(math.inf if most < 0 else most for row in result.rows for most in row))
 
 
 def objects(schema: str) -> Sql:

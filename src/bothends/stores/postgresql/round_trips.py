@@ -52,7 +52,7 @@ def result_of(context: AdaptContext, pgresult: Any) -> SqlResult:
     return SqlResult(transformer.load_rows(0, pgresult.ntuples, tuple), pgresult.ntuples, tag)
 
 
-class PipelinedStatementSender:
+class SqlPipelineSender:
     """Sends one or several statements in a single round trip on a psycopg connection. The caller must hold the connection's
     lock."""
 

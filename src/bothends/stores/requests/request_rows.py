@@ -13,7 +13,7 @@ from bothends.base.codecs.requests import FAILED, EncodedReply, FailureReply
 from bothends.errors import PayloadConflict
 from bothends.stores.dialect import SqlBuilder
 from bothends.stores.operations.queries import COUNT_MAX
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Steps
 
 ASK = "(ask) "
@@ -81,7 +81,7 @@ def ended_requests(texts: SqlBuilder, source: str, ids: Sequence[str]) -> Steps[
 
 
 def record_call(
-    texts: SqlBuilder, call: ExternalCallKey, key_digest: bytes, reply: EncodedReply | None, *, is_new: bool
+    texts: SqlBuilder, call: ExternalCallPrimaryKey, key_digest: bytes, reply: EncodedReply | None, *, is_new: bool
 ) -> Steps[None]:
     """Records a request that a handler has sent as one of its message's external calls, in ``effects``. The outcome is unknown
     until a reply or an operator settles it. Runs in or outside a transaction."""
@@ -125,7 +125,7 @@ def record_reply(texts: SqlBuilder, source: str, id: str, reply: EncodedReply) -
     return bool(result.rows)
 
 
-class RequestReplyInboxRow(NamedTuple):
+class RequestInboxRow(NamedTuple):
     """The inbox row of a received request. ``state`` is a value of ``InboxMessageState``, and ``result`` the encoded reply."""
 
     state: str
@@ -151,13 +151,13 @@ def store_reply(texts: SqlBuilder, consumer: int, name: tuple[str, str], result:
     )
 
 
-def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestReplyInboxRow | None]:
+def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestInboxRow | None]:
     """Returns the inbox state and stored reply of the request ``name`` (source, id), or None if it is not in the inbox. Runs in
     the caller's transaction."""
     result = yield texts.sql(
         f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
     )
-    return RequestReplyInboxRow(*result.rows[0]) if result.rows else None
+    return RequestInboxRow(*result.rows[0]) if result.rows else None
 
 
 def read_failure(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:

@@ -33,7 +33,7 @@ gaps."""
 BUSY_TIMEOUT_MS = 5_000
 
 
-class SqliteWriteLockThrottle:
+class SqliteWriteThrottle:
     """Tracks for how long this process holds an SQLite file's write lock, and pauses now and then (a *gap*) so that other
     writers get it.
 
@@ -112,12 +112,12 @@ class SqliteWriteLockThrottle:
         return min(max(0.0, self._gap_ends_s - now_s), GAP_S) if waits else 0.0
 
 
-_files: WeakValueDictionary[tuple[int, str], SqliteWriteLockThrottle] = WeakValueDictionary()
+_files: WeakValueDictionary[tuple[int, str], SqliteWriteThrottle] = WeakValueDictionary()
 
 
-def turns_of(uri: str, patience_s: float) -> SqliteWriteLockThrottle:
-    """Returns the ``SqliteWriteLockThrottle`` that all connections of this process to the file ``uri`` share."""
-    return _files.setdefault((os.getpid(), uri), SqliteWriteLockThrottle(patience_s))
+def turns_of(uri: str, patience_s: float) -> SqliteWriteThrottle:
+    """Returns the ``SqliteWriteThrottle`` that all connections of this process to the file ``uri`` share."""
+    return _files.setdefault((os.getpid(), uri), SqliteWriteThrottle(patience_s))
 
 
 def location(url: str) -> str:
@@ -136,7 +136,7 @@ class SqliteConnection:
     """A synchronous connection to SQLite. With ``turns``, it pauses between transactions now and then so that the file's other
     writers get the write lock."""
 
-    def __init__(self, driver: sqlite3.Connection, turns: SqliteWriteLockThrottle | None = None) -> None:
+    def __init__(self, driver: sqlite3.Connection, turns: SqliteWriteThrottle | None = None) -> None:
         self.driver = driver
         self.turns = turns
         self._executor = SqliteExecutor(driver)
@@ -195,7 +195,7 @@ class SqliteConnection:
 
 
 class SqliteAsyncConnection:
-    def __init__(self, driver: Any, turns: SqliteWriteLockThrottle | None = None) -> None:
+    def __init__(self, driver: Any, turns: SqliteWriteThrottle | None = None) -> None:
         self.driver = driver
         self.turns = turns
         self._inner: sqlite3.Connection = driver._conn
@@ -272,7 +272,7 @@ def connect(url: str, factory: type[sqlite3.Connection] | None = None) -> Sqlite
     return SqliteConnection(driver, _turns(uri))
 
 
-def _turns(uri: str) -> SqliteWriteLockThrottle | None:
+def _turns(uri: str) -> SqliteWriteThrottle | None:
     """Returns the object that shares out a file's write lock, or None if nobody waits for that lock, as with an in-memory
     database."""
     return turns_of(uri, BUSY_TIMEOUT_MS / 1e3) if BUSY_TIMEOUT_MS and "mode=memory" not in uri else None

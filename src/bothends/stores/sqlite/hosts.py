@@ -11,9 +11,9 @@ from weakref import WeakValueDictionary
 
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.stores.common.hosts import HostSteps
-from bothends.stores.common.running import HandlerRunInProgress, RunningCallNote, RunningSteps
+from bothends.stores.common.running import ActiveHandlerRun, CurrentCallInBatch, RunningSteps
 from bothends.stores.common.sessions import Session, SessionSteps
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.sqlite.guard import GuardedSqliteConnection
 from bothends.stores.steps import Sql, Steps
 
@@ -23,7 +23,7 @@ _SUFFIX = "-running"
 class SqliteMultiConsumerSteps(HostSteps):
     """Renews many leases on SQLite with one statement, since each statement costs a flush to disk."""
 
-    def renew_calls(self, effects: Sequence[ExternalCallKey], *, worker: str, lease_s: float) -> Steps[None]:
+    def renew_calls(self, effects: Sequence[ExternalCallPrimaryKey], *, worker: str, lease_s: float) -> Steps[None]:
         yield self._texts.change(
             "update {s}.effects set lease_until = {lease:lease_s} where worker = :worker and state = 'in_progress' and "
             "(consumer, source, message_id, name) in (select * from {rows:calls consumer, source, message_id, name})",
@@ -41,11 +41,11 @@ class SqliteRunningHandlers(RunningSteps):
     a killed worker does no harm.
     """
 
-    def _completed(self, markers: Sequence[HandlerRunInProgress]) -> Steps[list[HandlerRunInProgress]]:
+    def _completed(self, markers: Sequence[ActiveHandlerRun]) -> Steps[list[ActiveHandlerRun]]:
         noted = _read((yield from _database()))
         return [marker._replace(call=noted.get((marker.worker, marker.id)) or marker.call) for marker in markers]
 
-    def note(self, notes: Sequence[RunningCallNote]) -> Steps[bool]:
+    def note(self, notes: Sequence[CurrentCallInBatch]) -> Steps[bool]:
         """Writes the running handler calls to the file beside the database, or deletes that file when its call has ended.
         Raises OSError."""
         database = yield from _database()

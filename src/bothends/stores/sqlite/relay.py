@@ -16,8 +16,8 @@ from bothends.core.relay_rules import (
     EVERY_LANE,
     PAGE_BYTES,
     FetchedOutboxPage,
-    LaneGroupCursor,
     OutboxCursor,
+    OutboxLaneGroupCursor,
     OutboxRowToHold,
     RelayCheckpoint,
     is_full,
@@ -146,12 +146,12 @@ class SqliteOutboxReader:
         flag = flag_of("o", f"case when o.deliver_at is not null and o.deliver_at > {NOW} then {DELAYED} else 0 end")
         self._columns = f"o.seq, {flag}, {texts.write(columns_of('o'))}"
 
-    def fetch(self, streams: Sequence[LaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
+    def fetch(self, streams: Sequence[OutboxLaneGroupCursor], *, limit: int) -> Steps[FetchedOutboxPage]:
         """Returns the next page of outbox rows, by row number only. Writers commit one after the other, in the order of their
         numbers, so no lower number can appear later."""
         top = (yield Sql("select coalesce(max(seq), 0) from bothends_outbox")).rows[0][0]
         kept: list[tuple[Any, ...]] = []
-        moved: list[LaneGroupCursor] = []
+        moved: list[OutboxLaneGroupCursor] = []
         full = False
         for n, stream in enumerate(streams):
             lane_filter = "" if stream.lanes == EVERY_LANE else "and ((:lanes >> o.lane) & 1) <> 0"
@@ -171,7 +171,7 @@ class SqliteOutboxReader:
                 hwm = max(hwm, top)
             full = full or cut
             kept += rows
-            moved.append(LaneGroupCursor(stream.lanes, hwm, ""))
+            moved.append(OutboxLaneGroupCursor(stream.lanes, hwm, ""))
         return FetchedOutboxPage(kept, moved, full)
 
     def settle(
@@ -215,7 +215,7 @@ class SqliteOutboxReader:
         return []
 
 
-class SqliteHeldEvents(HeldEventSteps):
+class SqliteHeldOutboxEvents(HeldEventSteps):
     def _fenced(self, me: int, changes: Sequence[Sql]) -> Steps[bool]:
         return fenced(me, changes)
 
@@ -243,4 +243,4 @@ class SqliteRelaySteps(RelaySteps):
     executor = SqliteLockRetryExecutor
 
     def __init__(self, admin: SqlBuilder) -> None:
-        self.leases, self.rows, self.held = SqliteRelayLeases(admin), SqliteOutboxReader(admin), SqliteHeldEvents(admin)
+        self.leases, self.rows, self.held = SqliteRelayLeases(admin), SqliteOutboxReader(admin), SqliteHeldOutboxEvents(admin)

@@ -72,7 +72,7 @@ class ScheduledEventRow(NamedTuple):
         return "timer" if self.table == "timers" else "delayed"
 
 
-class ScheduledEventSearchCriteria(NamedTuple):
+class ScheduledEventCriteria(NamedTuple):
     """The criteria of a search for timers and delayed events. ``name`` is an event type, a task name or a timer name. Both ends
     of the time range are included."""
 
@@ -100,7 +100,7 @@ def now_s(admin: AdminSteps) -> Steps[float]:
     return float((yield admin.sql("select {unix}")).rows[0][0])
 
 
-def search_end(admin: AdminSteps, wanted: ScheduledEventSearchCriteria) -> Steps[float]:
+def search_end(admin: AdminSteps, wanted: ScheduledEventCriteria) -> Steps[float]:
     """Returns the due time up to which a search for scheduled events may go: ``wanted.until_s``, or less if that range has too
     many rows."""
     until_s = wanted.until_s
@@ -125,7 +125,7 @@ def has_unsearched_events(admin: AdminSteps) -> Steps[bool]:
 def page(
     admin: AdminSteps,
     kind: Kind,
-    wanted: ScheduledEventSearchCriteria,
+    wanted: ScheduledEventCriteria,
     limit: int,
     after: ScheduledEventCursor | Literal["all"] | None,
 ) -> Steps[list[ScheduledEventRow]]:
@@ -145,7 +145,7 @@ def page(
 
 
 def with_id(
-    admin: AdminSteps, kinds: Sequence[Kind], wanted: ScheduledEventSearchCriteria, id: str
+    admin: AdminSteps, kinds: Sequence[Kind], wanted: ScheduledEventCriteria, id: str
 ) -> Steps[list[ScheduledEventRow]]:
     """Returns the timers and delayed events with this event id. Scans all that are due in the ``wanted`` time range."""
     entries: list[ScheduledEventRow] = []
@@ -182,7 +182,7 @@ def content_of(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[ScheduledEv
     return None
 
 
-def _condition(admin: AdminSteps, table: Table, wanted: ScheduledEventSearchCriteria) -> tuple[str, dict[str, Any]]:
+def _condition(admin: AdminSteps, table: Table, wanted: ScheduledEventCriteria) -> tuple[str, dict[str, Any]]:
     # Without statistics PostgreSQL expects so few rows to pass an equality that it reads the whole table. COALESCE hides it.
     params: dict[str, Any] = {"sources": admin.values(wanted.sources), "since": wanted.since_s, "until": wanted.until_s}
     filters = ["source {text:sources}"]

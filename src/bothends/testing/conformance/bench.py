@@ -16,7 +16,7 @@ from bothends.compat import moved, warn
 from bothends.core.lanes import LANES
 from bothends.core.relay_rules import (
     FetchedOutboxPage,
-    LaneGroupCursor,
+    OutboxLaneGroupCursor,
     OutboxRowToHold,
     RelayCheckpoint,
     lanes_of,
@@ -28,7 +28,7 @@ from bothends.stores.common.leases import RelayLeaseRenewalResult
 from bothends.stores.connection import Connection
 from bothends.stores.dialect import Dialect
 from bothends.stores.faults import DatabaseErrorKind, fault_of
-from bothends.stores.inbox_types import NewInboxEntry, RegisteredConsumerRow
+from bothends.stores.inbox_types import ConsumerRow, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey, ParkedOrDeadMessage, pack_headers
 from bothends.stores.steps import Sql, SqlExecutor, Steps, run
 from bothends.testing.clock import clock_forward, earlier, table
@@ -177,7 +177,7 @@ class ManualRelay(Work):
             )
         )
         self.lanes = 0
-        self.streams: list[LaneGroupCursor] = []
+        self.streams: list[OutboxLaneGroupCursor] = []
         self.restart()
         if lanes:
             self.take(lanes)
@@ -193,7 +193,7 @@ class ManualRelay(Work):
         """Simulates a relay restart: drops the current page and reloads the cursors from the database."""
         self.page = FetchedOutboxPage([], [], False)
         cursors = self.do(self.steps.leases.cursors(self.lanes))
-        self.streams = merge(LaneGroupCursor(1 << lane, *cursors[lane]) for lane in lanes_of(self.lanes))
+        self.streams = merge(OutboxLaneGroupCursor(1 << lane, *cursors[lane]) for lane in lanes_of(self.lanes))
 
     def renew(self) -> bool:
         return bool(self.do(self.steps.leases.renew(self.me, lease_s=RELAY_LEASE_S, state="ok", detail="")))
@@ -322,13 +322,13 @@ class StoreConformanceBase:
     def consumer(self, work: Work) -> int:
         return int(self.register(work).id)
 
-    def registering(self, work: Work) -> Steps[RegisteredConsumerRow]:
+    def registering(self, work: Work) -> Steps[ConsumerRow]:
         """Returns the steps that register the test consumer, as a worker does at each start."""
         return work.store.inbox.register(
             name="shop.stock", service="shop", owner="team", start_at="earliest", topics=["orders"]
         )
 
-    def register(self, work: Work) -> RegisteredConsumerRow:
+    def register(self, work: Work) -> ConsumerRow:
         return work.transact(self.registering(work))
 
     def add(self, work: Work, *rows: OutboxRow) -> None:

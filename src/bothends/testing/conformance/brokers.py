@@ -20,8 +20,8 @@ from bothends.errors import Blame, PositionLost, PublishError
 from bothends.testing.conformance.groups import ConsumerGroupConformance
 from bothends.testing.conformance.members import (
     WITHIN_S,
+    CollectingTestConsumer,
     MakeTopic,
-    RecordingGroupMember,
     in_order,
     log_of,
     numbered,
@@ -223,7 +223,7 @@ class BrokerConformance(ConsumerGroupConformance):
     def test_partitions_name_their_topic(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a worker with several topics pauses or settles the wrong partition."""
         topic = make_topic(3)
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.ready(3)
         assert reader.held == {Partition(topic, number) for number in range(3)}
         reader.close()

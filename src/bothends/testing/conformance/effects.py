@@ -4,20 +4,22 @@ from collections.abc import Callable
 
 import pytest
 
-from bothends.stores.rows import ExternalCallKey, ExternalCallRow
+from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow
 from bothends.testing.conformance.bench import LEASE_S, StoreConformanceBase, Work
 from bothends.testing.conformance.members import until
 
-CHARGE = ExternalCallKey(1, "shop", "m1", "charge")
+CHARGE = ExternalCallPrimaryKey(1, "shop", "m1", "charge")
 
 
 class ExternalEffectConformance(StoreConformanceBase):
     """Tests the table in which ``ctx.once`` records calls to external systems, which no rollback can undo."""
 
-    def start(self, work: Work, effect: ExternalCallKey = CHARGE, worker: str = "w1", lease_s: float = LEASE_S) -> int | None:
+    def start(
+        self, work: Work, effect: ExternalCallPrimaryKey = CHARGE, worker: str = "w1", lease_s: float = LEASE_S
+    ) -> int | None:
         return work.do(work.store.effects.start(effect, key="k1", worker=worker, lease_s=lease_s))
 
-    def read(self, work: Work, worker: str = "w2", effect: ExternalCallKey = CHARGE) -> ExternalCallRow | None:
+    def read(self, work: Work, worker: str = "w2", effect: ExternalCallPrimaryKey = CHARGE) -> ExternalCallRow | None:
         return work.do(work.store.effects.read(effect, worker=worker, lease_s=LEASE_S))
 
     def test_an_effect_begins_once(self, work: Work, workers: Callable[[], Work]) -> None:

@@ -10,9 +10,9 @@ from bothends.brokers.contract import Broker, DatabaseId, Lag, Partition, StartA
 from bothends.errors import ConfigError, PositionLost
 from bothends.message import RecordPosition
 from bothends.testing.conformance.members import (
+    CollectingTestConsumer,
     LogBrokerConformanceBase,
     MakeTopic,
-    RecordingGroupMember,
     log_of,
     numbered,
     publish,
@@ -31,7 +31,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         topic = make_topic(3)
         publish(broker, numbered(topic, 0, 60))
         for name in (group + "-a", group + "-b"):
-            reader = RecordingGroupMember(broker, name, topic)
+            reader = CollectingTestConsumer(broker, name, topic)
             assert sorted(int(value or b"") for value in values(reader.read(60))) == list(range(60))
             reader.quiet(0.2)
             reader.close()
@@ -39,8 +39,8 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
     def test_two_members_share(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a second worker gets nothing, or the same messages as the first."""
         topic = make_topic(4)
-        first = RecordingGroupMember(broker, group, topic)
-        second = RecordingGroupMember(broker, group, topic)
+        first = CollectingTestConsumer(broker, group, topic)
+        second = CollectingTestConsumer(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) == len(second.held) == 2, "two partitions each")
         assert not first.held & second.held
         publish(broker, numbered(topic, 0, 200, keys=40))
@@ -63,11 +63,11 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 40, keys=20))
-        first = RecordingGroupMember(broker, group, topic)
+        first = CollectingTestConsumer(broker, group, topic)
         first.read(40)
         done = [record for record in first.records if record.origin.offset < 5]
         first.on_revoked = lambda partitions: first.ack(done)  # work that finishes while the partition is given up
-        second = RecordingGroupMember(broker, group, topic)
+        second = CollectingTestConsumer(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) == len(second.held) == 1, "one partition each")
         assert first.taken[-1] == (list(second.held), False)
         moved = next(iter(second.held))
@@ -85,17 +85,17 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         come again, even if later ones were settled."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[1:])
         reader.close()
         assert [lag.position for lag in broker.lag(group, [topic])] == [0]
-        again = RecordingGroupMember(broker, group, topic)
+        again = CollectingTestConsumer(broker, group, topic)
         assert values(again.read(10)) == [b"%d" % n for n in range(10)]
         again.ack(again.records[:4] + again.records[6:8])
         again.close()
         assert broker.lag(group, [topic]) == [Lag(topic, 0, 4, 0, 10)]
-        last = RecordingGroupMember(broker, group, topic)
+        last = CollectingTestConsumer(broker, group, topic)
         assert values(last.read(6)) == [b"%d" % n for n in range(4, 10)]
         last.ack()
         last.close()
@@ -106,7 +106,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         polls. How soon is not measured, since that depends on the machine."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[:7])
         until(lambda: reader.poll() == [] and broker.lag(group, [topic])[0].position == 7, "the position is stored")
@@ -116,7 +116,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: a late acknowledgement skips messages of another worker."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
         reader.subscription.ack(
             [
@@ -132,7 +132,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
     def test_pause_and_resume(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
         """Fails: a slow handler fills the worker's memory, or messages are lost in a pause."""
         topic = make_topic(2)
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.ready(2)
         held = sorted(reader.held)
         reader.subscription.pause(held[:1])
@@ -149,8 +149,8 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: the messages of a slow handler are given to another worker, and run twice at the same time. While a member
         polls, no other member may get its records."""
         topic = make_topic(1)
-        first = RecordingGroupMember(broker, group, topic)
-        second = RecordingGroupMember(broker, group, topic)
+        first = CollectingTestConsumer(broker, group, topic)
+        second = CollectingTestConsumer(broker, group, topic)
         until(lambda: [first.poll(), second.poll()] and len(first.held) + len(second.held) == 1, "one of them has it")
         publish(broker, numbered(topic, 0, 2000))
         until(lambda: first.poll(10) or second.poll(10), "the first records")
@@ -171,7 +171,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: a message that the worker postponed is never redelivered."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 20))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(20)
         reader.ack(reader.records[:5])
         reader.subscription.rewind(reader.records[8].origin)
@@ -186,7 +186,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: the worker's memory is filled by one poll."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 100, keys=20))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
 
         def all_arrived() -> bool:
             assert len(reader.poll(7)) <= 7
@@ -200,7 +200,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: a consumer of several topics gets the events of one."""
         topics = [make_topic(2), make_topic(1)]
         publish(broker, [record for topic in topics for record in numbered(topic, 0, 10)])
-        reader = RecordingGroupMember(broker, group, *topics)
+        reader = CollectingTestConsumer(broker, group, *topics)
         reader.read(20)
         assert {r.origin.topic for r in reader.records} == set(topics)
         reader.ack()
@@ -211,13 +211,13 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: events are skipped or repeated after each restart of a worker."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 20))
-        reader = RecordingGroupMember(broker, group, topic, member="host-1")
+        reader = CollectingTestConsumer(broker, group, topic, member="host-1")
         reader.read(20)
         reader.ack()
         reader.close()
         assert reader.taken[-1][1] is False
         publish(broker, numbered(topic, 20, 30))
-        again = RecordingGroupMember(broker, group, topic, member="host-1")
+        again = CollectingTestConsumer(broker, group, topic, member="host-1")
         assert sorted(int(value or b"") for value in values(again.read(10))) == list(range(20, 30))
         again.close()
 
@@ -227,12 +227,12 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: a consumer with ``start="latest"`` gets old events, or misses new ones after a restart."""
         topic = make_topic(2)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
+        reader = CollectingTestConsumer(broker, group, topic, start=StartAt("latest"))
         reader.ready(2)
         assert [lag.position for lag in broker.lag(group, [topic])] == [lag.high for lag in broker.lag(group, [topic])]
         reader.close()
         publish(broker, numbered(topic, 10, 15))
-        again = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
+        again = CollectingTestConsumer(broker, group, topic, start=StartAt("latest"))
         assert sorted(int(value or b"") for value in values(again.read(5))) == list(range(10, 15))
         again.quiet(0.2)
         again.close()
@@ -246,7 +246,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         publish(broker, numbered(topic, 5, 8))
         day = timedelta(days=1)
         for since, expected in ((stamp, [5, 6, 7]), (stamp - day, list(range(8))), (stamp + day, [])):
-            reader = RecordingGroupMember(broker, f"{group}-{len(expected)}", topic, start=StartAt(since))
+            reader = CollectingTestConsumer(broker, f"{group}-{len(expected)}", topic, start=StartAt(since))
             reader.ready(1)
             assert [int(value or b"") for value in values(reader.read(len(expected)))] == expected
             reader.quiet(0.1)
@@ -258,12 +258,12 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         publish(broker, numbered(topic, 0, 10))
         broker.set_position(group, RecordPosition(topic, 0, 6))
         assert broker.lag(group, [topic]) == [Lag(topic, 0, 6, 0, 10)]
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         assert values(reader.read(4)) == [b"6", b"7", b"8", b"9"]
         reader.ack()
         reader.close()
         broker.set_position(group, RecordPosition(topic, 0, 3))
-        again = RecordingGroupMember(broker, group, topic)
+        again = CollectingTestConsumer(broker, group, topic)
         assert len(again.read(7)) == 7
         again.close()
 
@@ -282,14 +282,14 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: a consumer that was removed and created again resumes from its old position."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
         reader.ack()
         reader.close()
         broker.forget(group)
         broker.forget(group)
         assert broker.lag(group, [topic]) == [Lag(topic, 0, -1, 0, 10)]
-        again = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
+        again = CollectingTestConsumer(broker, group, topic, start=StartAt("latest"))
         again.ready(1)
         assert broker.lag(group, [topic]) == [Lag(topic, 0, 10, 0, 10)]
         again.close()
@@ -300,14 +300,14 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         mine = DatabaseId("1", "db://mine")
         other = DatabaseId("2", "db://other")
         broker.claim(group, mine)
-        reader = RecordingGroupMember(broker, group, topic, database=mine)
+        reader = CollectingTestConsumer(broker, group, topic, database=mine)
         reader.ready(1)
         reader.close()
         broker.claim(group, mine)
         with pytest.raises(ConfigError, match=r"db://mine.*db://other"):
             broker.claim(group, other)
         broker.claim(group, other, adopt=True)
-        stranger = RecordingGroupMember(broker, group, topic, database=mine)
+        stranger = CollectingTestConsumer(broker, group, topic, database=mine)
         with pytest.raises(ConfigError, match=r"db://other.*db://mine"):
             until(lambda: stranger.poll() is None, "the member is refused")
         stranger.close()
@@ -326,12 +326,12 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
             return
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
         reader.ack(reader.records[:2])
         reader.close()
         self.trim(broker, topic, 6)
-        again = RecordingGroupMember(broker, group, topic)
+        again = CollectingTestConsumer(broker, group, topic)
         errors: list[PositionLost] = []
 
         def lost() -> bool:
@@ -355,7 +355,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 3))
         broker.set_position(group, RecordPosition(topic, 0, 1000))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         with pytest.raises(PositionLost, match="beyond the log's end 3"):
             until(lambda: reader.poll() != [], "the loss is reported")
         assert reader.records == []
@@ -368,7 +368,7 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         records than the old one had, so only the topic id distinguishes them."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic, start=StartAt("latest"))
+        reader = CollectingTestConsumer(broker, group, topic, start=StartAt("latest"))
         reader.ready(1)
         publish(broker, numbered(topic, 10, 20))
         old = reader.read(10)[0]
@@ -394,14 +394,14 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: the first events of a topic that was deleted and recreated are skipped."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic)
+        reader = CollectingTestConsumer(broker, group, topic)
         reader.read(10)
         reader.ack()
         reader.close()
         broker.delete_topic(topic)
         broker.create_topic(topic, 1)
         publish(broker, numbered(topic, 100, 130))
-        again = RecordingGroupMember(broker, group, topic, start=StartAt("latest", known=frozenset([topic])))
+        again = CollectingTestConsumer(broker, group, topic, start=StartAt("latest", known=frozenset([topic])))
         assert values(again.read(30)) == [b"%d" % n for n in range(100, 130)]
         again.close()
 
@@ -409,11 +409,11 @@ class ConsumerGroupConformance(LogBrokerConformanceBase):
         """Fails: a consumer that asked for at most once handles messages twice."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 10))
-        reader = RecordingGroupMember(broker, group, topic, at_most_once=True)
+        reader = CollectingTestConsumer(broker, group, topic, at_most_once=True)
         until(lambda: reader.poll(4), "the first records")
         seen = len(reader.records)
         assert broker.lag(group, [topic])[0].position == seen, "stored before they are handed out"
         reader.close()
-        again = RecordingGroupMember(broker, group, topic, at_most_once=True)
+        again = CollectingTestConsumer(broker, group, topic, at_most_once=True)
         assert [int(value or b"") for value in values(again.read(10 - seen))] == list(range(seen, 10))
         again.close()

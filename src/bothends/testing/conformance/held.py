@@ -18,7 +18,7 @@ Relays = Callable[..., ManualRelay]
 ACTOR = AuditActor("operator")
 
 
-class HeldEventConformance(StoreConformanceBase):
+class HeldOutboxEventConformance(StoreConformanceBase):
     """Tests of events that the broker refused, events behind them, events of unavailable topics, and delayed events."""
 
     def held(self, work: Work, relay: ManualRelay, *events: tuple[str, str | None, str]) -> dict[str, int]:

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.stores.common.hosts import PendingHourlyCounts, PolledConsumerState
-from bothends.stores.common.running import RunningCallNote
+from bothends.stores.common.running import CurrentCallInBatch
 from bothends.stores.consumers import seen
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.testing.conformance.bench import LEASE_S, OTHER, StoreConformanceBase, Work, message
 from bothends.testing.conformance.members import until
 
@@ -65,7 +65,7 @@ class WorkerQueriesConformance(StoreConformanceBase):
         session = handler.do(sessions.open(handler.connection.driver, LEASE_S))
         marker = work.do(work.store.inbox.mark_start(consumer, "w1", '[["orders", "m1"], ["orders", "m2"]]'))
         for call in (StartMarkerCallInfo("orders", "m2", "order.placed", b"17", 1), None):
-            assert work.do(running.note([RunningCallNote("w1", marker, session, call)]))
+            assert work.do(running.note([CurrentCallInBatch("w1", marker, session, call)]))
             [begun] = work.do(running.begun([consumer]))
             assert begun.call in (call, None)
         work.do(sessions.expire([heartbeat for heartbeat in work.do(sessions.heartbeats()) if heartbeat.session == session]))
@@ -98,9 +98,11 @@ class WorkerQueriesConformance(StoreConformanceBase):
     def test_only_the_named_calls_of_the_worker_are_renewed(self, work: Work, consumer: int) -> None:
         """Fails: a slow call is repeated while it runs, or the call of a dead worker is waited for without end."""
         effects = work.store.effects
-        calls = named, unnamed, foreign = [ExternalCallKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)]
+        calls = named, unnamed, foreign = [
+            ExternalCallPrimaryKey(consumer, "shop", f'm"{number}', "charge") for number in range(3)
+        ]
 
-        def leased() -> list[ExternalCallKey]:
+        def leased() -> list[ExternalCallPrimaryKey]:
             return [call for call in calls if (row := work.do(effects.read(call, worker="w3", lease_s=LEASE_S))) and row.leased]
 
         for call, worker in ((named, "w1"), (unnamed, "w1"), (foreign, "w2")):

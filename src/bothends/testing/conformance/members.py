@@ -28,7 +28,7 @@ def until(condition: Callable[[], object], what: str | Callable[[], str], within
         time.sleep(_LOOK_AGAIN_S)
 
 
-class RecordingGroupMember:
+class CollectingTestConsumer:
     """A consumer group member for broker tests. ``records`` collects every record that it received, in order."""
 
     def __init__(self, broker: Broker, group: str, *topics: str, start: StartAt | None = None, **options: Any) -> None:

@@ -17,9 +17,9 @@ from bothends.brokers.contract import Broker
 from bothends.errors import PositionLost
 from bothends.testing.conformance.members import (
     WITHIN_S,
+    CollectingTestConsumer,
     LogBrokerConformanceBase,
     MakeTopic,
-    RecordingGroupMember,
     numbered,
     publish,
     until,
@@ -41,7 +41,7 @@ def _numbers(start: int, stop: int) -> list[bytes]:
     return [b"%d" % n for n in range(start, stop)]
 
 
-def _arrive_or_are_reported(reader: RecordingGroupMember, expected: Sequence[bytes]) -> None:
+def _arrive_or_are_reported(reader: CollectingTestConsumer, expected: Sequence[bytes]) -> None:
     try:
         until(lambda: reader.poll() is not None and expected[-1] in values(reader.records), "the last record")
     except PositionLost:
@@ -73,10 +73,10 @@ class NeighbourConformance(LogBrokerConformanceBase):
         topic = make_topic(1)
         self.write(broker, topic, _numbers(0, 6))
         publish(broker, numbered(topic, 6, 8))
-        with closing(RecordingGroupMember(broker, group, topic)) as reader:
+        with closing(CollectingTestConsumer(broker, group, topic)) as reader:
             until(lambda: reader.poll(1) is not None and len(reader.records) >= 3, "three records")
             reader.ack()
-        with closing(RecordingGroupMember(broker, group, topic)) as successor:
+        with closing(CollectingTestConsumer(broker, group, topic)) as successor:
             assert values(reader.records + successor.read(5)) == _numbers(0, 8)
 
     def test_a_trim_of_unread_records_is_reported(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
@@ -89,11 +89,11 @@ class NeighbourConformance(LogBrokerConformanceBase):
 
     def _trimmed(self, broker: Broker, topic: str, group: str, begin: Callable[[str], None]) -> None:
         begin(topic)
-        with closing(RecordingGroupMember(broker, group, topic)) as reader:
+        with closing(CollectingTestConsumer(broker, group, topic)) as reader:
             reader.ack(reader.read(3))
         publish(broker, numbered(topic, 3, 24))
         self.cut(broker, topic, 11)
-        with closing(RecordingGroupMember(broker, group, topic)) as reader:
+        with closing(CollectingTestConsumer(broker, group, topic)) as reader:
             _arrive_or_are_reported(reader, _numbers(3, 24))
 
     def test_a_log_that_is_declared_anew_is_read_from_its_start_or_reported(
@@ -102,11 +102,11 @@ class NeighbourConformance(LogBrokerConformanceBase):
         """Fails: the position in a deleted log is applied to the recreated log, whose first records are skipped."""
         topic = make_topic(1)
         publish(broker, numbered(topic, 0, 3))
-        with closing(RecordingGroupMember(broker, group, topic)) as reader:
+        with closing(CollectingTestConsumer(broker, group, topic)) as reader:
             reader.ack(reader.read(3))
         self.declare_anew(broker, topic)
         publish(broker, numbered(topic, 3, 9))
-        with closing(RecordingGroupMember(broker, group, topic)) as reader:
+        with closing(CollectingTestConsumer(broker, group, topic)) as reader:
             _arrive_or_are_reported(reader, _numbers(3, 9))
 
     @pytest.mark.parametrize("wrong_s", [_MONTH_S, -_MONTH_S])
@@ -123,7 +123,7 @@ class NeighbourConformance(LogBrokerConformanceBase):
             publish(broker, numbered(other, 6, 9))
         publish(broker, numbered(other, 9, 10))
         assert [lag.low for lag in broker.lag(group, [topic, other])] == [0, 0]
-        with closing(RecordingGroupMember(broker, group, topic, other)) as reader:
+        with closing(CollectingTestConsumer(broker, group, topic, other)) as reader:
             assert set(values(reader.read(10))) == set(_numbers(0, 10))
 
     def test_a_full_server_is_still_read(self, broker: Broker, make_topic: MakeTopic, group: str) -> None:
@@ -135,7 +135,7 @@ class NeighbourConformance(LogBrokerConformanceBase):
             broker.ping(WITHIN_S)
             assert broker.cluster_id() == identity
             assert not broker.create_topic(topic, 1)  # with ``create_topics``, workers wait for this
-            with closing(RecordingGroupMember(broker, group, topic)) as reader:
+            with closing(CollectingTestConsumer(broker, group, topic)) as reader:
                 assert values(reader.read(5)) == _numbers(0, 5)
                 reader.ack()
             assert [lag.high - lag.position for lag in broker.lag(group, [topic])] == [0]

@@ -17,7 +17,7 @@ from bothends.engine.repairs.errors import OperatorCommandRefused, OperatorTarge
 from bothends.errors import DuplicateEventId
 from bothends.stores.operations.audit_log import audit_rows
 from bothends.stores.requests import request_rows
-from bothends.stores.rows import BlockedKey, ExternalCallKey
+from bothends.stores.rows import BlockedKey, ExternalCallPrimaryKey
 from bothends.testing.clock import earlier, table
 from bothends.testing.conformance.bench import (
     KEY,
@@ -35,7 +35,7 @@ NAME = "shop.stock"
 DAY_S = 86_400.0
 
 
-class OperatorCommandConformance(StoreConformanceBase):
+class OperatorConformance(StoreConformanceBase):
     """Tests of the statements behind ``bothends status``, ``dead``, ``keys``, ``consumers`` and ``trace``."""
 
     def dies(self, work: Work, consumer: int, id: str = "m1", *, holds: bool = False, reason: str = "permanent") -> int:
@@ -143,7 +143,7 @@ class OperatorCommandConformance(StoreConformanceBase):
         number = self.dies(work, consumer, reason="outcome_unknown")
         admin = work.store.admin
         effects = work.store.effects
-        effect = ExternalCallKey(consumer, "shop", "m1", "charge")
+        effect = ExternalCallPrimaryKey(consumer, "shop", "m1", "charge")
         work.do(effects.start(effect, key="k", worker="w1", lease_s=LEASE_S))
         work.do(effects.fail(effect, worker="w1", runs=1, state="unknown", error="timeout"))
         with pytest.raises(OperatorCommandRefused, match="charge"):
@@ -246,7 +246,7 @@ class PurgeConformance(StoreConformanceBase):
         effects = work.store.effects
         admin = work.store.admin
         for id in ("kept", "gone"):
-            effect = ExternalCallKey(consumer, "shop", id, "charge")
+            effect = ExternalCallPrimaryKey(consumer, "shop", id, "charge")
             work.do(effects.start(effect, key="k", worker="w1", lease_s=LEASE_S))
             work.do(effects.complete(effect, result=b"1"))
         self.process(work, consumer, "kept")

@@ -10,7 +10,7 @@ from bothends.base.codecs.outbox_rows import outbox_row
 from bothends.base.events import Tombstone
 from bothends.base.timers import RelativeOrAbsoluteTime, RequestedTimerTimes, TimerSet
 from bothends.core.lanes import LANES, lane
-from bothends.core.relay_rules import LaneGroupCursor
+from bothends.core.relay_rules import OutboxLaneGroupCursor
 from bothends.engine.relay.records import KEY
 from bothends.errors import DuplicateEventId
 from bothends.stores.timers.timer_rows import BATCH_MAX, EVER_S, TimerName
@@ -81,7 +81,7 @@ class OutboxConformance(StoreConformanceBase):
             work.do(work.store.outbox.add([added(key=key) for key in keys]))
         lanes_and_keys: list[tuple[int, bytes]] = []
         for number in range(LANES):
-            page = work.do(work.store.relay.rows.fetch([LaneGroupCursor(1 << number, 0, "")], limit=10))
+            page = work.do(work.store.relay.rows.fetch([OutboxLaneGroupCursor(1 << number, 0, "")], limit=10))
             lanes_and_keys += [(number, bytes(row[KEY])) for row in page.rows]
         assert sorted(lanes_and_keys) == sorted((lane(key.encode()), key.encode()) for key in keys)
 

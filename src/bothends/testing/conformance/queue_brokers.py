@@ -24,7 +24,7 @@ import pytest
 from bothends.brokers.contract import Broker, DatabaseId, Outgoing, Partition, Queues, StartAt, queues_for
 from bothends.errors import Blame, ConfigError, PublishError
 from bothends.message import Record, RecordPosition
-from bothends.testing.conformance.members import WITHIN_S, RecordingGroupMember, in_order, publish, reports_of, until, values
+from bothends.testing.conformance.members import WITHIN_S, CollectingTestConsumer, in_order, publish, reports_of, until, values
 
 __all__ = ["QueueConformance", "Taker", "events"]
 
@@ -61,7 +61,7 @@ def _queues(broker: Broker) -> Queues:
     return queues
 
 
-class Taker(RecordingGroupMember):
+class Taker(CollectingTestConsumer):
     """A consumer for tests of queue brokers. It subscribes to a group's queues and collects the records that it receives."""
 
     def __init__(
@@ -156,7 +156,7 @@ class QueueConformance:
         with pytest.raises(ConfigError, match="no positions"):
             broker.set_position("group", RecordPosition("topic", 0, 0))
         with pytest.raises(ConfigError, match="no positions"):
-            RecordingGroupMember(broker, "group", "topic", start=StartAt(datetime.now(UTC)))
+            CollectingTestConsumer(broker, "group", "topic", start=StartAt(datetime.now(UTC)))
 
     def test_each_group_gets_what_came_since_its_queue_was_made(self, broker: Broker, topic: str, group: str) -> None:
         """Fails: two consumers share their events. The names differ only in a character that many brokers forbid."""

@@ -330,7 +330,7 @@ class ParkedMessageConformance(StoreConformanceBase):
         assert work.rows(f"select state from {table(work.store, 'dead_letters')}") == [("done",)]
 
 
-class EntitySequenceConformance(StoreConformanceBase):
+class EntityVersionConformance(StoreConformanceBase):
     """Tests of the steps behind ``@event(sequence=...)``."""
 
     def test_a_stored_version_wakes_only_the_next_one(self, work: Work, consumer: int) -> None:

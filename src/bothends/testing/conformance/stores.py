@@ -22,13 +22,13 @@ from bothends.stores.schema import apply, status
 from bothends.stores.steps import SqlResult, Steps
 from bothends.testing.conformance.bench import StoreConformanceBase, Work, concerns
 from bothends.testing.conformance.effects import ExternalEffectConformance
-from bothends.testing.conformance.held import HeldEventConformance
+from bothends.testing.conformance.held import HeldOutboxEventConformance
 from bothends.testing.conformance.hosts import WorkerQueriesConformance
 from bothends.testing.conformance.inboxes import InboxConformance, ManualInboxConformance
 from bothends.testing.conformance.limits import RateLimitConformance
-from bothends.testing.conformance.operators import OperatorCommandConformance, PurgeConformance
+from bothends.testing.conformance.operators import OperatorConformance, PurgeConformance
 from bothends.testing.conformance.outboxes import ErasureConformance, OutboxConformance, TimerConformance
-from bothends.testing.conformance.queues import DeadLetterCauseConformance, EntitySequenceConformance, ParkedMessageConformance
+from bothends.testing.conformance.queues import DeadLetterCauseConformance, EntityVersionConformance, ParkedMessageConformance
 from bothends.testing.conformance.relays import OutboxReadConformance, RelayLeaseConformance
 from bothends.testing.conformance.sagas import SagaConformance
 
@@ -109,14 +109,14 @@ class StoreConformance(
     OutboxConformance,
     OutboxReadConformance,
     RelayLeaseConformance,
-    HeldEventConformance,
+    HeldOutboxEventConformance,
     InboxConformance,
     ParkedMessageConformance,
     ExternalEffectConformance,
     ManualInboxConformance,
-    OperatorCommandConformance,
+    OperatorConformance,
     PurgeConformance,
-    EntitySequenceConformance,
+    EntityVersionConformance,
     DeadLetterCauseConformance,
     WorkerQueriesConformance,
     SqlDialectConformance,

@@ -26,7 +26,14 @@ from io import FileIO
 from pathlib import Path
 from typing import Any, TypeVar
 
-from bothends.testing.guard import RefusedSideEffect, SideEffectGuard, SideEffectKind, SourceLocation, is_user_file, sqlite_file
+from bothends.testing.guard import (
+    RefusedSideEffect,
+    SideEffectGuardForTests,
+    SideEffectKind,
+    SourceLocation,
+    is_user_file,
+    sqlite_file,
+)
 from bothends.testing.kernel import seccomp
 from bothends.testing.patches import replacing
 
@@ -127,7 +134,7 @@ class SeccompGuard:
             os.waitpid(self._supervisor, 0)
 
     @contextmanager
-    def beneath(self, guard: SideEffectGuard) -> Iterator[None]:
+    def beneath(self, guard: SideEffectGuardForTests) -> Iterator[None]:
         """Within the block, refuses the side effects that ``guard`` does not see, and records them in ``guard.attempts``."""
         if self._control is None:
             yield
@@ -196,7 +203,7 @@ class SeccompGuard:
 
     # What is allowed
 
-    def _allow(self, guard: SideEffectGuard, event: str, paths: tuple[object, ...]) -> None:
+    def _allow(self, guard: SideEffectGuardForTests, event: str, paths: tuple[object, ...]) -> None:
         """Tells the supervisor to allow the paths of an audit event that the Python guard has allowed."""
         encoded_paths = [
             os.fsencode(path)[:_PATH_MAX] for path in paths[:_NAMES_MAX] if isinstance(path, str | bytes | os.PathLike)
@@ -271,7 +278,7 @@ class SeccompGuard:
         finally:
             self._repeated, self._kept = self._kept, None
 
-    def _collect(self, guard: SideEffectGuard) -> list[RefusedSideEffect]:
+    def _collect(self, guard: SideEffectGuardForTests) -> list[RefusedSideEffect]:
         attempts = []
         refusals, self._repeated = [*self._repeated, *read_refusals(self._refusals)], []
         if self._kept is not None:

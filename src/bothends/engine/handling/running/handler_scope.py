@@ -18,19 +18,19 @@ from bothends.base.ids import derived_id
 from bothends.core.consuming import OutcomeUnknown
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.running.once import OnceCallExecutor, RunIsVoid
-from bothends.engine.handling.running.runner_connections import HandlerFencingCheck, OrmAttachedConnection
+from bothends.engine.handling.running.runner_connections import ConnectionWithOrmAdapter, RunAndCommitFencingCheck
 from bothends.engine.handling.running.spans import traced_once
 from bothends.engine.handling.transactions.commands import SleepCommand, Superseded
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.key_digests import digest_keys
 from bothends.errors import EffectNotAllowed, StoreUnavailable
 from bothends.service.requests.reply_rows import BufferedReply, waiting_commands
-from bothends.service.requests.request import ASKING, BLOCKS, HandlerSentRequestTracker
+from bothends.service.requests.request import ASKING, BLOCKS, HandlerOutgoingAskTracker
 from bothends.stores.connection import AsyncConnection, Connection
 from bothends.stores.faults import DatabaseErrorKind, cannot_work, fault_of
 from bothends.stores.guard import too_late
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Calls, Sql, SqlExecutor, Steps
 from bothends.telemetry import traces
 
@@ -40,8 +40,8 @@ class HandlerRunnerProtocol(Protocol):
     coroutines."""
 
     is_async: ClassVar[bool]
-    config: ConsumerConfig
-    permit: HandlerFencingCheck
+    config: ConsumerRuntime
+    permit: RunAndCommitFencingCheck
 
     def wait_for(self, calls: Calls[Any]) -> Any: ...
 
@@ -49,7 +49,7 @@ class HandlerRunnerProtocol(Protocol):
 
     def pause(self, seconds: float) -> Any: ...
 
-    def acquire_connection(self) -> Calls[OrmAttachedConnection[Connection | AsyncConnection]]: ...
+    def acquire_connection(self) -> Calls[ConnectionWithOrmAdapter[Connection | AsyncConnection]]: ...
 
     def release_connection(self) -> Calls[None]: ...
 
@@ -68,11 +68,14 @@ class HandlerScope:
     has_used_transaction = False
     """Whether the handler has accessed its session or connection, or has left something to be written at the commit. Statements
     that reach the connection in another way are counted by the connection's guard."""
-    requests: HandlerSentRequestTracker | None = None
+    requests: HandlerOutgoingAskTracker | None = None
     _replied = False
 
     def __init__(
-        self, runner: HandlerRunnerProtocol, attached: OrmAttachedConnection[Connection | AsyncConnection], delivery: Delivery
+        self,
+        runner: HandlerRunnerProtocol,
+        attached: ConnectionWithOrmAdapter[Connection | AsyncConnection],
+        delivery: Delivery,
     ) -> None:
         self.runner = runner
         self._attached = attached
@@ -207,14 +210,14 @@ class HandlerScope:
         )
 
 
-class BatchHandlerContextBackend(HandlerScope):
+class BatchContextBackend(HandlerScope):
     """Implements the ``ctx`` of a batch handler for one call. Each event that the handler emits belongs to one of the messages,
     its cause."""
 
     def __init__(
         self,
         runner: HandlerRunnerProtocol,
-        attached: OrmAttachedConnection[Connection | AsyncConnection],
+        attached: ConnectionWithOrmAdapter[Connection | AsyncConnection],
         deliveries: Sequence[Delivery],
     ) -> None:
         super().__init__(runner, attached, deliveries[0])
@@ -243,9 +246,9 @@ class EffectsHandlerScope(HandlerScope):
     def __init__(
         self,
         runner: HandlerRunnerProtocol,
-        attached: OrmAttachedConnection[Connection | AsyncConnection],
+        attached: ConnectionWithOrmAdapter[Connection | AsyncConnection],
         delivery: Delivery,
-        enter: Callable[[], Calls[OrmAttachedConnection[Connection | AsyncConnection]]],
+        enter: Callable[[], Calls[ConnectionWithOrmAdapter[Connection | AsyncConnection]]],
     ) -> None:
         super().__init__(runner, attached, delivery)
         self._enter_transaction = enter
@@ -269,8 +272,8 @@ class EffectsHandlerScope(HandlerScope):
             retains_doubt=bool(config.consumer.on_dead_handlers),
             key_digest=(digest := digest_keys(delivery)),
         )
-        message = ExternalCallKey(config.number, *delivery.name, "")
-        self.requests = HandlerSentRequestTracker(
+        message = ExternalCallPrimaryKey(config.number, *delivery.name, "")
+        self.requests = HandlerOutgoingAskTracker(
             config.store, config.consumer.service.name, message, digest, lambda: self.over, runner.permit.may_commit
         )
         delivery.asked = self.requests.names
@@ -346,7 +349,7 @@ class EffectsHandlerScope(HandlerScope):
             return self._build_too_late_error(f"once({name!r})")
         return None if void_reason is None else RunIsVoid(void_reason)
 
-    def _acquire_connection(self) -> Calls[OrmAttachedConnection[Connection | AsyncConnection]]:
+    def _acquire_connection(self) -> Calls[ConnectionWithOrmAdapter[Connection | AsyncConnection]]:
         """Gets the connection for statements before ``begin``. ``runner.release_connection`` must follow."""
         try:
             return (yield from self.runner.acquire_connection())

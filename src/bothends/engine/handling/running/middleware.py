@@ -16,10 +16,10 @@ from bothends.errors import ConfigError
 from bothends.service import Handler, gives_coroutines, name_of
 
 if TYPE_CHECKING:
-    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 
 
-def check_middleware(config: ConsumerConfig) -> None:
+def check_middleware(config: ConsumerRuntime) -> None:
     """Raises ConfigError if a middleware is a coroutine function and the handlers are not."""
     if config.consumer.is_async or config.consumer.is_bare:
         return
@@ -28,7 +28,7 @@ def check_middleware(config: ConsumerConfig) -> None:
             raise _build_async_middleware_error(middleware)
 
 
-def wrap_in_middleware(config: ConsumerConfig, handler: Handler) -> Callable[[Any, Any], Any]:
+def wrap_in_middleware(config: ConsumerRuntime, handler: Handler) -> Callable[[Any, Any], Any]:
     """Returns the handler wrapped in the service's middleware, the first one outermost. For an asynchronous consumer it
     returns coroutines."""
     function = handler.function

@@ -26,7 +26,7 @@ from bothends.engine.handling.transactions.commands import SleepCommand
 from bothends.errors import EffectNotAllowed, InvalidEvent, NotAwaited, Permanent, StoreUnavailable, Undecodable
 from bothends.stores.contract import ExternalCallSteps
 from bothends.stores.on_dead import RESERVED_NAMES
-from bothends.stores.rows import ExternalCallKey, ExternalCallRow
+from bothends.stores.rows import ExternalCallPrimaryKey, ExternalCallRow
 from bothends.stores.steps import Sql, Steps
 
 NAME_MAX = 100
@@ -75,7 +75,7 @@ class OnceCallExecutor:
     """After so many seconds without a renewal, "in progress" counts as unknown."""
     hide: Callable[[str], str] = str
     """Redacts the text of an error."""
-    calling: Callable[[ExternalCallKey], AbstractContextManager[object]] = nullcontext
+    calling: Callable[[ExternalCallPrimaryKey], AbstractContextManager[object]] = nullcontext
     """Returns a context manager that is entered for each call until its outcome is stored, which may wait for a connection. It
     must keep the call's lease renewed."""
     timeout_s: float = 0.0
@@ -112,7 +112,7 @@ class OnceCallExecutor:
         self._check_name_and_key(name, key)
         _check_signature(name, call)
         codec: Codec = codec_for(result)  # type: ignore[arg-type]
-        effect = ExternalCallKey(self.consumer, self.source, self.message_id, name)
+        effect = ExternalCallPrimaryKey(self.consumer, self.source, self.message_id, name)
         wanted_key = key if key is not None else effect_key(self.consumer_name, self.source, self.message_id, name)
         run: int | None = yield from self._record_call_started(effect, wanted_key)
         if run is None:
@@ -136,10 +136,10 @@ class OnceCallExecutor:
         self.unknown.pop(name, None)
         return _decode_result(codec, encoded, name)
 
-    def _record_call_started(self, effect: ExternalCallKey, key: str) -> Steps[int | None]:
+    def _record_call_started(self, effect: ExternalCallPrimaryKey, key: str) -> Steps[int | None]:
         return self.steps.start(effect, key=key, worker=self.worker, lease_s=self.lease_s, key_digest=self.key_digest)
 
-    def _refuse_call(self, effect: ExternalCallKey, run: int, state: OutsideCallStatus, refused: Exception) -> _Script:
+    def _refuse_call(self, effect: ExternalCallPrimaryKey, run: int, state: OutsideCallStatus, refused: Exception) -> _Script:
         """Records that a call was refused, and raises ``refused``. It first waits for the run's other calls, whose outcome
         would be unknown if the handler ended now."""
         with self.calling(effect):
@@ -151,7 +151,7 @@ class OnceCallExecutor:
         raise refused
 
     def _resume_earlier_call(
-        self, effect: ExternalCallKey, key: str, if_unknown: IfUnknown, codec: Codec
+        self, effect: ExternalCallPrimaryKey, key: str, if_unknown: IfUnknown, codec: Codec
     ) -> Generator[Any, Any, int | bytes]:
         """Handles a call that an earlier run has already recorded. Returns its stored result, or the number of this run if this
         run may make the call now."""
@@ -196,7 +196,7 @@ class OnceCallExecutor:
                 return claimed
             return (yield from self._store_result(effect, _encode_result(codec, result, effect.name)))
 
-    def _wait_for_other_worker(self, effect: ExternalCallKey, leased: ExternalCallRow) -> _Script:
+    def _wait_for_other_worker(self, effect: ExternalCallPrimaryKey, leased: ExternalCallRow) -> _Script:
         """Waits until another worker's call has ended or its lease has expired."""
         row: ExternalCallRow | None = leased
         self.waiting.append(None)
@@ -207,14 +207,14 @@ class OnceCallExecutor:
         finally:
             self.waiting.pop()
 
-    def _store_result(self, effect: ExternalCallKey, result: bytes) -> Generator[Any, Any, bytes]:
+    def _store_result(self, effect: ExternalCallPrimaryKey, result: bytes) -> Generator[Any, Any, bytes]:
         """Stores the result as completed. Returns the result that counts, which is the first one that was stored."""
         if (yield from self.steps.complete(effect, result=result)):
             return result
         row = yield from self.steps.read(effect, worker=self.worker, lease_s=self.lease_s)
         return _require_stored_result(row, effect.name)
 
-    def _look_up_unknown_outcome(self, effect: ExternalCallKey, run: int, key: str, ask: Any) -> _Script:
+    def _look_up_unknown_outcome(self, effect: ExternalCallPrimaryKey, run: int, key: str, ask: Any) -> _Script:
         try:
             with self.calling(effect):
                 return (yield partial(ask, key))
@@ -223,7 +223,7 @@ class OnceCallExecutor:
             raise
 
     def _call_and_store_outcome(
-        self, effect: ExternalCallKey, key: str, call: Callable[[str], Any], codec: Codec, run: int
+        self, effect: ExternalCallPrimaryKey, key: str, call: Callable[[str], Any], codec: Codec, run: int
     ) -> _Script:
         returned = False
         try:
@@ -247,7 +247,9 @@ class OnceCallExecutor:
             raise
         return (yield from self._store_result(effect, stored))
 
-    def _record_call_failed(self, effect: ExternalCallKey, run: int, state: OutsideCallStatus, error: str) -> Steps[None]:
+    def _record_call_failed(
+        self, effect: ExternalCallPrimaryKey, run: int, state: OutsideCallStatus, error: str
+    ) -> Steps[None]:
         if effect.name in self._repeated_names:
             state = OutsideCallStatus.UNKNOWN
         yield from self.steps.fail(effect, worker=self.worker, runs=run, state=state.value, error=error)

@@ -4,7 +4,7 @@ A borrowed connection is *acquired* by its users: the runner's commands, and eac
 handler with ``effects=True``, which may make several calls at once. The connection is returned when all users have released it,
 but only if it is in the state in which it was lent.
 
-A runner asks its worker what it may do through ``HandlerFencingCheck``. Nothing else influences a runner from outside.
+A runner asks its worker what it may do through ``RunAndCommitFencingCheck``. Nothing else influences a runner from outside.
 """
 
 from __future__ import annotations
@@ -20,21 +20,25 @@ from typing import Any, ClassVar, Generic, Protocol, TypeVar
 from bothends.engine.handling.running.missing_awaits import watch
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.sqlalchemy_orm import orm_of
-from bothends.engine.handling.transactions.commands import ExclusiveRunAnswer, ExpireExclusiveRun, RunExclusivelyCommand
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.commands import (
+    EndSuspectIsolationCommand,
+    ExclusiveRunAnswer,
+    RunHandlerAloneCommand,
+)
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.pending_writes import add_emitted
 from bothends.errors import StoreUnavailable
 from bothends.service import Consumer
 from bothends.stores.connection import AsyncConnection, Connection, DriverTransactionState
 from bothends.stores.guard import NOBODY, ConnectionGuardPhase, Guard, guard_of
-from bothends.stores.rows import ExternalCallKey
+from bothends.stores.rows import ExternalCallPrimaryKey
 from bothends.stores.steps import Calls, SqlExecutor, Steps
 
 K = TypeVar("K", bound=Connection | AsyncConnection, covariant=True)
 
 
-class HandlerFencingCheck:
+class RunAndCommitFencingCheck:
     """Tells a runner whether it may begin a handler and commit. This base class allows everything, as the test kit and the
     explorer need. The worker's implementation is in ``engine/worker/slot_permit.py``.
 
@@ -84,15 +88,15 @@ class HandlerFencingCheck:
         then."""
         return None
 
-    def calling(self, effect: ExternalCallKey) -> AbstractContextManager[object]:
+    def calling(self, effect: ExternalCallPrimaryKey) -> AbstractContextManager[object]:
         """Returns a context manager for the duration of a ``ctx.once`` call, which keeps the call's lease renewed. It must pass
         the call's error on unchanged: ``contextmanager`` assigns to the error, which a frozen dataclass refuses."""
         return nullcontext()
 
-    def exclude(self, wanted: RunExclusivelyCommand) -> ExclusiveRunAnswer:
+    def exclude(self, wanted: RunHandlerAloneCommand) -> ExclusiveRunAnswer:
         return ExclusiveRunAnswer.EXCLUSIVE
 
-    def lapse_later(self, lapse: ExpireExclusiveRun) -> None:
+    def lapse_later(self, lapse: EndSuspectIsolationCommand) -> None:
         """Schedules the end of the run's exclusivity in a few seconds, after which other runs may start beside it."""
 
     def share(self) -> None:
@@ -100,7 +104,7 @@ class HandlerFencingCheck:
 
 
 @dataclass(frozen=True, slots=True)
-class OrmAttachedConnection(Generic[K]):
+class ConnectionWithOrmAdapter(Generic[K]):
     """An open connection with its guard, and the ORM that is attached to it."""
 
     connection: K
@@ -164,11 +168,11 @@ class HandlerConnectionManager(ABC, Generic[K]):
     is_async: ClassVar[bool]
 
     def __init__(
-        self, config: ConsumerConfig, permit: HandlerFencingCheck | None, borrower: ConnectionBorrowerProtocol | None
+        self, config: ConsumerRuntime, permit: RunAndCommitFencingCheck | None, borrower: ConnectionBorrowerProtocol | None
     ) -> None:
         self.config = config
-        self.permit = permit or HandlerFencingCheck()
-        self.attached: OrmAttachedConnection[K] | None = None
+        self.permit = permit or RunAndCommitFencingCheck()
+        self.attached: ConnectionWithOrmAdapter[K] | None = None
         self.waited_s = 0.0
         """The total seconds that the runner has waited for connections, by the clock of ``BatchSizer``."""
         self._borrower = borrower
@@ -229,7 +233,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
             yield from self._close_connection()
             yield from self._set_up_connection((yield from self._open_connection()))
 
-    def _acquire_for_commands(self) -> Calls[OrmAttachedConnection[K]]:
+    def _acquire_for_commands(self) -> Calls[ConnectionWithOrmAdapter[K]]:
         """Returns the connection for a command, and acquires it for the commands that follow."""
         if self._must_borrow:
             yield from self.acquire_connection()
@@ -238,7 +242,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
             raise StoreUnavailable("the connection is closed")
         return self.attached
 
-    def acquire_connection(self) -> Calls[OrmAttachedConnection[K]]:
+    def acquire_connection(self) -> Calls[ConnectionWithOrmAdapter[K]]:
         """Returns the connection, borrowing it if necessary. It stays with this runner until ``release_connection``. Raises the
         same errors as ``connect``."""
         if (borrower := self._borrower) is not None:
@@ -339,7 +343,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
         guard.user = self
         guard.thread = None
         guard.lend(partial(add_emitted, self.config))
-        self.attached = OrmAttachedConnection(opened.connection, guard, orm)
+        self.attached = ConnectionWithOrmAdapter(opened.connection, guard, orm)
         orm.borrow(opened.connection.driver, opened.attachment)
         self._prepare_guard(guard)
 
@@ -375,7 +379,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
         )
         return connection
 
-    def _set_up_connection(self, connection: Any) -> Calls[OrmAttachedConnection[K]]:
+    def _set_up_connection(self, connection: Any) -> Calls[ConnectionWithOrmAdapter[K]]:
         guard = guard_of(connection.driver)
         orm = self._get_or_create_orm()
         guard.user = None if self._borrower is None else self
@@ -389,7 +393,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
         guard.remember_settings(connection.driver, partial(add_emitted, self.config), partial(self.ask, executor=connection))
         if self.is_async:
             watch(connection.driver, "ctx.connection")
-        attached = self.attached = OrmAttachedConnection(connection, guard, orm)
+        attached = self.attached = ConnectionWithOrmAdapter(connection, guard, orm)
         self._prepare_guard(guard)
         return attached
 
@@ -411,7 +415,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
         if orm is not None:
             orm.detach()
 
-    def _reconnect(self, old: OrmAttachedConnection[K]) -> Calls[None]:
+    def _reconnect(self, old: ConnectionWithOrmAdapter[K]) -> Calls[None]:
         """Replaces the connection after a handler has left state on it that cannot be reset: SQLite settings, or objects in a
         PostgreSQL session. If the connection is not borrowed, the new one is opened before the old one is closed, because an
         in-memory database vanishes with its last connection."""
@@ -427,7 +431,7 @@ class HandlerConnectionManager(ABC, Generic[K]):
             yield old.connection.close
 
 
-def _is_as_lent(attached: OrmAttachedConnection[Connection | AsyncConnection]) -> bool:
+def _is_as_lent(attached: ConnectionWithOrmAdapter[Connection | AsyncConnection]) -> bool:
     """Returns whether a borrowed connection is in the state in which it was lent: usable, outside a transaction, and with
     nothing left over from a run."""
     guard = attached.guard

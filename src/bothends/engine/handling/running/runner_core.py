@@ -17,7 +17,7 @@ from typing import Any, ClassVar, TypeVar
 from bothends.base.contexts import RUNNING
 from bothends.core.consuming import members_of
 from bothends.engine.handling.running.handler_scope import (
-    BatchHandlerContextBackend,
+    BatchContextBackend,
     EffectsHandlerScope,
     HandlerScope,
     OnDeadScope,
@@ -27,9 +27,9 @@ from bothends.engine.handling.running.missing_awaits import close_unawaited, wat
 from bothends.engine.handling.running.orm import OrmAdapter
 from bothends.engine.handling.running.runner_connections import (
     ConnectionBorrowerProtocol,
+    ConnectionWithOrmAdapter,
     HandlerConnectionManager,
-    HandlerFencingCheck,
-    OrmAttachedConnection,
+    RunAndCommitFencingCheck,
 )
 from bothends.engine.handling.running.spans import traced_call
 from bothends.engine.handling.running.sqlalchemy_orm import listen
@@ -40,16 +40,16 @@ from bothends.engine.handling.transactions.commands import (
     Commands,
     CommitCommand,
     ControlCommand,
-    ExpireExclusiveRun,
+    EndSuspectIsolationCommand,
     ExtraConnectionFailed,
     HandlerResult,
     NotBegun,
     Released,
-    RunExclusivelyCommand,
+    RunHandlerAloneCommand,
     SendPipelinedWrites,
     SleepCommand,
 )
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import Delivery, hide_all, log_fields
 from bothends.engine.handling.transactions.verdict import with_cause
 from bothends.errors import Permanent, StoreUnavailable
@@ -73,11 +73,11 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
 
     def __init__(
         self,
-        config: ConsumerConfig,
+        config: ConsumerRuntime,
         *,
         group: str | None = None,
         resources: object = None,
-        permit: HandlerFencingCheck | None = None,
+        permit: RunAndCommitFencingCheck | None = None,
         borrower: ConnectionBorrowerProtocol | None = None,
     ) -> None:
         super().__init__(config, permit, borrower)
@@ -104,7 +104,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
 
     # A handler's run
 
-    def _call_handler(self, command: CallHandlerCommand, attached: OrmAttachedConnection[K]) -> Calls[HandlerResult]:
+    def _call_handler(self, command: CallHandlerCommand, attached: ConnectionWithOrmAdapter[K]) -> Calls[HandlerResult]:
         """Runs one handler, and returns the facts about the run from which ``verdict`` decides what happens to the
         transaction."""
         deliveries = command.deliveries
@@ -129,9 +129,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             guard.move(ConnectionGuardPhase.HANDLER)
             guard.pipelining = command.pipelined
             scope_class = HandlerScope if on_dead is None else OnDeadScope
-            scope = (
-                BatchHandlerContextBackend(self, attached, deliveries) if handler.batch else scope_class(self, attached, head)
-            )
+            scope = BatchContextBackend(self, attached, deliveries) if handler.batch else scope_class(self, attached, head)
 
         if on_dead is not None:
             call = wrap_in_middleware(self.config, on_dead.bind_failure())
@@ -204,7 +202,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         return call
 
     def _clean_up_after_handler(
-        self, attached: OrmAttachedConnection[K], scope: HandlerScope, error: BaseException | None
+        self, attached: ConnectionWithOrmAdapter[K], scope: HandlerScope, error: BaseException | None
     ) -> Calls[HandlerResult]:
         """Undoes the changes that a run has made to its connection, such as session settings, and returns the run's result."""
         guard = attached.guard
@@ -226,7 +224,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         result.stopped = scope.failed is not None
         return result
 
-    def _send_pipeline(self, deliveries: Sequence[Delivery], attached: OrmAttachedConnection[K]) -> Calls[HandlerResult]:
+    def _send_pipeline(self, deliveries: Sequence[Delivery], attached: ConnectionWithOrmAdapter[K]) -> Calls[HandlerResult]:
         """Sends the pipelined writes as if they were a handler's run, so that ``timeout_s`` and a stop end the wait in the same
         way."""
         error = yield partial(self._run_user_code, attached.guard.send_pipeline, OrmAdapter(), deliveries)
@@ -234,7 +232,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
 
     def _begin_effects_transaction(
         self, enter: Callable[[Delivery], Commands[None]], delivery: Delivery
-    ) -> Calls[OrmAttachedConnection[K]]:
+    ) -> Calls[ConnectionWithOrmAdapter[K]]:
         """Carries out ``ctx.begin()`` of a handler with ``effects=True``. Returns the connection of its transaction."""
         # If the run may no longer commit, fail now instead of first waiting for a connection.
         self._check_fence()
@@ -260,7 +258,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             )
         return first.event, context_class(scope, message=first.message, attempt=first.attempts + 1, resources=resources)
 
-    def _restore_settings(self, attached: OrmAttachedConnection[K]) -> Calls[None]:
+    def _restore_settings(self, attached: ConnectionWithOrmAdapter[K]) -> Calls[None]:
         """Resets the session settings that a handler has changed, and applies the ORM's own settings again."""
         guard = attached.guard
         yield partial(self.ask, self._reset_session_settings(guard), attached.connection)
@@ -279,7 +277,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             partial(log_fields, self.group, deliveries), partial(hide_all, deliveries) if deliveries[0].redactor else None
         )
 
-    def _call_handler_traced(self, command: CallHandlerCommand, attached: OrmAttachedConnection[K]) -> Calls[HandlerResult]:
+    def _call_handler_traced(self, command: CallHandlerCommand, attached: ConnectionWithOrmAdapter[K]) -> Calls[HandlerResult]:
         # An ``on_dead`` function may be called even when no more handlers may begin, because it finishes a run that has already
         # begun.
         if not self.permit.begin() and command.deliveries[0].on_dead is None:
@@ -308,9 +306,9 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             # Return the connection first, so that other consumers can use it during the pause.
             yield from self._release_for_commands()
             yield partial(self.pause, command.seconds)
-        elif isinstance(command, RunExclusivelyCommand):
+        elif isinstance(command, RunHandlerAloneCommand):
             return self.permit.exclude(command)
-        elif isinstance(command, ExpireExclusiveRun):
+        elif isinstance(command, EndSuspectIsolationCommand):
             self.permit.lapse_later(command)
         elif command is ControlCommand.SHARED:
             self.permit.share()
@@ -327,7 +325,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
             return (yield from self._execute_on_connection(command, (yield from self._acquire_for_commands())))
         return None
 
-    def _execute_on_connection(self, command: Command, attached: OrmAttachedConnection[K]) -> Calls[Any]:
+    def _execute_on_connection(self, command: Command, attached: ConnectionWithOrmAdapter[K]) -> Calls[Any]:
         if isinstance(command, BeginTransactionCommand):
             self._begin_statement = command.first
             return (yield partial(attached.connection.begin_with, command.first))
@@ -349,7 +347,7 @@ class HandlerRunnerBase(HandlerConnectionManager[K]):
         return None
 
     def _end_transaction(
-        self, attached: OrmAttachedConnection[K], end: Callable[[], object], *, committed: bool
+        self, attached: ConnectionWithOrmAdapter[K], end: Callable[[], object], *, committed: bool
     ) -> Calls[None]:
         """Commits or rolls back by calling ``end``, and resets the guard and the ORM. Replaces the connection if a handler has
         left state on it."""
@@ -378,7 +376,7 @@ def _choose_run_error(raised: BaseException | None, guard: Guard) -> BaseExcepti
 
 
 def _build_handler_result(
-    attached: OrmAttachedConnection[Connection | AsyncConnection], error: BaseException | None, *, begun: bool
+    attached: ConnectionWithOrmAdapter[Connection | AsyncConnection], error: BaseException | None, *, begun: bool
 ) -> HandlerResult:
     guard = attached.guard
     transaction = guard.state()

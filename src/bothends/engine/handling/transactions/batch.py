@@ -17,13 +17,13 @@ from collections.abc import Container, Mapping, Sequence
 from itertools import dropwhile
 
 from bothends.base.events import queue_of
-from bothends.core.consuming import BlockedKeyState, DeliveryOutcome, FailureDecision, fingerprint_of_reason
+from bothends.core.consuming import DeliveryOutcome, FailureDecision, KeyBlockReason, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import Name
 from bothends.engine.handling.transactions.dead_letter_topic import redrive_republished
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, problem_failure
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, problem_failure
 from bothends.engine.handling.transactions.handler_calls import compute_deadline_s
 from bothends.engine.handling.transactions.old_copies import (
     find_reason_to_refuse,
@@ -32,10 +32,10 @@ from bothends.engine.handling.transactions.old_copies import (
     mark_skipped_copies,
     record_probes,
 )
-from bothends.engine.handling.transactions.pending_writes import PendingWrites
+from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import BatchStartMarker
-from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
+from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.errors import Undecodable
@@ -44,14 +44,14 @@ from bothends.stores.inbox_types import InboxEntryState, NewInboxEntry
 from bothends.stores.rows import BlockedKey, OrderingKey
 
 
-class FetchedBatchProcessor(TransactionalWorkItem):
+class FetchedBatchProcessor(MessageProcessorBase):
     """Handles newly fetched messages in one or more transactions, in the order of their partitions. ``commands()`` yields the
     commands and sets the outcomes. After ``StoreUnavailable`` it may be called again for a new connection, and continues where
     it stopped."""
 
     marker: BatchStartMarker
 
-    def __init__(self, config: ConsumerConfig, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
+    def __init__(self, config: ConsumerRuntime, deliveries: Sequence[Delivery], duplicates: Container[Name] = ()) -> None:
         super().__init__(config, BatchStartMarker(config, deliveries, duplicates))
         self.deliveries = deliveries
         # Do this before ``mark_recovered``. It skips marked records, and a record that is marked as recovered may well be a
@@ -124,7 +124,7 @@ class FetchedBatchProcessor(TransactionalWorkItem):
 
     def _handle_and_commit(self, part: Sequence[Delivery]) -> Commands[None]:
         yield ControlCommand.FENCE
-        writes = PendingWrites()
+        writes = PendingOutcomeWrites()
         # The inbox rows are written before any handler runs. A concurrent transaction with the same message then waits for this
         # one, and finds a duplicate if it commits.
         transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate(part, writes))
@@ -137,14 +137,16 @@ class FetchedBatchProcessor(TransactionalWorkItem):
             yield from self.calls.execute_afterwards(self._postpone_unhandled(part, remaining, fresh, writes))
         yield from self._write_and_commit(part, writes, transaction)
 
-    def _settle_out_of_sequence(self, runs: Sequence[Delivery], writes: PendingWrites) -> Commands[list[Delivery]]:
+    def _settle_out_of_sequence(self, runs: Sequence[Delivery], writes: PendingOutcomeWrites) -> Commands[list[Delivery]]:
         """Settles the messages whose version is too old or too new for their entity. Returns the others."""
         out_of_sequence = yield from find_out_of_sequence(self.config, runs)
         for delivery, misplaced in out_of_sequence.items():
             writes.set_aside(delivery, misplaced)
         return [delivery for delivery in runs if delivery not in out_of_sequence]
 
-    def _write_and_commit(self, part: Sequence[Delivery], writes: PendingWrites, transaction: str | None) -> Commands[None]:
+    def _write_and_commit(
+        self, part: Sequence[Delivery], writes: PendingOutcomeWrites, transaction: str | None
+    ) -> Commands[None]:
         writes.check_outcomes(part)
         yield from self.calls.execute_afterwards(writes.write(self.config))
         yield from self._check_and_commit(transaction, last=self._is_last_of_start_marker(part))
@@ -158,7 +160,7 @@ class FetchedBatchProcessor(TransactionalWorkItem):
         part: Sequence[Delivery],
         remaining: Sequence[Delivery],
         fresh: set[tuple[str, str]],
-        writes: PendingWrites,
+        writes: PendingOutcomeWrites,
     ) -> Commands[None]:
         """Ends a transaction early. The messages in ``remaining``, and those after them, go to the next transaction, or are
         given back if time is up. Their inbox rows are deleted before COMMIT, because the rows would mark the messages as
@@ -177,7 +179,7 @@ class FetchedBatchProcessor(TransactionalWorkItem):
     def _begin_and_deduplicate(
         self,
         part: Sequence[Delivery],
-        writes: PendingWrites,
+        writes: PendingOutcomeWrites,
     ) -> Commands[tuple[str | None, set[tuple[str, str]], dict[OrderingKey, str]]]:
         """Begins the transaction and adds the inbox rows. Returns the transaction's id (None if there are only duplicates),
         the names of new messages, and the keys that wait. Adds the outcomes of duplicates to ``writes``."""
@@ -215,13 +217,13 @@ class FetchedBatchProcessor(TransactionalWorkItem):
         self,
         part: Sequence[Delivery],
         known: dict[tuple[str, str], InboxEntryState],
-        writes: PendingWrites,
+        writes: PendingOutcomeWrites,
     ) -> Commands[set[OrderingKey]]:
         """Redrives the dead letters whose copy was published again. Returns the keys of the messages that are now parked for
         another run."""
         keys: set[OrderingKey] = set()
         for delivery in part:
-            if delivery.decoded is not DecodeResult.IGNORE and delivery.name in known:
+            if delivery.decoded is not DecodeStatus.IGNORE and delivery.name in known:
                 outcome = yield from redrive_republished(self.config, delivery, known[delivery.name])
                 if outcome is not None:
                     writes.outcomes.append((delivery, outcome))
@@ -235,14 +237,14 @@ class FetchedBatchProcessor(TransactionalWorkItem):
         first: dict[tuple[str, str], Delivery],
         fresh: set[tuple[str, str]],
         hashes: dict[tuple[str, str], bytes],
-        writes: PendingWrites,
+        writes: PendingOutcomeWrites,
     ) -> None:
         settled = {id(delivery) for delivery, _ in writes.outcomes}
         for delivery in part:
             name = delivery.name
             if id(delivery) in settled:
                 continue
-            if delivery.decoded is DecodeResult.IGNORE:
+            if delivery.decoded is DecodeStatus.IGNORE:
                 writes.outcomes.append((delivery, DeliveryOutcome.IGNORED))
             elif not self.config.consumer.inbox or delivery.message is None:
                 continue  # without an inbox, or without an id, duplicates cannot be found
@@ -260,7 +262,7 @@ class FetchedBatchProcessor(TransactionalWorkItem):
                     )
 
     def _dead_letter_refused_copies(
-        self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingWrites
+        self, part: Sequence[Delivery], fresh: set[tuple[str, str]], writes: PendingOutcomeWrites
     ) -> Commands[None]:
         """Turns resent events that must not run into dead letters. These do not hold their key, whose later events have already
         arrived."""
@@ -282,7 +284,9 @@ class FetchedBatchProcessor(TransactionalWorkItem):
                     fingerprint=fingerprint_of_reason(refusal[0], delivery.message.type),
                 )
 
-    def _settle_if_not_runnable(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> bool:
+    def _settle_if_not_runnable(
+        self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites
+    ) -> bool:
         """Parks or dead-letters a new message that must not run. Returns False if it is to run. Must be called for all
         messages, in their order, before the first one runs: a message that fails here makes later ones of its key wait."""
         if waiting and delivery.message is not None and delivery.queue in waiting:
@@ -290,33 +294,33 @@ class FetchedBatchProcessor(TransactionalWorkItem):
         elif delivery.is_runnable:
             return False
         elif delivery.waiting is not None:
-            self._park_message(delivery, writes, reason=BlockedKeyState.WAITING.value, error=delivery.waiting.error)
-            waiting[delivery.queue] = BlockedKeyState.WAITING.value
+            self._park_message(delivery, writes, reason=KeyBlockReason.WAITING.value, error=delivery.waiting.error)
+            waiting[delivery.queue] = KeyBlockReason.WAITING.value
             writes.lines.append((delivery, delivery.waiting.line))
-        elif delivery.decoded is DecodeResult.NEWER:
+        elif delivery.decoded is DecodeStatus.NEWER:
             self._park_newer_version(delivery, waiting, writes)
-        elif delivery.decoded is DecodeResult.BROKEN:
+        elif delivery.decoded is DecodeStatus.BROKEN:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), waiting, writes)
         else:
             assert delivery.failure is not None
             self._record_failure(delivery, delivery.failure, waiting, writes)
         return True
 
-    def _park_behind(self, delivery: Delivery, state: str, writes: PendingWrites) -> None:
+    def _park_behind(self, delivery: Delivery, state: str, writes: PendingOutcomeWrites) -> None:
         """Parks a message because its key is blocked. If the key is only in a wait queue, the message is recorded as waiting
         too, instead of as being behind a failure."""
-        self._park_message(delivery, writes, reason=state if state == BlockedKeyState.WAITING.value else "behind")
+        self._park_message(delivery, writes, reason=state if state == KeyBlockReason.WAITING.value else "behind")
 
-    def _park_message(self, delivery: Delivery, writes: PendingWrites, *, reason: str, error: str = "") -> None:
+    def _park_message(self, delivery: Delivery, writes: PendingOutcomeWrites, *, reason: str, error: str = "") -> None:
         self._park_or_dead_letter(delivery, DeliveryOutcome.PARKED, writes, reason=reason, error=error)
 
-    def _park_newer_version(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingWrites) -> None:
-        self._block_key(delivery, BlockedKeyState.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
+    def _park_newer_version(self, delivery: Delivery, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites) -> None:
+        self._block_key(delivery, KeyBlockReason.SCHEMA, self.config.consumer.schema_patience.total_seconds(), waiting, writes)
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         self._park_message(delivery, writes, reason="schema", error=problem)
 
     def _record_failure(
-        self, delivery: Delivery, failure: FailureDecision, waiting: dict[OrderingKey, str], writes: PendingWrites
+        self, delivery: Delivery, failure: FailureDecision, waiting: dict[OrderingKey, str], writes: PendingOutcomeWrites
     ) -> None:
         retried = failure.fate == "retry"
         self._park_or_dead_letter(
@@ -328,17 +332,17 @@ class FetchedBatchProcessor(TransactionalWorkItem):
             fingerprint=failure.fingerprint,
         )
         if retried:
-            self._block_key(delivery, BlockedKeyState.RETRYING, failure.delay_s, waiting, writes)
+            self._block_key(delivery, KeyBlockReason.RETRYING, failure.delay_s, waiting, writes)
         elif failure.hold and delivery.queue.keyed:
-            self._block_key(delivery, BlockedKeyState.HELD, 0.0, waiting, writes)
+            self._block_key(delivery, KeyBlockReason.HELD, 0.0, waiting, writes)
 
     def _block_key(
         self,
         delivery: Delivery,
-        state: BlockedKeyState,
+        state: KeyBlockReason,
         delay_s: float,
         waiting: dict[OrderingKey, str],
-        writes: PendingWrites,
+        writes: PendingOutcomeWrites,
     ) -> None:
         """Makes later messages of the key wait."""
         waiting[delivery.queue] = state.value
@@ -353,7 +357,7 @@ class FetchedBatchProcessor(TransactionalWorkItem):
         return delivery.queue.keyed and bool((yield from self.inbox.blocked(number, [delivery.queue])))
 
     def _begin_for_one_message(self, delivery: Delivery) -> Commands[str | None]:
-        writes = PendingWrites()
+        writes = PendingOutcomeWrites()
         transaction, fresh, waiting = yield from self._begin_and_deduplicate([delivery], writes)
         if delivery.name not in fresh or waiting or writes.outcomes:
             raise Superseded
@@ -363,7 +367,7 @@ class FetchedBatchProcessor(TransactionalWorkItem):
         """Settles a message that must not run now: a duplicate, a conflict, one whose key waits, one out of sequence,
         or a resent one."""
         yield ControlCommand.FENCE
-        writes = PendingWrites()
+        writes = PendingOutcomeWrites()
         transaction, fresh, waiting = yield from execute_bookkeeping(self._begin_and_deduplicate([delivery], writes))
         if delivery.name in fresh and not writes.outcomes:
             if delivery.queue in waiting:
@@ -379,7 +383,7 @@ def _find_inbox_row_owners(part: Sequence[Delivery]) -> dict[Name, Delivery]:
     """Returns, for each (source, id), the message that its inbox row stands for: the first one that is not ignored."""
     owners: dict[Name, Delivery] = {}
     for delivery in part:
-        if delivery.message is not None and delivery.decoded is not DecodeResult.IGNORE:
+        if delivery.message is not None and delivery.decoded is not DecodeStatus.IGNORE:
             owners.setdefault(delivery.name, delivery)
     return owners
 

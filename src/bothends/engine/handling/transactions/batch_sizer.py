@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Container, Iterable, Sequence
 
 from bothends.engine.handling.transactions.crash_suspects import Name
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery
 
 _WEIGHT = 0.2
 """The weight of the newest message in the average time per message. A call with five or more messages therefore replaces the
@@ -87,7 +87,7 @@ class BatchSizer:
             handler = delivery.handler
             if (
                 handler is not None
-                and delivery.decoded is DecodeResult.RUN
+                and delivery.decoded is DecodeStatus.RUN
                 and delivery.name not in duplicates
                 and delivery.waiting is None
                 and not (expects_wait and expects_wait(delivery))

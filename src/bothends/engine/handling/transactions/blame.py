@@ -10,7 +10,7 @@ from bothends.core.backoff import Backoff
 from bothends.core.consuming import decide_crash, decide_failure
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, SleepCommand
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import CustomRetryFailure
@@ -30,11 +30,11 @@ _NOT_REPEATED = "with at_most_once nothing is run twice"
 _log = logs.get("worker")
 
 
-class HandlerFailureAttributor:
+class FailingMessageIsolator:
     """Attributes the failures of one work item's transactions to messages, after the rollback. A failed attempt is noted in the
     ``Delivery``, and the message's next transaction stores it."""
 
-    def __init__(self, config: ConsumerConfig, calls: HandlerCaller) -> None:
+    def __init__(self, config: ConsumerRuntime, calls: HandlerCaller) -> None:
         self._config = config
         self._calls = calls
         self.messages_max: int | None = None if config.policy.may_repeat_runs else 1

@@ -33,7 +33,7 @@ class ControlCommand(enum.Enum):
     """Raises ``Released`` if this worker must not commit. Otherwise the answer says whether more handlers may be called. A run
     that has already begun may commit even after its partition was revoked."""
     SHARED = "shared"
-    """Lets other runs start again after ``RunExclusivelyCommand``."""
+    """Lets other runs start again after ``RunHandlerAloneCommand``."""
     CONNECT = "connect"
     """Opens and closes one more connection. Raises ``ExtraConnectionFailed``."""
 
@@ -44,7 +44,7 @@ class ExtraConnectionFailed(StoreUnavailable):
 
 
 class ExclusiveRunAnswer(enum.Enum):
-    """The runner's answer to ``RunExclusivelyCommand``: whether a crash suspect must wait, runs alone, or runs beside
+    """The runner's answer to ``RunHandlerAloneCommand``: whether a crash suspect must wait, runs alone, or runs beside
     others."""
 
     WAIT = "wait"
@@ -53,14 +53,14 @@ class ExclusiveRunAnswer(enum.Enum):
     """Another run is too slow to wait for, so the suspect runs beside it."""
 
 
-class RunExclusivelyCommand(NamedTuple):
+class RunHandlerAloneCommand(NamedTuple):
     """A command that asks for a crash suspect to run while nothing else runs in this process, and makes new runs wait. With
     ``whole``, the run is exclusive from start to end, and the answer is never SHARED."""
 
     whole: bool
 
 
-class ExpireExclusiveRun(NamedTuple):
+class EndSuspectIsolationCommand(NamedTuple):
     """A command that ends a crash suspect's exclusivity after a few seconds. Before that happens, ``lapses`` must be stored in
     its start marker, whose id is ``run``."""
 
@@ -148,7 +148,7 @@ class HandlerResult(Struct):
 
 Command: TypeAlias = (
     "Sql | ControlCommand | SleepCommand | CallHandlerCommand | SendPipelinedWrites | BeginTransactionCommand"
-    " | CommitCommand | RunExclusivelyCommand | ExpireExclusiveRun"
+    " | CommitCommand | RunHandlerAloneCommand | EndSuspectIsolationCommand"
 )
 Commands: TypeAlias = "Generator[Command, Any, T]"
 

@@ -18,7 +18,7 @@ from bothends.engine.handling.transactions.crash_suspects import CrashSuspects, 
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.gates import AdmissionGate, FailureGate
 from bothends.engine.handling.transactions.hooks import ConsumerPolicy, HandlerTransactionHook
-from bothends.engine.handling.transactions.verdict import UnresponsiveWorkerOrDatabase
+from bothends.engine.handling.transactions.verdict import StalledConnectionSide
 from bothends.stores import Store
 from bothends.stores.coverage import LostOffsetReplayRange
 
@@ -67,7 +67,7 @@ class UnchargedFailures:
 
 
 @dataclass(frozen=True, slots=True)
-class ConsumerConfig:
+class ConsumerRuntime:
     """Configures the handler transactions of one consumer on one store. ``wiring.configure_consumer`` creates it."""
 
     consumer: Consumer
@@ -88,7 +88,7 @@ class ConsumerConfig:
     """Has one entry for each ``ctx.once`` call that is waiting for another worker's lease. It is a list instead of a number
     because several threads change it."""
     batch_sizer: BatchSizer = field(default_factory=BatchSizer)
-    watch: Callable[[], Callable[[], UnresponsiveWorkerOrDatabase]] = lambda: lambda: UnresponsiveWorkerOrDatabase.NONE
+    watch: Callable[[], Callable[[], StalledConnectionSide]] = lambda: lambda: StalledConnectionSide.NONE
     """Starts watching this process and the database for long pauses. Returns a function that reports which of them has paused
     since then."""
     by_message: bool = False

@@ -1,4 +1,4 @@
-"""Declares the part of ``ConsumerConfig`` that gates and hooks read. They cannot import that class, because it refers to
+"""Declares the part of ``ConsumerRuntime`` that gates and hooks read. They cannot import that class, because it refers to
 them."""
 
 from collections.abc import Callable
@@ -11,8 +11,8 @@ from bothends.stores import Store
 from bothends.stores.contract import OutboxSteps
 
 
-class ConsumerConfigView(Protocol):
-    """The read-only part of ``ConsumerConfig`` that gates and hooks use."""
+class ConsumerRuntimeView(Protocol):
+    """The read-only part of ``ConsumerRuntime`` that gates and hooks use."""
 
     @property
     def consumer(self) -> Consumer: ...

@@ -29,7 +29,7 @@ from bothends.stores.steps import Steps
 from bothends.telemetry import logs
 
 if TYPE_CHECKING:
-    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 
 
 REASON, ATTEMPTS, ERROR, ORIGIN, REDRIVE, KEY = HEADERS = (
@@ -45,7 +45,7 @@ _ANY_REDRIVE = 1_000_000_000
 _log = logs.get("worker")
 
 
-def build_dead_letter_copy(config: ConsumerConfig, stored: ParkedOrDeadMessage) -> OutboxRow:
+def build_dead_letter_copy(config: ConsumerRuntime, stored: ParkedOrDeadMessage) -> OutboxRow:
     """Returns the outbox row for a dead letter's copy. It has no type, so that relays publish its headers unchanged."""
     topic = config.consumer.dead_letter_topic
     assert topic is not None
@@ -100,7 +100,7 @@ def read_redrive_number(record: Record, group: str) -> int:
     return 0
 
 
-def redrive_republished(config: ConsumerConfig, delivery: Delivery, known: InboxEntryState) -> Steps[DeliveryOutcome | None]:
+def redrive_republished(config: ConsumerRuntime, delivery: Delivery, known: InboxEntryState) -> Steps[DeliveryOutcome | None]:
     """Redrives the dead letter of a message that was published again, with its new body. Returns PARKED if it will run,
     in its place among the messages of its key, and DUPLICATE if this redrive has happened already. Returns None if the
     record asks for no redrive, or has another content than the message with this id."""

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from bothends.telemetry.sentry import SentryScopes
 
 
-class DecodeResult(enum.Enum):
+class DecodeStatus(enum.Enum):
     """The result of decoding a record."""
 
     RUN = "run"
@@ -49,7 +49,7 @@ class DecodeResult(enum.Enum):
     """The record cannot be decoded."""
 
 
-class ParkMessageDecision(NamedTuple):
+class ParkInWaitQueueDecision(NamedTuple):
     """Says that a message must be parked without using a retry, and that its key joins the wait queue named ``line``."""
 
     line: str
@@ -83,7 +83,7 @@ class Delivery(msgspec.Struct, eq=False):
     """One delivered copy of a message. ``failure`` and ``outcome`` are set while it is handled."""
 
     record: Record
-    decoded: DecodeResult
+    decoded: DecodeStatus
     message: Message | None = None
     """None if not even the envelope could be read."""
     event: Any = None
@@ -147,7 +147,7 @@ class Delivery(msgspec.Struct, eq=False):
     """Whether the COMMIT of one of the message's runs got no answer, and no later run can show that it failed."""
     on_dead: PendingOnDeadCall | None = None
     """Set once its handler has failed for good, if its type has an ``on_dead`` function."""
-    waiting: ParkMessageDecision | None = None
+    waiting: ParkInWaitQueueDecision | None = None
     """Set if the message must not run now, although nothing is wrong with it."""
     uses: Sequence[AppliedLimit] | None = None
     """The limits that apply to the message. None until they have been read."""
@@ -170,11 +170,11 @@ class Delivery(msgspec.Struct, eq=False):
     @property
     def is_runnable(self) -> bool:
         """Whether the message's next transaction will call its handler, as far as is known before that transaction begins."""
-        return self.decoded is DecodeResult.RUN and self.failure is None and self.waiting is None
+        return self.decoded is DecodeStatus.RUN and self.failure is None and self.waiting is None
 
     @property
     def effects(self) -> bool:
-        return self.handler is not None and self.handler.effects and self.decoded is DecodeResult.RUN
+        return self.handler is not None and self.handler.effects and self.decoded is DecodeStatus.RUN
 
     @property
     def batch(self) -> Hashable | None:
@@ -318,7 +318,7 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
     try:
         message = _parse_message(consumer, record)
     except Undecodable as error:
-        return Delivery(record, DecodeResult.BROKEN, hash=content_hash(record.value), problem=error)
+        return Delivery(record, DecodeStatus.BROKEN, hash=content_hash(record.value), problem=error)
     handler = consumer.handlers.get(message.type)
     # A queue delivers a message only once, so acknowledging it would lose it for every consumer.
     if handler is None and queue_of(record.origin.topic) is not None:
@@ -327,14 +327,14 @@ def _decode_envelope(consumer: Consumer, record: Record) -> Delivery:
             f"property type, or what format=ForeignJson(type=...) says",
             reason="no_handler",
         )
-        return Delivery(record, DecodeResult.BROKEN, message, hash=content_hash(message.body), problem=problem)
+        return Delivery(record, DecodeStatus.BROKEN, message, hash=content_hash(message.body), problem=problem)
     if handler is None and record.origin.topic == consumer.own_topic:
         problem = Undecodable(f"the answer {message.type!r} is not declared; declare it, then redrive", reason="no_handler")
-        return Delivery(record, DecodeResult.BROKEN, message, hash=content_hash(message.body), problem=problem)
+        return Delivery(record, DecodeStatus.BROKEN, message, hash=content_hash(message.body), problem=problem)
     if handler is None:
-        return Delivery(record, DecodeResult.IGNORE, message)
+        return Delivery(record, DecodeStatus.IGNORE, message)
     return Delivery(
-        record, DecodeResult.RUN, message, handler=handler, hash=content_hash(message.body), redactor=consumer.service.redactor
+        record, DecodeStatus.RUN, message, handler=handler, hash=content_hash(message.body), redactor=consumer.service.redactor
     )
 
 
@@ -354,12 +354,12 @@ def read_stored(consumer: Consumer, stored: ParkedOrDeadMessage) -> Delivery:
     except Undecodable as error:
         # The envelope could be read when the message was stored, so the name by which the inbox knows it is stored too.
         message = Message(stored.id, stored.source, stored.type, record.key, record.headers, record.value)
-        return Delivery(record, DecodeResult.BROKEN, message, problem=error, **stored_fields)
+        return Delivery(record, DecodeStatus.BROKEN, message, problem=error, **stored_fields)
     handler = consumer.handlers.get(message.type)
     if handler is None:
         problem = Undecodable(f"no handler for {message.type!r} any more", reason="no_handler")
-        return Delivery(record, DecodeResult.BROKEN, message, problem=problem, **stored_fields)
-    delivery = Delivery(record, DecodeResult.RUN, message, handler=handler, **stored_fields)
+        return Delivery(record, DecodeStatus.BROKEN, message, problem=problem, **stored_fields)
+    delivery = Delivery(record, DecodeStatus.RUN, message, handler=handler, **stored_fields)
     if stored.id:
         delivery.name = (stored.source, stored.id)
     else:  # it had no id when it was stored, so the inbox does not know it
@@ -374,7 +374,7 @@ def with_body(delivery: Delivery) -> Delivery:
     if message is None or handler is None:
         return delivery
     if (message.version or 1) > handler.event.version:
-        delivery.decoded = DecodeResult.NEWER
+        delivery.decoded = DecodeStatus.NEWER
         delivery.problem = Undecodable(
             f"{message.type} has version {message.version}; this worker knows up to {handler.event.version}",
             reason="schema",
@@ -383,15 +383,15 @@ def with_body(delivery: Delivery) -> Delivery:
     try:
         delivery.event = event_of(message, handler.event)
         if delivery.event is DROPPED:
-            delivery.decoded = DecodeResult.IGNORE
+            delivery.decoded = DecodeStatus.IGNORE
             delivery.event = None
             delivery.dropped = True
         elif handler.refine is not None:
             delivery.handler = handler.refine(delivery.event, message)
     except Undecodable as error:
-        delivery.decoded = DecodeResult.BROKEN
+        delivery.decoded = DecodeStatus.BROKEN
         delivery.problem = error
-    if handler.event.sequence is not None and delivery.decoded is DecodeResult.RUN:
+    if handler.event.sequence is not None and delivery.decoded is DecodeStatus.RUN:
         _read_sequence(delivery, handler)
     return delivery
 
@@ -400,7 +400,7 @@ def _read_sequence(delivery: Delivery, handler: Handler) -> None:
     try:
         sequence = sequence_of(delivery.event, handler.event)
     except Exception as error:  # the key may be a function of the application
-        delivery.decoded = DecodeResult.BROKEN
+        delivery.decoded = DecodeStatus.BROKEN
         delivery.problem = Undecodable(quote_error(error), reason="schema")
         return
     if sequence is not None:

@@ -17,8 +17,8 @@ from typing import NamedTuple, Protocol
 from bothends.core.consuming import FailureDecision
 from bothends.core.retry import Retry
 from bothends.engine.handling.transactions.commands import Commands
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
-from bothends.engine.handling.transactions.delivery import Delivery, ParkMessageDecision, needs_run
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
+from bothends.engine.handling.transactions.delivery import Delivery, ParkInWaitQueueDecision, needs_run
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.stores.rows import OrderingKey
 from bothends.stores.steps import Steps
@@ -59,29 +59,29 @@ class AdmissionGate:
         is."""
         return False
 
-    def set_aside(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Commands[None]:
+    def set_aside(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Commands[None]:
         """Sets ``waiting`` on the messages that must wait in any case. Receives all messages of a batch that still need a run,
         so that they can be parked together."""
         yield from ()
 
-    def reserve(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
+    def reserve(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Commands[Sequence[Delivery]]:
         """Reserves capacity, and returns the leading messages of ``part`` that the next transaction is to run or park. It may
         set ``waiting``, and it may pause, because no start marker is open."""
         yield from ()
         return part
 
-    def confirm(self, config: ConsumerConfigView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
+    def confirm(self, config: ConsumerRuntimeView, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
         """Returns the leading messages of ``part`` that may still run, now that their start marker is written. It may return
         none, and must not set ``waiting``."""
         yield from ()
         return part
 
-    def find_deadline_s(self, config: ConsumerConfigView, runs: Sequence[Delivery]) -> float | None:
+    def find_deadline_s(self, config: ConsumerRuntimeView, runs: Sequence[Delivery]) -> float | None:
         """Returns the time, by ``BatchSizer.clock``, after which no further handler of ``runs`` may be called, or None if it is
         too late even for the first. Called once, right before the first handler."""
         return math.inf
 
-    def find_room(self, config: ConsumerConfigView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
+    def find_room(self, config: ConsumerRuntimeView, lines: Sequence[str]) -> Steps[dict[str, ParkedKeyReleaseQuota]]:
         """Returns how many keys may be woken in each of these wait queues. No key is woken in a queue that is missing from the
         result."""
         yield from ()
@@ -111,33 +111,33 @@ class FailureGate(AdmissionGate):
         return False
 
     def note_failure(
-        self, config: ConsumerConfigView, delivery: Delivery, error: BaseException
+        self, config: ConsumerRuntimeView, delivery: Delivery, error: BaseException
     ) -> Steps[CustomRetryFailure | None]:
         """Is told of the failed run of a single message. Returns None if it is an ordinary failure."""
         yield from ()
         return None
 
-    def note_successes(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[None]:
+    def note_successes(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[None]:
         """Is told of the messages of each transaction while the gate is active."""
         yield from ()
 
-    def refresh(self, config: ConsumerConfigView) -> Steps[None]:
+    def refresh(self, config: ConsumerRuntimeView) -> Steps[None]:
         """Reads what other workers have stored. Called regularly while the gate is active, or the database has rows for it."""
         yield from ()
 
 
-class _DenyAllAdmissionGate(AdmissionGate):
+class _DenyAllGate(AdmissionGate):
     """A gate that lets no handler run. It replaces the real gates for messages that are not expected to run. If one must run
     after all, it has to pass the real gates first."""
 
-    def find_deadline_s(self, config: ConsumerConfigView, runs: Sequence[Delivery]) -> float | None:
+    def find_deadline_s(self, config: ConsumerRuntimeView, runs: Sequence[Delivery]) -> float | None:
         return None if runs else math.inf
 
 
-class MessageAdmissionFilter:
+class AdmissionGateChain:
     """Takes the messages of one transaction through the active gates, in the order of the gates."""
 
-    def __init__(self, config: ConsumerConfigView, gates: Sequence[AdmissionGate]) -> None:
+    def __init__(self, config: ConsumerRuntimeView, gates: Sequence[AdmissionGate]) -> None:
         self._config = config
         self._gates = gates
 
@@ -169,7 +169,7 @@ class MessageAdmissionFilter:
         if is_misplaced := runnable[0] in misplaced:
             # These messages will only be parked or ignored, so the real gates are skipped. If the missing version arrives
             # before their transaction, the closed gate keeps them from running without having passed.
-            self._gates = [_DenyAllAdmissionGate()]
+            self._gates = [_DenyAllGate()]
         return cut_before(part, [delivery for delivery in runnable if (delivery in misplaced) != is_misplaced])
 
     def confirm(self, part: Sequence[Delivery], marker: int) -> Commands[Sequence[Delivery]]:
@@ -197,7 +197,7 @@ def wait_behind(deliveries: Sequence[Delivery]) -> None:
         if delivery.waiting is not None:
             wait_queues.setdefault(delivery.queue, delivery.waiting.line)
         elif wait_queues and delivery.is_runnable and (wait_queue := wait_queues.get(delivery.queue)) is not None:
-            delivery.waiting = ParkMessageDecision(wait_queue)
+            delivery.waiting = ParkInWaitQueueDecision(wait_queue)
 
 
 def cut_before(part: Sequence[Delivery], later: Sequence[Delivery]) -> Sequence[Delivery]:

@@ -18,14 +18,14 @@ from bothends.engine.handling.transactions.commands import (
     Released,
     SendPipelinedWrites,
 )
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import Delivery, PendingOnDeadCall
-from bothends.engine.handling.transactions.gates import MessageAdmissionFilter
-from bothends.engine.handling.transactions.pending_writes import PendingWrites
+from bothends.engine.handling.transactions.gates import AdmissionGateChain
+from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.start_marker import RunningHandlerCall, StartMarker
 from bothends.engine.handling.transactions.verdict import (
     HandlerFailed,
-    UnresponsiveWorkerOrDatabase,
+    StalledConnectionSide,
     execute_bookkeeping,
     is_cut_off,
     verdict,
@@ -35,14 +35,14 @@ from bothends.errors import StoreUnavailable, Undecodable
 
 DEADLOCK = "its transaction has lost a deadlock"
 T = TypeVar("T")
-W = TypeVar("W", bound=PendingWrites)
+W = TypeVar("W", bound=PendingOutcomeWrites)
 
 _OVERTIME_FACTOR = 2
 """A transaction ends early if it takes this many times as long as it should. Smaller delays are accepted, since one more
 COMMIT would cost more."""
 
 
-class RolledBackHandlerCalls(NamedTuple):
+class RolledBackHandlerRuns(NamedTuple):
     """The runs of one transaction that were thrown away. ``reason`` never quotes a message."""
 
     deliveries: Sequence[Delivery]
@@ -51,7 +51,7 @@ class RolledBackHandlerCalls(NamedTuple):
     """Whether this is a normal cost of sharing a transaction or a row, and does not indicate a problem."""
 
 
-class RolledBackCallCollector:
+class RolledBackRunCollector:
     """Collects the runs of one work item that were rolled back without using a retry, so that they can be logged. Only the
     thread that owns the work item uses it."""
 
@@ -60,7 +60,7 @@ class RolledBackCallCollector:
         """The handler calls of the open transaction."""
         self._failed: list[Delivery] = []
         """The messages whose run counts as a failed attempt. That takes effect only once the failure is stored."""
-        self._unreported: list[RolledBackHandlerCalls] = []
+        self._unreported: list[RolledBackHandlerRuns] = []
 
     def committed(self) -> None:
         self.runs.clear()
@@ -71,7 +71,7 @@ class RolledBackCallCollector:
         self.runs.clear()
         self._failed += [delivery for delivery in ran if delivery.failure is not None]
         if unspent := [delivery for delivery in ran if delivery.failure is None]:
-            self._unreported.append(RolledBackHandlerCalls(unspent, reason, is_routine))
+            self._unreported.append(RolledBackHandlerRuns(unspent, reason, is_routine))
 
     def lost(self, error: Exception) -> bool:
         """Records that an error that uses no retry has ended the open transaction, whose COMMIT may have succeeded all the
@@ -89,12 +89,12 @@ class RolledBackCallCollector:
         self.runs = []
         self._failed = []
         if unstored := [delivery for delivery in ran if delivery.outcome is None]:
-            self._unreported.append(RolledBackHandlerCalls(unstored, reason(), False))
+            self._unreported.append(RolledBackHandlerRuns(unstored, reason(), False))
 
     def has_any(self) -> bool:
         return bool(self._unreported)
 
-    def take(self) -> list[RolledBackHandlerCalls]:
+    def take(self) -> list[RolledBackHandlerRuns]:
         """Returns what was discarded since the last call."""
         discarded, self._unreported = self._unreported, []
         return discarded
@@ -102,9 +102,9 @@ class RolledBackCallCollector:
 
 class HandlerCaller:
     """Calls the handlers of one work item, and tracks what has happened in its current transaction. It does not count failed
-    attempts; ``HandlerFailureAttributor`` does."""
+    attempts; ``FailingMessageIsolator`` does."""
 
-    def __init__(self, config: ConsumerConfig, marker: StartMarker, discarded_runs: RolledBackCallCollector) -> None:
+    def __init__(self, config: ConsumerRuntime, marker: StartMarker, discarded_runs: RolledBackRunCollector) -> None:
         self._config = config
         self._marker = marker
         self._discarded_runs = discarded_runs
@@ -125,7 +125,7 @@ class HandlerCaller:
         """Whether a run of the open transaction has lost its connection in a cancelled statement."""
         self._has_several_messages = False
         """Whether the current transaction has several messages."""
-        self._read_silence: Callable[[], UnresponsiveWorkerOrDatabase] = lambda: UnresponsiveWorkerOrDatabase.NONE
+        self._read_silence: Callable[[], StalledConnectionSide] = lambda: StalledConnectionSide.NONE
         self._handler_overran = False
         """Whether a handler of the open transaction has returned after ``timeout_s``, as a coroutine that blocks can."""
 
@@ -144,7 +144,7 @@ class HandlerCaller:
         runs: Sequence[Delivery],
         writes: W,
         record_success: Callable[[Sequence[Delivery], W], None],
-        gate_check: MessageAdmissionFilter | None,
+        gate_check: AdmissionGateChain | None,
     ) -> Commands[list[Delivery]]:
         """Calls the handlers of these messages. Returns the messages that are left for another transaction, because time is up,
         no more handlers may begin, or the first of them is a ``late_failure``. Raises GatePermissionExpired if the gates let
@@ -244,15 +244,11 @@ class HandlerCaller:
         except Exception as error:
             raise verdict_at_end(error, self.find_silent_side()) from error
 
-    def find_silent_side(self) -> UnresponsiveWorkerOrDatabase:
+    def find_silent_side(self) -> StalledConnectionSide:
         """Returns which side, this process or the database, has been unresponsive during the current transaction. A handler
         that returned after its timeout counts as a pause of this process."""
         silence = self._read_silence()
-        return (
-            UnresponsiveWorkerOrDatabase.PROCESS
-            if silence is UnresponsiveWorkerOrDatabase.NONE and self._handler_overran
-            else silence
-        )
+        return StalledConnectionSide.PROCESS if silence is StalledConnectionSide.NONE and self._handler_overran else silence
 
     def _group_into_handler_calls(self, deliveries: Sequence[Delivery]) -> list[Sequence[Delivery]]:
         """Returns the handler calls for these messages, as groups."""
@@ -263,7 +259,7 @@ class HandlerCaller:
         is_one_key = not self._config.policy.keys_are_independent
         return list(grouped((d, None if is_one_key else d.ordering_key, d.batch) for d in deliveries))
 
-    def _call_on_dead(self, call: PendingOnDeadCall, writes: PendingWrites) -> Commands[None]:
+    def _call_on_dead(self, call: PendingOnDeadCall, writes: PendingOutcomeWrites) -> Commands[None]:
         """Calls the ``on_dead`` function for the dead letter in ``writes``, if it may be called."""
         if not (yield from execute_bookkeeping(call.claim(writes.stored))):
             return
@@ -311,7 +307,7 @@ class HandlerCaller:
             raise ending
 
 
-def compute_deadline_s(config: ConsumerConfig) -> float:
+def compute_deadline_s(config: ConsumerRuntime) -> float:
     """Returns the time, by ``BatchSizer.clock``, at which a batch that begins now has taken too long, so that its remaining
     messages must be given back."""
     return config.batch_sizer.clock() + _OVERTIME_FACTOR * config.batch_sizer.transaction_s

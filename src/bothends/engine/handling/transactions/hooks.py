@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from bothends.base.codecs.outbox_rows import OutboxRow
 from bothends.core.consuming import DeliveryOutcome
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
 from bothends.engine.handling.transactions.delivery import Delivery, needs_run, skip_run
 from bothends.stores.rows import ParkedOrDeadMessage
 from bothends.stores.steps import Steps
@@ -29,7 +29,7 @@ class ConsumerPolicy:
     keys_are_independent: bool = True
     """Whether messages with different keys may change their order, so that more of them share a call of a batch handler."""
     reads_broker: bool = True
-    """False if the consumer's messages are only created in its database, by a ``ScheduledMessagePlanner``."""
+    """False if the consumer's messages are only created in its database, by a ``JobMessageGenerator``."""
 
 
 class HandlerTransactionHook:
@@ -38,31 +38,31 @@ class HandlerTransactionHook:
     All threads of a consumer share its hooks. An ordinary consumer has none.
     """
 
-    def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    def skip_needless_runs(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Steps[None]:
         """Calls ``skip_run`` for the messages whose handler need not run. Runs outside a transaction: before the gates, and
         again before the start marker is written, because a gate may have paused."""
         yield from ()
 
-    def before_runs(self, config: ConsumerConfigView, part: Sequence[Delivery]) -> Steps[AfterTransaction | None]:
+    def before_runs(self, config: ConsumerRuntimeView, part: Sequence[Delivery]) -> Steps[AfterTransaction | None]:
         """Runs right before the transaction of these messages, and may still call ``skip_run``. Returns what is to be done
         after that transaction."""
         yield from ()
         return None
 
-    def skips_effects(self, config: ConsumerConfigView, delivery: Delivery) -> Steps[bool]:
+    def skips_effects(self, config: ConsumerRuntimeView, delivery: Delivery) -> Steps[bool]:
         """Runs right before a handler with ``effects=True``, outside a transaction. Returns True if it has called
         ``skip_run``."""
         yield from ()
         return False
 
-    def filter_emitted(self, config: ConsumerConfigView, rows: Sequence[OutboxRow]) -> Steps[Sequence[OutboxRow]]:
+    def filter_emitted(self, config: ConsumerRuntimeView, rows: Sequence[OutboxRow]) -> Steps[Sequence[OutboxRow]]:
         """Returns those of the rows that handlers have buffered which belong in the outbox. Runs in their transaction."""
         yield from ()
         return rows
 
     def after_writes(
         self,
-        config: ConsumerConfigView,
+        config: ConsumerRuntimeView,
         outcomes: Sequence[tuple[Delivery, DeliveryOutcome]],
         dead_letters: Mapping[Delivery, ParkedOrDeadMessage],
         rows_added: Sequence[OutboxRow],
@@ -71,10 +71,10 @@ class HandlerTransactionHook:
         yield from ()
 
 
-class SkipCancelledMessagesHook(HandlerTransactionHook):
+class SkipCancelledHook(HandlerTransactionHook):
     """Skips the runs of the messages that ``Consumer.find_cancelled`` finds."""
 
-    def skip_needless_runs(self, config: ConsumerConfigView, deliveries: Sequence[Delivery]) -> Steps[None]:
+    def skip_needless_runs(self, config: ConsumerRuntimeView, deliveries: Sequence[Delivery]) -> Steps[None]:
         assert config.consumer.find_cancelled is not None
         runs = list(filter(needs_run, deliveries))
         messages = [delivery.message for delivery in runs if delivery.message is not None]

@@ -12,21 +12,21 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 
-from bothends.core.consuming import BlockedKeyState, DeliveryOutcome, FailureDecision, InboxMessageState, fingerprint_of_reason
+from bothends.core.consuming import DeliveryOutcome, FailureDecision, InboxMessageState, KeyBlockReason, fingerprint_of_reason
 from bothends.core.error_texts import describe_error
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, Released, Superseded, begin_with
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.delivery import (
-    DecodeResult,
+    DecodeStatus,
     Delivery,
-    ParkMessageDecision,
+    ParkInWaitQueueDecision,
     problem_failure,
     read_stored,
 )
-from bothends.engine.handling.transactions.pending_writes import PendingWrites
+from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import StartMarker
-from bothends.engine.handling.transactions.transaction import TransactionalWorkItem
+from bothends.engine.handling.transactions.transaction import MessageProcessorBase
 from bothends.engine.handling.transactions.verdict import Contended, execute_bookkeeping
 from bothends.engine.handling.transactions.writer_schemas import fetch_schemas
 from bothends.stores.inbox_types import BlockedKeyLease, NewInboxEntry
@@ -44,32 +44,32 @@ them pass."""
 
 
 @dataclass(slots=True)
-class _KeyRetryWrites(PendingWrites):
+class _KeyRetryWrites(PendingOutcomeWrites):
     """The pending writes of a key's retry, including the changes to the key's parked messages and state."""
 
     removed: list[int] = field(default_factory=list)
     redriven: list[int] = field(default_factory=list)
     """The ids of the dead letters whose redriven messages are now done."""
     postponed: ParkedOrDeadMessage | None = None
-    state: BlockedKeyState | None = None
+    state: KeyBlockReason | None = None
     delay_s: float = 0.0
-    waiting: ParkMessageDecision | None = None
+    waiting: ParkInWaitQueueDecision | None = None
 
 
-class ParkedKeyRetryTransaction(TransactionalWorkItem):
+class ParkedKeyRetrier(MessageProcessorBase):
     """Runs the parked messages of one leased key in order, until none is left, one must wait again, or time is up.
     ``commands()`` yields the commands. After ``StoreUnavailable`` it may be called again, for a new connection."""
 
     writes_class = _KeyRetryWrites
 
-    def __init__(self, config: ConsumerConfig, lease: BlockedKeyLease) -> None:
+    def __init__(self, config: ConsumerRuntime, lease: BlockedKeyLease) -> None:
         super().__init__(config, StartMarker(config))
         self.lease = lease
         self.done: list[Delivery] = []
         """The messages that were settled, with their outcomes."""
         self._unsettled: list[Delivery] = []
         self._finished = False
-        self._is_in_line = lease.state == BlockedKeyState.WAITING.value
+        self._is_in_line = lease.state == KeyBlockReason.WAITING.value
 
     @property
     def deliveries(self) -> Sequence[Delivery]:
@@ -107,7 +107,7 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
 
     def _fetch_parked_messages(self) -> Commands[None]:
         most = min(self.config.consumer.batch_max, RETRIED_MAX)
-        if self.lease.state == BlockedKeyState.WAITING.value:
+        if self.lease.state == KeyBlockReason.WAITING.value:
             # A gate probably lets only a few of these messages pass. Read few at first, and more as they succeed.
             most = min(most, _WOKEN_FETCH + 2 * len(self.done))
         if self._is_in_line:
@@ -148,7 +148,7 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
         assert stored is not None
         return bool(
             not self.done
-            or delivery.decoded is not DecodeResult.RUN
+            or delivery.decoded is not DecodeStatus.RUN
             or delivery.failure is not None
             or stored.attempts
             or stored.dead_letter is not None
@@ -201,7 +201,7 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
         whose id was reused is taken only if it was redriven, and then without the row.
         """
         config = self.config
-        running = [d for d in part if d.is_runnable or (d.decoded is DecodeResult.IGNORE and d.failure is None)]
+        running = [d for d in part if d.is_runnable or (d.decoded is DecodeStatus.IGNORE and d.failure is None)]
         nameless = [NewInboxEntry(*d.name, d.hash) for d in running if config.consumer.inbox and not _was_stored_with_id(d)]
         admit = partial(
             self.inbox.admit, config.number, lock_timeout_ms=self._choose_lock_timeout_ms(part), lease_s=config.silent_s
@@ -240,7 +240,7 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
             and misplaced.stored.queue == self.lease.key
         ):
             writes.postponed = misplaced.stored
-            writes.state = BlockedKeyState.GAP
+            writes.state = KeyBlockReason.GAP
             writes.delay_s = misplaced.wait_s
             writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
         else:
@@ -276,13 +276,13 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
         """Settles a message that must not run. Sets the key's state if the messages behind it have to wait."""
         if delivery.waiting is not None:
             self._postpone_in_line(delivery, delivery.waiting, writes)
-        elif delivery.decoded is DecodeResult.IGNORE and delivery.failure is None:
+        elif delivery.decoded is DecodeStatus.IGNORE and delivery.failure is None:
             writes.outcomes.append((delivery, DeliveryOutcome.IGNORED))
             writes.removed.append(_get_parked_position(delivery))
             writes.redriven += _list_redriven_dead_letters(delivery)
-        elif delivery.decoded is DecodeResult.NEWER and delivery.failure is None:
+        elif delivery.decoded is DecodeStatus.NEWER and delivery.failure is None:
             self._postpone_newer_version(delivery, writes)
-        elif delivery.decoded is DecodeResult.BROKEN:
+        elif delivery.decoded is DecodeStatus.BROKEN:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), writes)
         else:
             assert delivery.failure is not None
@@ -294,12 +294,12 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
             writes.removed.append(_get_parked_position(delivery))
             writes.redriven += _list_redriven_dead_letters(delivery)
 
-    def _postpone_in_line(self, delivery: Delivery, waiting: ParkMessageDecision, writes: _KeyRetryWrites) -> None:
+    def _postpone_in_line(self, delivery: Delivery, waiting: ParkInWaitQueueDecision, writes: _KeyRetryWrites) -> None:
         assert delivery.stored is not None
         error = waiting.error or delivery.stored.error
-        stored = delivery.to_stored(reason=BlockedKeyState.WAITING.value, error=error, fingerprint="")
+        stored = delivery.to_stored(reason=KeyBlockReason.WAITING.value, error=error, fingerprint="")
         writes.postponed = None if stored == delivery.stored else stored
-        writes.state = BlockedKeyState.WAITING
+        writes.state = KeyBlockReason.WAITING
         writes.waiting = waiting
         writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
@@ -308,13 +308,13 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
         assert stored is not None
         patience_s = self.config.consumer.schema_patience.total_seconds()
         # Time in a wait queue, for a limit or an outage, does not count towards ``schema_patience``.
-        waited_s = 0.0 if stored.reason == BlockedKeyState.WAITING.value else stored.parked_s
+        waited_s = 0.0 if stored.reason == KeyBlockReason.WAITING.value else stored.parked_s
         if waited_s >= patience_s:
             self._record_failure(delivery, problem_failure(delivery, hold=self.config.retry.then == "hold"), writes)
             return
         problem = describe_error(delivery.problem or Exception(), delivery.hide)
         writes.postponed = delivery.to_stored(reason="schema", error=problem, fingerprint="")
-        writes.state = BlockedKeyState.SCHEMA
+        writes.state = KeyBlockReason.SCHEMA
         writes.delay_s = patience_s - waited_s
         writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
 
@@ -322,14 +322,14 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
         details = {"reason": failure.reason, "error": failure.error, "fingerprint": failure.fingerprint}
         if failure.fate == "retry":
             writes.postponed = delivery.to_stored(**details)
-            writes.state = BlockedKeyState.RETRYING
+            writes.state = KeyBlockReason.RETRYING
             writes.delay_s = failure.delay_s
             writes.outcomes.append((delivery, DeliveryOutcome.PARKED))
             return
         self._park_or_dead_letter(delivery, DeliveryOutcome.DEAD, writes, **details)
         writes.removed.append(_get_parked_position(delivery))
         if failure.hold and delivery.queue.keyed:
-            writes.state = BlockedKeyState.HELD
+            writes.state = KeyBlockReason.HELD
 
     def _write_and_commit(self, part: Sequence[Delivery], writes: _KeyRetryWrites, transaction: str | None) -> Commands[None]:
         """Writes what is pending, updates the key's row, commits, and sets the outcomes."""
@@ -366,7 +366,7 @@ class ParkedKeyRetryTransaction(TransactionalWorkItem):
             reused = yield from find_reused_ids(self.config, done)
             if names := [d.name for d in done if d not in reused]:
                 yield from self.inbox.take(number, names)
-        if writes.state is BlockedKeyState.SCHEMA:
+        if writes.state is KeyBlockReason.SCHEMA:
             yield from self.inbox.begin_schema_patience(number, key)
         if writes.postponed is not None:
             yield from self.inbox.postpone(number, writes.postponed)
@@ -425,7 +425,7 @@ def _was_stored_with_id(delivery: Delivery) -> bool:
     return bool(delivery.stored.id)
 
 
-def find_reused_ids(config: ConsumerConfig, parked: Sequence[Delivery]) -> Steps[set[Delivery]]:
+def find_reused_ids(config: ConsumerRuntime, parked: Sequence[Delivery]) -> Steps[set[Delivery]]:
     """Returns the messages whose inbox row belongs to a different message with the same id that is still parked. For the other
     messages, sets the row back to parked if a different message with their id has marked it as dead.
 

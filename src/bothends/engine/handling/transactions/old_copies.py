@@ -7,8 +7,8 @@ arrived. Otherwise it becomes a dead letter, and a person decides.
 from collections.abc import Collection, Sequence
 
 from bothends.base.codecs.resent import RECOVERY, RESTORE, ResentEventHeader
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery
 from bothends.service.verifiable import cannot_verify
 from bothends.stores import coverage
 from bothends.stores.coverage import ConsumerCoveredPeriods
@@ -26,7 +26,7 @@ _SKEW_S = 3_600.0
 Name = tuple[str, str]
 
 
-def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+def mark_recovered(config: ConsumerRuntime, deliveries: Sequence[Delivery]) -> None:
     """Marks the records that the consumer may have read before the broker lost its position."""
     for delivery in deliveries:
         origin = delivery.record.origin
@@ -39,7 +39,7 @@ def mark_recovered(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> No
             )
 
 
-def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+def mark_former_types(config: ConsumerRuntime, deliveries: Sequence[Delivery]) -> None:
     """Marks the events that were published before their handler was removed, so that their ids are recorded although they do
     not run. The consumer's coverage includes that time, so they would otherwise count as missing."""
     for delivery in deliveries:
@@ -47,27 +47,27 @@ def mark_former_types(config: ConsumerConfig, deliveries: Sequence[Delivery]) ->
             delivery.dropped = delivery.record.timestamp_ms / 1000 <= config.former_types[delivery.message.type] + _SKEW_S
 
 
-def mark_skipped_copies(config: ConsumerConfig, deliveries: Sequence[Delivery]) -> None:
+def mark_skipped_copies(config: ConsumerRuntime, deliveries: Sequence[Delivery]) -> None:
     """Marks the copies that never run as ignored: probes, and copies that are meant for other consumers. A copy that was sent
     for this consumer, but whose handler was removed, becomes a dead letter instead, because the event may be missing."""
     for delivery in deliveries:
         if (resent := delivery.resent) is None:
             continue
         if resent.probe or not _is_for_this_consumer(config, resent):
-            delivery.decoded = DecodeResult.IGNORE
+            delivery.decoded = DecodeStatus.IGNORE
             delivery.problem = None
         elif resent.to is not None and delivery.message is not None and delivery.message.type in config.former_types:
-            delivery.decoded = DecodeResult.BROKEN
+            delivery.decoded = DecodeStatus.BROKEN
 
 
-def _is_for_this_consumer(config: ConsumerConfig, resent: ResentEventHeader) -> bool:
+def _is_for_this_consumer(config: ConsumerRuntime, resent: ResentEventHeader) -> bool:
     consumer = config.consumer
     prefix = config.prefix
     names = {config.group, consumer.name, prefix + consumer.name, *consumer.former_names(prefix)}
     return resent.to is None or not names.isdisjoint(resent.to)
 
 
-def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[None]:
+def record_probes(config: ConsumerRuntime, part: Sequence[Delivery], fresh: Collection[Name]) -> Steps[None]:
     """Stores, for each probe of a resend among these messages, which later events of its key this consumer has received.
     ``fresh`` are the messages whose inbox rows this transaction has just written."""
     for delivery in part:
@@ -88,7 +88,7 @@ def record_probes(config: ConsumerConfig, part: Sequence[Delivery], fresh: Colle
 
 
 def find_reason_to_refuse(
-    config: ConsumerConfig,
+    config: ConsumerRuntime,
     delivery: Delivery,
     part: Sequence[Delivery],
     fresh: Collection[Name],
@@ -123,7 +123,7 @@ def find_reason_to_refuse(
 
 
 def _explain_why_maybe_handled(
-    config: ConsumerConfig, delivery: Delivery, resent: ResentEventHeader, record: ConsumerCoveredPeriods
+    config: ConsumerRuntime, delivery: Delivery, resent: ResentEventHeader, record: ConsumerCoveredPeriods
 ) -> Steps[str | None]:
     """Returns why the lack of an inbox row does not prove that the event is new, or None."""
     topic = delivery.record.origin.topic
@@ -151,7 +151,7 @@ def _explain_why_maybe_handled(
     return None
 
 
-def _explain_why_inbox_cannot_tell(config: ConsumerConfig, delivery: Delivery, resent: ResentEventHeader) -> str | None:
+def _explain_why_inbox_cannot_tell(config: ConsumerRuntime, delivery: Delivery, resent: ResentEventHeader) -> str | None:
     """Returns why the inbox would not recognise this copy even if the event had been handled, or None."""
     consumer = config.consumer
     if not resent.resend:
@@ -172,7 +172,7 @@ def _explain_why_inbox_cannot_tell(config: ConsumerConfig, delivery: Delivery, r
 
 
 def _find_later_events_received(
-    config: ConsumerConfig, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name]
+    config: ConsumerRuntime, delivery: Delivery, part: Sequence[Delivery], fresh: Collection[Name]
 ) -> Steps[set[str]]:
     """Returns the ids of the later events that have come before this delivery."""
     assert delivery.resent is not None
@@ -180,7 +180,7 @@ def _find_later_events_received(
         return set()
     known = yield from config.store.inbox.known(config.number, [(delivery.name[0], id) for id in delivery.resent.later])
     before = (
-        {earlier.name for earlier in part[: part.index(delivery)] if earlier.decoded is not DecodeResult.IGNORE}
+        {earlier.name for earlier in part[: part.index(delivery)] if earlier.decoded is not DecodeStatus.IGNORE}
         if known
         else set()
     )

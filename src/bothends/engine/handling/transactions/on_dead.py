@@ -35,7 +35,7 @@ from bothends.stores.steps import Steps
 from bothends.telemetry import sentry
 
 if TYPE_CHECKING:
-    from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+    from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 
 
 CRASHES_MAX = 5
@@ -47,7 +47,7 @@ _UNANSWERED = "a COMMIT of its handler got no answer"
 _BARRED = "an earlier dead letter of the message has left open whether it was handled"
 
 
-class _SavedDeadLetterCause(msgspec.Struct):
+class _FailureSavedBeforeOnDead(msgspec.Struct):
     """The failure that makes a message a dead letter, saved before its ``on_dead`` function runs, so that it survives a crash
     in that function."""
 
@@ -62,7 +62,7 @@ class OnDeadCall:
     """The pending call of an ``on_dead`` function for a message that is about to become a dead letter. Only the thread that
     handles the message uses it."""
 
-    def __init__(self, config: ConsumerConfig, delivery: Delivery, function: Handler, doubt: str | None) -> None:
+    def __init__(self, config: ConsumerRuntime, delivery: Delivery, function: Handler, doubt: str | None) -> None:
         assert delivery.failure is not None
         self._config = config
         self._delivery = delivery
@@ -97,7 +97,7 @@ class OnDeadCall:
         """Stores the cause of the failure, once, so that it survives a crash in the function. ``crashes`` is the number that
         the message's start markers count so far. Runs outside a transaction."""
         if self.is_due and not self._is_saved:
-            cause = _SavedDeadLetterCause(self._failure, _describe_stage(self._delivery), crashes)
+            cause = _FailureSavedBeforeOnDead(self._failure, _describe_stage(self._delivery), crashes)
             config = self._config
             row = config.store.admin, config.number, self._delivery.name
             yield from on_dead.write_due(*row, msgspec.json.encode(cause), digest_keys(self._delivery))
@@ -155,7 +155,7 @@ class OnDeadCall:
         return self._failed or {"state": "skipped", "error": doubt or ""}
 
 
-def plan_on_dead(config: ConsumerConfig, delivery: Delivery, error: BaseException | None = None) -> None:
+def plan_on_dead(config: ConsumerRuntime, delivery: Delivery, error: BaseException | None = None) -> None:
     """Attaches a pending ``on_dead`` call to a message whose last attempt has just failed, if its type has such a function.
     ``error`` is what the handler raised. No other kind of dead letter gets a call."""
     function = _find_function(config, delivery)
@@ -171,14 +171,14 @@ def plan_on_dead(config: ConsumerConfig, delivery: Delivery, error: BaseExceptio
     delivery.on_dead = OnDeadCall(config, delivery, function, doubt)
 
 
-def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSuspect) -> Steps[None]:
+def resume_on_dead(config: ConsumerRuntime, delivery: Delivery, suspect: CrashSuspect) -> Steps[None]:
     """Restores a crash suspect's saved failure, if the process died after saving it and before storing the dead letter. The
     handler then does not run again. Runs outside a transaction."""
     if delivery.failure is not None or delivery.event is None or _find_function(config, delivery) is None:
         return
     if (saved := (yield from on_dead.read_due(config.store.admin, config.number, delivery.name))) is None:
         return
-    cause = msgspec.json.decode(saved, type=_SavedDeadLetterCause)
+    cause = msgspec.json.decode(saved, type=_FailureSavedBeforeOnDead)
     if cause.stage == _describe_stage(delivery):
         delivery.charge(cause.failure)
         plan_on_dead(config, delivery)
@@ -186,7 +186,7 @@ def resume_on_dead(config: ConsumerConfig, delivery: Delivery, suspect: CrashSus
         delivery.on_dead.resume(suspect.crashes - cause.crashes)
 
 
-def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Delivery]], verdict: BaseException) -> None:
+def note_unanswered_commit(config: ConsumerRuntime, runs: Iterable[Sequence[Delivery]], verdict: BaseException) -> None:
     """Marks the messages of these runs as possibly committed, if their COMMIT, which ended with ``verdict``, may have
     succeeded. An ordinary outage leaves no such doubt, because the handler runs again only if the inbox shows that the COMMIT
     failed."""
@@ -198,7 +198,7 @@ def note_unanswered_commit(config: ConsumerConfig, runs: Iterable[Sequence[Deliv
                 delivery.may_be_committed = True
 
 
-def _find_function(config: ConsumerConfig, delivery: Delivery) -> Handler | None:
+def _find_function(config: ConsumerRuntime, delivery: Delivery) -> Handler | None:
     if delivery.message is None or (delivery.handler is not None and delivery.handler.skips_on_dead):
         return None
     return config.consumer.on_dead_handlers.get(delivery.message.type)

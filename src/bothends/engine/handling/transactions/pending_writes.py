@@ -9,8 +9,8 @@ from operator import itemgetter
 import msgspec
 
 from bothends.base.codecs.outbox_rows import OutboxRow
-from bothends.core.consuming import BlockedKeyState, DeliveryOutcome
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.core.consuming import DeliveryOutcome, KeyBlockReason
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.dead_letter_topic import build_dead_letter_copy
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.sequences import OutOfSequenceDecision, record_versions
@@ -24,7 +24,7 @@ _log = logs.get("worker")
 
 
 @dataclass(slots=True)
-class PendingWrites:
+class PendingOutcomeWrites:
     """Collects what the worker writes at the end of a handler transaction: parked messages, dead letters, blocked keys and
     emitted events."""
 
@@ -46,7 +46,7 @@ class PendingWrites:
         if misplaced.stored is not None:
             self.stored.append((delivery, misplaced.outcome is DeliveryOutcome.DEAD, misplaced.stored))
             if misplaced.outcome is DeliveryOutcome.PARKED:
-                self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, BlockedKeyState.GAP.value, misplaced.wait_s)))
+                self.blocks.append((delivery, BlockedKey(misplaced.stored.queue, KeyBlockReason.GAP.value, misplaced.wait_s)))
 
     def check_outcomes(self, part: Sequence[Delivery]) -> None:
         """Raises AssertionError unless each message has exactly one outcome, or is given back. Otherwise COMMIT would store the
@@ -55,7 +55,7 @@ class PendingWrites:
         if len(self.outcomes) + len(self.given_back) != len(part) or set(part).difference(accounted, self.given_back):
             raise AssertionError("not every message of a transaction has exactly one outcome, so it is not committed")
 
-    def write(self, config: ConsumerConfig) -> Steps[None]:
+    def write(self, config: ConsumerRuntime) -> Steps[None]:
         inbox = config.store.inbox
         consumer = config.consumer
         if self.blocks:
@@ -81,7 +81,7 @@ class PendingWrites:
             yield from hook.after_writes(config, self.outcomes, letters, self.rows_added)
 
 
-def add_emitted(config: ConsumerConfig, rows_added: Sequence[OutboxRow]) -> Steps[None]:
+def add_emitted(config: ConsumerRuntime, rows_added: Sequence[OutboxRow]) -> Steps[None]:
     """Adds the events that handlers have emitted to the outbox. A message that is handled again emits them again with the same
     ids, and events that already exist stay as they are. Without an inbox, messages are often handled again, so the ids are then
     remembered for longer than the rows."""

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from bothends.core.consuming import DeliveryOutcome, fingerprint_of_reason
-from bothends.engine.handling.transactions.consumer_view import ConsumerConfigView
+from bothends.engine.handling.transactions.consumer_view import ConsumerRuntimeView
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.errors import Undecodable
 from bothends.stores.common.sequences import VersionedEntityKey, may_be_parked
@@ -27,7 +27,7 @@ class OutOfSequenceDecision(NamedTuple):
     wait_s: float = 0.0
 
 
-def find_out_of_sequence(config: ConsumerConfigView, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequenceDecision]]:
+def find_out_of_sequence(config: ConsumerRuntimeView, runs: Sequence[Delivery]) -> Steps[dict[Delivery, OutOfSequenceDecision]]:
     """Locks the rows of the messages' entities, and returns the messages whose version is too old or too new, assuming that the
     others run in the given order."""
     versions = {delivery: delivery.sequence for delivery in runs if delivery.sequence is not None}
@@ -47,7 +47,7 @@ def find_out_of_sequence(config: ConsumerConfigView, runs: Sequence[Delivery]) -
 
 
 def _decide_on_version_gap(
-    config: ConsumerConfigView, delivery: Delivery, entity: VersionedEntityKey, version: int, applied: int
+    config: ConsumerRuntimeView, delivery: Delivery, entity: VersionedEntityKey, version: int, applied: int
 ) -> Steps[OutOfSequenceDecision]:
     consumer = config.consumer
     parked = delivery.stored
@@ -69,7 +69,7 @@ def _decide_on_version_gap(
     return OutOfSequenceDecision(DeliveryOutcome.DEAD, stored)
 
 
-def record_versions(config: ConsumerConfigView, outcomes: Sequence[tuple[Delivery, DeliveryOutcome]]) -> Steps[None]:
+def record_versions(config: ConsumerRuntimeView, outcomes: Sequence[tuple[Delivery, DeliveryOutcome]]) -> Steps[None]:
     """Stores the entity versions that this transaction has applied. Must be called after the transaction has parked its
     messages, because it may wake them."""
     return config.store.sequences.advance(

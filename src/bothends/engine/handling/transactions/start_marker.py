@@ -16,13 +16,13 @@ from bothends.core.start_markers import StartMarkerCallInfo
 from bothends.engine.handling.transactions.commands import (
     Commands,
     ControlCommand,
+    EndSuspectIsolationCommand,
     ExclusiveRunAnswer,
-    ExpireExclusiveRun,
     NotBegun,
-    RunExclusivelyCommand,
+    RunHandlerAloneCommand,
     SleepCommand,
 )
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect, Name, names_of
 from bothends.engine.handling.transactions.delivery import Delivery
 from bothends.engine.handling.transactions.verdict import execute_bookkeeping
@@ -62,7 +62,7 @@ class StartMarker:
     """Manages the start marker of one work item: a committed row that names the messages that are about to run, so that a crash
     can be attributed to them. A work item has at most one marker at a time. No transaction is open when a method is called."""
 
-    def __init__(self, config: ConsumerConfig) -> None:
+    def __init__(self, config: ConsumerRuntime) -> None:
         self._config = config
         self._inbox = config.store.inbox
         self.id: int | None = None
@@ -123,7 +123,7 @@ class StartMarker:
                 yield from _pause_before_run(_TURN_BACKOFF.after(tries))
         # The run is exclusive only for a few seconds, so that a slow suspect does not stop all other consumers.
         if alone and not whole:
-            yield ExpireExclusiveRun(self.id, lapses + 1)
+            yield EndSuspectIsolationCommand(self.id, lapses + 1)
 
     def _wait_for_suspect_turn(self, delivery: Delivery, suspect: CrashSuspect, *, whole: bool) -> Commands[ExclusiveRunAnswer]:
         """Waits until a suspect may run."""
@@ -133,7 +133,7 @@ class StartMarker:
                 yield from _pause_before_run(_CROWD_BACKOFF.after(tries := tries + 1, self._config.random()))
             return ExclusiveRunAnswer.SHARED
         while True:
-            turn: ExclusiveRunAnswer = yield RunExclusivelyCommand(whole)
+            turn: ExclusiveRunAnswer = yield RunHandlerAloneCommand(whole)
             if turn is not ExclusiveRunAnswer.WAIT:
                 return turn
             yield from _pause_before_run(_TURN_BACKOFF.after(tries := tries + 1))
@@ -161,7 +161,7 @@ class StartMarker:
 class BatchStartMarker(StartMarker):
     """The start marker for a batch of new messages. One marker may cover several transactions."""
 
-    def __init__(self, config: ConsumerConfig, batch: Sequence[Delivery], duplicates: Container[Name]) -> None:
+    def __init__(self, config: ConsumerRuntime, batch: Sequence[Delivery], duplicates: Container[Name]) -> None:
         super().__init__(config)
         self._batch = batch
         self._duplicates = duplicates

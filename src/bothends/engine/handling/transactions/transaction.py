@@ -1,7 +1,7 @@
 """Takes the messages of a new batch, or of a retried key, through one transaction after another.
 
 select, gates ─▶ start marker ─▶ BEGIN ─▶ handlers ─▶ commit check ─▶ COMMIT
-                 (StartMarker)         (HandlerCaller)    └─▶ ROLLBACK ─▶ (HandlerFailureAttributor)
+                 (StartMarker)         (HandlerCaller)    └─▶ ROLLBACK ─▶ (FailingMessageIsolator)
 """
 
 from __future__ import annotations
@@ -12,21 +12,21 @@ from itertools import repeat
 from typing import Any, ClassVar
 
 from bothends.core.consuming import DeliveryOutcome, SwallowedError
-from bothends.engine.handling.transactions.blame import HandlerFailureAttributor
+from bothends.engine.handling.transactions.blame import FailingMessageIsolator
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, NotBegun, Released, Superseded, commit_with
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.crash_suspects import CrashSuspect
 from bothends.engine.handling.transactions.delivery import Delivery
-from bothends.engine.handling.transactions.gates import GatePermissionExpired, MessageAdmissionFilter
+from bothends.engine.handling.transactions.gates import AdmissionGateChain, GatePermissionExpired
 from bothends.engine.handling.transactions.handler_calls import (
     DEADLOCK,
     HandlerCaller,
-    RolledBackCallCollector,
+    RolledBackRunCollector,
     may_call_user_code,
 )
 from bothends.engine.handling.transactions.hooks import AfterTransaction
 from bothends.engine.handling.transactions.on_dead import note_unanswered_commit, resume_on_dead
-from bothends.engine.handling.transactions.pending_writes import PendingWrites
+from bothends.engine.handling.transactions.pending_writes import PendingOutcomeWrites
 from bothends.engine.handling.transactions.sequences import find_out_of_sequence
 from bothends.engine.handling.transactions.start_marker import StartMarker
 from bothends.engine.handling.transactions.verdict import (
@@ -50,22 +50,22 @@ _PROCESSED = repeat(DeliveryOutcome.PROCESSED)
 _IGNORED = repeat(DeliveryOutcome.IGNORED)
 
 
-class TransactionalWorkItem(ABC):
-    """The base class of ``FetchedBatchProcessor`` and ``ParkedKeyRetryTransaction``, which handle messages in one or more
+class MessageProcessorBase(ABC):
+    """The base class of ``FetchedBatchProcessor`` and ``ParkedKeyRetrier``, which handle messages in one or more
     database transactions. Only the thread that owns the work item uses it."""
 
-    writes_class: ClassVar[type[PendingWrites]] = PendingWrites
+    writes_class: ClassVar[type[PendingOutcomeWrites]] = PendingOutcomeWrites
 
-    def __init__(self, config: ConsumerConfig, marker: StartMarker) -> None:
+    def __init__(self, config: ConsumerRuntime, marker: StartMarker) -> None:
         self.config = config
         self.inbox = config.store.inbox
         self.marker = marker
-        self.discarded_runs = RolledBackCallCollector()
+        self.discarded_runs = RolledBackRunCollector()
         self.calls = HandlerCaller(config, marker, self.discarded_runs)
-        self.blame = HandlerFailureAttributor(config, self.calls)
+        self.blame = FailingMessageIsolator(config, self.calls)
         self._suspect: CrashSuspect | None = None
         """Set while the current transaction runs a crash suspect."""
-        self._gate_check: MessageAdmissionFilter | None = None
+        self._gate_check: AdmissionGateChain | None = None
         """Set if the messages of the current transaction have to pass gates."""
         self._judged_suspects: set[Delivery] = set()
         """The crash suspects whose crashes were already counted before they reached the gates."""
@@ -104,7 +104,7 @@ class TransactionalWorkItem(ABC):
         gates = [gate for gate in self.config.gates if gate.is_active()]
         # If runs must not repeat, the gates are skipped, because a message that is parked or given back might run again.
         may_wait = gates and self.config.policy.may_repeat_runs
-        self._gate_check = MessageAdmissionFilter(self.config, gates) if may_wait else None
+        self._gate_check = AdmissionGateChain(self.config, gates) if may_wait else None
         if self._gate_check is None or not any(delivery.is_runnable for delivery in pending):
             return first_part(pending)
         head = pending[0]
@@ -368,7 +368,7 @@ class TransactionalWorkItem(ABC):
         self,
         delivery: Delivery,
         outcome: DeliveryOutcome,
-        writes: PendingWrites,
+        writes: PendingOutcomeWrites,
         *,
         reason: str,
         error: str,

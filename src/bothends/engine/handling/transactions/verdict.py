@@ -44,7 +44,7 @@ _TOO_SLOW = ("25P03", "25P04", "57P05")
 """SQLSTATEs of a session that the server has ended because it was silent, or its transaction ran too long."""
 
 
-class UnresponsiveWorkerOrDatabase(enum.Enum):
+class StalledConnectionSide(enum.Enum):
     """Says which side of the connection, this process or the database, was unresponsive for half a lease or more during a
     transaction."""
 
@@ -96,7 +96,7 @@ def verdict(
     *,
     together: bool,
     pipelined: bool,
-    silence: UnresponsiveWorkerOrDatabase,
+    silence: StalledConnectionSide,
 ) -> BaseException | None:
     """Returns the error that ends the transaction after this run, or None if it goes on. ``together`` says that the
     transaction has several messages, ``pipelined`` that writes may still wait in its pipeline."""
@@ -219,7 +219,7 @@ def _find_hidden_cause(run: HandlerResult) -> BaseException | None:
     return raised if is_full(raised) or (has_failed and fault_of(raised) is not DatabaseErrorKind.OTHER) else None
 
 
-def verdict_at_end(error: BaseException, silence: UnresponsiveWorkerOrDatabase) -> BaseException:
+def verdict_at_end(error: BaseException, silence: StalledConnectionSide) -> BaseException:
     """Returns the exception that ends the transaction when one of the worker's own statements fails after handlers have run.
     Any of those handlers may have caused the error."""
     fault = fault_of(error)
@@ -234,7 +234,7 @@ def verdict_at_end(error: BaseException, silence: UnresponsiveWorkerOrDatabase) 
     return UnattributedFailure(error)
 
 
-def verdict_after_effects(error: StoreUnavailable, silence: UnresponsiveWorkerOrDatabase) -> BaseException:
+def verdict_after_effects(error: StoreUnavailable, silence: StalledConnectionSide) -> BaseException:
     """Returns the exception to raise when no transaction can be begun after a handler has returned without ``ctx.begin()``. If
     the server ended the session for being idle during the run, it would do so in every run, so that is treated as a timeout
     instead of an outage."""
@@ -246,67 +246,63 @@ def verdict_after_effects(error: StoreUnavailable, silence: UnresponsiveWorkerOr
     )
 
 
-def verdict_at_commit(error: BaseException, silence: UnresponsiveWorkerOrDatabase) -> BaseException:
+def verdict_at_commit(error: BaseException, silence: StalledConnectionSide) -> BaseException:
     """Returns the exception that ends the transaction when COMMIT fails. A COMMIT that was given up while the database still
     answered other connections counts as a timeout. Otherwise a deferred trigger that is slow and then fails would be repeated
     forever."""
-    if isinstance(error.__cause__, NoAnswer) and silence is UnresponsiveWorkerOrDatabase.NONE:
+    if isinstance(error.__cause__, NoAnswer) and silence is StalledConnectionSide.NONE:
         return UnattributedFailure(with_cause(HandlerTimeout(f"COMMIT took too long: {_describe_driver_error(error)}"), error))
     return verdict_at_end(error, silence)
 
 
-def is_cut_off(run: HandlerResult, silence: UnresponsiveWorkerOrDatabase) -> bool:
+def is_cut_off(run: HandlerResult, silence: StalledConnectionSide) -> bool:
     """Returns whether the run lost its connection while it was cancelling a statement. An unresponsive database may have caused
     that, even if nobody has noticed it yet."""
     is_lost = not run.usable and isinstance(run.raised, CancelledError)
     return (
         is_lost
-        and silence is not UnresponsiveWorkerOrDatabase.PROCESS
+        and silence is not StalledConnectionSide.PROCESS
         and not isinstance(run.error, Permanent | RetryAfter | Unavailable)
     )
 
 
-def may_be_excused(error: BaseException, silence: UnresponsiveWorkerOrDatabase) -> bool:
+def may_be_excused(error: BaseException, silence: StalledConnectionSide) -> bool:
     """Returns whether a timeout may have been caused by the database or the network, and so need not use a retry.
 
     That is so if the database was unresponsive, if one connection got no answer, or if the server's idle timeout struck
     although this process was running, as happens when the server's clock jumps forward. It is also so if the transaction was
     ended while a handler held the GIL. An excused run is repeated at once, so a stuck run is never excused.
     """
-    if (
-        not isinstance(error, HandlerTimeout)
-        or isinstance(error, HandlerStuck)
-        or silence is UnresponsiveWorkerOrDatabase.PROCESS
-    ):
+    if not isinstance(error, HandlerTimeout) or isinstance(error, HandlerStuck) or silence is StalledConnectionSide.PROCESS:
         return False
-    if silence is UnresponsiveWorkerOrDatabase.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
+    if silence is StalledConnectionSide.COMPUTING and isinstance(error.__cause__, StoreUnavailable):
         return True
-    return silence is UnresponsiveWorkerOrDatabase.DATABASE or any(
+    return silence is StalledConnectionSide.DATABASE or any(
         isinstance(cause, NoAnswer) or sqlstate_of(cause) == "25P03" for cause in within(error)
     )
 
 
 def _judge_lost_connection(
-    error: BaseException | None, silence: UnresponsiveWorkerOrDatabase, blame: Callable[[BaseException], BaseException]
+    error: BaseException | None, silence: StalledConnectionSide, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
     """Returns the exception for a lost connection. That is normally an outage. If this process was frozen, other processes have
     ended its session, and it counts as a timeout: a handler that always freezes the process would otherwise be repeated
     forever."""
     was_ended = error is None or all(sqlstate_of(cause) in _SESSION_ENDED for cause in within(error))
-    if silence is UnresponsiveWorkerOrDatabase.PROCESS and was_ended:
+    if silence is StalledConnectionSide.PROCESS and was_ended:
         return blame(with_cause(HandlerTimeout("this process stood still, so its transaction was ended"), error))
-    if silence is UnresponsiveWorkerOrDatabase.COMPUTING and was_ended:
+    if silence is StalledConnectionSide.COMPUTING and was_ended:
         text = "the transaction was ended while a handler of this process held the interpreter's lock"
         return blame(with_cause(HandlerTimeout(text), with_cause(StoreUnavailable(_describe_driver_error(error)), error)))
     return with_cause(StoreUnavailable(f"the database went away before it answered: {_describe_driver_error(error)}"), error)
 
 
 def _judge_database_timeout(
-    error: BaseException | None, silence: UnresponsiveWorkerOrDatabase, blame: Callable[[BaseException], BaseException]
+    error: BaseException | None, silence: StalledConnectionSide, blame: Callable[[BaseException], BaseException]
 ) -> BaseException:
     """Returns the exception for a statement or transaction that the server ended for being too slow. It counts as the handler's
     timeout, or as an outage if this process was cut off from the database."""
-    if silence is UnresponsiveWorkerOrDatabase.DATABASE:
+    if silence is StalledConnectionSide.DATABASE:
         return with_cause(
             StoreUnavailable(f"the database did not hear this process in time: {_describe_driver_error(error)}"), error
         )

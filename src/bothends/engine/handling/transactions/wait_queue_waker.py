@@ -3,7 +3,7 @@ again when a key runs."""
 
 from typing import NamedTuple
 
-from bothends.engine.handling.transactions.consumer_config import ConsumerConfig
+from bothends.engine.handling.transactions.consumer_config import ConsumerRuntime
 from bothends.engine.handling.transactions.gates import ParkedKeyReleaseQuota
 from bothends.stores.common.wait_queues import WOKEN_MAX
 from bothends.stores.steps import Steps
@@ -26,7 +26,7 @@ class ParkedKeyScheduler:
     """Makes the first keys of a consumer's wait queues due when their gate has capacity. The cost does not grow with the length
     of a queue. Only one thread at a time may use it."""
 
-    def __init__(self, config: ConsumerConfig) -> None:
+    def __init__(self, config: ConsumerRuntime) -> None:
         self._config = config
         self._after = ""
 

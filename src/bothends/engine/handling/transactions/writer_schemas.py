@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from bothends.base.codecs.confluent import SCHEMA, SchemaNeeded
 from bothends.base.registry import ConfluentRegistryClient
 from bothends.engine.handling.transactions.commands import Commands, ControlCommand, SleepCommand
-from bothends.engine.handling.transactions.delivery import DecodeResult, Delivery, with_body
+from bothends.engine.handling.transactions.delivery import DecodeStatus, Delivery, with_body
 from bothends.errors import Undecodable
 from bothends.message import Record
 from bothends.telemetry import logs
@@ -49,7 +49,7 @@ def fetch_schemas(registry: ConfluentRegistryClient | None, deliveries: Sequence
         else:
             continue
         delivery.message = replace(message, headers=[*message.headers, (SCHEMA, text)])
-        delivery.decoded = DecodeResult.RUN
+        delivery.decoded = DecodeStatus.RUN
         delivery.problem = None
         with_body(delivery)
 

@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from bothends.base.system.wakeup import RelayWakeUpListener
+from bothends.base.system.wakeup import RelayWakeUpSocket
 from bothends.core.relay_rules import EVERY_LANE
 from bothends.core.snapshots import PostgresqlSnapshot, covers
 from bothends.core.sources import (
@@ -26,7 +26,7 @@ from bothends.core.sources import (
     over_budget,
     plan,
 )
-from bothends.engine.relay.events import Observe, RelaySourceChanged
+from bothends.engine.relay.events import Observe, RelaySourceSwitchNotice
 from bothends.engine.relay.pipeline import PublishPipeline, RelayFencedOff
 from bothends.engine.relay.table_source import OutboxTableSource
 from bothends.engine.relay.wal.reader import WalReader
@@ -156,7 +156,7 @@ class WalSource(OutboxTableSource):
             return self._pipeline.fetcher.lanes == EVERY_LANE and self._has_polled_up_to_slot()
         return self.phase in (WalSourcePhase.STARTING, WalSourcePhase.STREAMING)
 
-    def wait_for_events(self, wake_up: RelayWakeUpListener, until: float) -> bool:
+    def wait_for_events(self, wake_up: RelayWakeUpSocket, until: float) -> bool:
         pipeline = self._pipeline
         if self._connection is None or not pipeline.has_room or pipeline.failure or pipeline.log_pages_to_resend:
             return False  # no page of the log may be read now
@@ -216,7 +216,7 @@ class WalSource(OutboxTableSource):
     def _report_source_change(self) -> None:
         if self._reported_source != (self.name, self.fallback_reason):
             self._reported_source = (self.name, self.fallback_reason)
-            self._observe(RelaySourceChanged(self._me, self.name, self.fallback_reason))
+            self._observe(RelaySourceSwitchNotice(self._me, self.name, self.fallback_reason))
 
     # Each iteration of the relay's loop
 
@@ -569,7 +569,7 @@ def drop_slot_over_budget(run: StepFunctionRunner, slots: ReplicationSlotSteps, 
     return True
 
 
-class UnusedReplicationSlotDropper:
+class UnusedWalSlotDropper:
     """Drops a recorded replication slot that no live relay uses, once it retains too much log. That is safe because its events
     are also in the outbox table. The slot of ``relay_source="message"`` must never be dropped here, because its events exist
     nowhere else."""

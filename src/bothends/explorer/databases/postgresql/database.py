@@ -19,14 +19,14 @@ import psycopg
 from bothends.base.config.resolving import resolve
 from bothends.explorer.databases.base import BaseScratchDatabase
 from bothends.explorer.databases.connections import (
-    AsyncFaultInjectingConnection,
-    BaseFaultInjectingConnection,
-    CheckerDbContextProtocol,
-    FaultInjectingConnection,
+    AsyncFaultyConnection,
+    BaseFaultyConnection,
+    DbSimulationStateProtocol,
+    FaultyConnection,
 )
 from bothends.explorer.databases.postgresql import kept, server_clock
 from bothends.explorer.databases.postgresql.psycopg_interceptor import PsycopgInterceptor, connection_state_of, lost
-from bothends.explorer.databases.postgresql.scratch import ScratchDatabaseManager
+from bothends.explorer.databases.postgresql.scratch import ScratchDbManager
 from bothends.explorer.databases.saved_states import (
     ROWS_MAX,
     CheckerStateSnapshot,
@@ -38,7 +38,7 @@ from bothends.explorer.databases.saved_states import (
     texts,
 )
 from bothends.explorer.databases.snapshots import check_size
-from bothends.explorer.world.brokers import FaultInjectingBroker
+from bothends.explorer.world.brokers import FaultyBroker
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
 from bothends.stores.connection import AsyncConnection, Connection
@@ -75,15 +75,15 @@ _REFERENCES = "select conrelid, conkey, confrelid, confkey from pg_constraint wh
 Name = tuple[str, str]
 
 
-class PostgresqlScratchDatabase(BaseScratchDatabase):
+class PgScratchDatabase(BaseScratchDatabase):
     """The scratch database of an exploration on PostgreSQL, created on the service's own server."""
 
     lease_s = LEASE_S
 
-    def __init__(self, services: Sequence[Service], url: str, scene: CheckerDbContextProtocol, token: str) -> None:
+    def __init__(self, services: Sequence[Service], url: str, scene: DbSimulationStateProtocol, token: str) -> None:
         self._services = services
         self._with_sessions = any(service.session_factory is not None for service in services)
-        self._scratch = ScratchDatabaseManager(url, token)
+        self._scratch = ScratchDbManager(url, token)
         urls = {
             dsn(url),
             *(
@@ -94,9 +94,7 @@ class PostgresqlScratchDatabase(BaseScratchDatabase):
         }
         self._seam = PsycopgInterceptor(scene, self._scratch.name, sorted(urls))
         self._raw = {s.schema: open_store(self._scratch.url, s.schema) for s in services}
-        self._explored = {
-            schema: FaultInjectingPostgresqlStore(store, scene, self._seam) for schema, store in self._raw.items()
-        }
+        self._explored = {schema: FaultyPgStore(store, scene, self._seam) for schema, store in self._raw.items()}
         self.stores: Sequence[Store] = [cast(Store, store) for store in self._explored.values()]
         self._copies = 0
         self._by_rows = True
@@ -106,7 +104,7 @@ class PostgresqlScratchDatabase(BaseScratchDatabase):
         self._engine: Any = None
 
     @contextmanager
-    def opened(self) -> Iterator[PostgresqlScratchDatabase]:
+    def opened(self) -> Iterator[PgScratchDatabase]:
         try:
             self._scratch.settle()
             with self._scratch.blaming_a_pooler(), self._seam.installed():
@@ -252,7 +250,7 @@ class PostgresqlScratchDatabase(BaseScratchDatabase):
         self._seam.drop_users()
 
     def saved_state(
-        self, consumers: Sequence[Consumer], broker: FaultInjectingBroker, calls: Iterable[RecordedExternalCall]
+        self, consumers: Sequence[Consumer], broker: FaultyBroker, calls: Iterable[RecordedExternalCall]
     ) -> CheckerStateSnapshot:
         saved_state = CheckerStateSnapshot()
         self.ask(tables(saved_state, self._ours))
@@ -330,8 +328,8 @@ def _referring(saved_state: CheckerStateSnapshot, shown: dict[int, tuple[str, di
                     saved_state.refers[name, places[from_column]] = other, others[to_column]
 
 
-class _PsycopgFaultInjectionMixin(BaseFaultInjectingConnection):
-    def __init__(self, inner: Any, scene: CheckerDbContextProtocol, seam: PsycopgInterceptor) -> None:
+class _PsycopgFaultMixin(BaseFaultyConnection):
+    def __init__(self, inner: Any, scene: DbSimulationStateProtocol, seam: PsycopgInterceptor) -> None:
         super().__init__(inner, scene)
         self.seam = seam
         seam.adopt(self.driver)
@@ -349,12 +347,12 @@ class _PsycopgFaultInjectionMixin(BaseFaultInjectingConnection):
         self.seam.let_go(self.driver)
 
 
-class _FaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, FaultInjectingConnection):
+class _FaultyPgConnection(_PsycopgFaultMixin, FaultyConnection):
     def close(self) -> None:
         self.end()
 
 
-class _AsyncFaultInjectingPsycopgConnection(_PsycopgFaultInjectionMixin, AsyncFaultInjectingConnection):
+class _AsyncFaultyPgConnection(_PsycopgFaultMixin, AsyncFaultyConnection):
     async def lose(self) -> None:
         self.end()
 
@@ -387,7 +385,7 @@ def _raising(error: Exception) -> Callable[[], SqlResult]:
     return answer
 
 
-class _RelayQueriesProxy:
+class _RelayStepsWithTestExecutor:
     """Proxies the store's relay steps, and replaces their executor, which would bypass the recorded connections."""
 
     executor = _CheckerRelaySqlExecutor
@@ -399,32 +397,32 @@ class _RelayQueriesProxy:
         return getattr(self._inner, group)
 
 
-class FaultInjectingPostgresqlStore:
+class FaultyPgStore:
     """Wraps the PostgreSQL store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
-    def __init__(self, inner: Store, scene: CheckerDbContextProtocol, seam: PsycopgInterceptor) -> None:
+    def __init__(self, inner: Store, scene: DbSimulationStateProtocol, seam: PsycopgInterceptor) -> None:
         self._inner = inner
         self._scene = scene
         self._seam = seam
         self.url = inner.url
         self.schema = inner.schema
         self.dialect = inner.dialect
-        self._open: list[tuple[str, _PsycopgFaultInjectionMixin]] = []
+        self._open: list[tuple[str, _PsycopgFaultMixin]] = []
 
     def __getattr__(self, group: str) -> Any:
         return getattr(self._inner, group)
 
     @cached_property
     def relay(self) -> Any:
-        return _RelayQueriesProxy(self._inner.relay)
+        return _RelayStepsWithTestExecutor(self._inner.relay)
 
     def connect(self, *, name: str = "bothends", factory: type[Any] | None = None) -> Connection:
-        connection = _FaultInjectingPsycopgConnection(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
+        connection = _FaultyPgConnection(self._inner.connect(name=name, factory=factory), self._scene, self._seam)
         self._open.append((self._scene.recording.process, connection))
         return connection
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
-        connection = _AsyncFaultInjectingPsycopgConnection(
+        connection = _AsyncFaultyPgConnection(
             await self._inner.connect_async(name=name, factory=factory), self._scene, self._seam
         )
         self._open.append((self._scene.recording.process, connection))

@@ -22,12 +22,12 @@ from psycopg._cursor_base import BaseCursor
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from bothends.errors import ConfigError
-from bothends.explorer.databases.connections import SETTING_UP, CheckerDbContextProtocol
+from bothends.explorer.databases.connections import SETTING_UP, DbSimulationStateProtocol
 from bothends.explorer.databases.postgresql.server_clock import SET, with_simulated_clock
 from bothends.explorer.world.boundaries import Crash, Fault, FaultPointKind
 from bothends.explorer.world.statements import kind_of, may_write
-from bothends.explorer.world.turns import CheckerRunningSqlHandle
-from bothends.stores.postgresql.round_trips import PipelinedStatementSender
+from bothends.explorer.world.turns import RunningSqlHandle
+from bothends.stores.postgresql.round_trips import SqlPipelineSender
 from bothends.testing.clients import PSYCOPG_OPTIONS, places, replace_connect
 from bothends.testing.guard import SideEffectKind
 from bothends.testing.kernel.guard import KERNEL
@@ -88,7 +88,7 @@ class PsycopgInterceptor:
     """Patches psycopg so that statements are recorded and faults can be injected. Connections to the databases of ``urls`` are
     redirected to the scratch database ``name``; all others are refused."""
 
-    def __init__(self, scene: CheckerDbContextProtocol, name: str, urls: list[str]) -> None:
+    def __init__(self, scene: DbSimulationStateProtocol, name: str, urls: list[str]) -> None:
         self._scene = scene
         self._name = name
         self._known: set[str] = set().union(*(places(url) | places(url, dbname=name) for url in urls))
@@ -297,7 +297,7 @@ class PsycopgInterceptor:
             _set(pgconn, b"set lock_timeout = '%ds'" % _GONE_S)
             try:
                 with beside.asking(
-                    CheckerRunningSqlHandle(
+                    RunningSqlHandle(
                         lambda: self.ask(b"select cardinality(pg_blocking_pids($1::int))", pid) != "0",
                         lambda: self.ask(b"select pg_cancel_backend($1::int)", pid),
                     )
@@ -322,9 +322,7 @@ class PsycopgInterceptor:
         with replacing() as put:
             replace_connect({psycopg.Connection: self._connecting, psycopg.AsyncConnection: self._connecting_async}, put)
             put(*_COMMANDS, _commands(self, BaseConnection._exec_command))
-            put(
-                PipelinedStatementSender, "replaces_cursor", lambda *_: False
-            )  # only a cursor's statements get the explorer's clock
+            put(SqlPipelineSender, "replaces_cursor", lambda *_: False)  # only a cursor's statements get the explorer's clock
             _allow_cancelling(put)
             execute = BaseCursor._execute_gen
             for owner, name in _CURSORS:

@@ -53,7 +53,7 @@ def _unavailable(error: psycopg.Error) -> StoreUnavailable:
     )
 
 
-_OPEN: list[ScratchDatabaseManager] = []
+_OPEN: list[ScratchDbManager] = []
 
 
 def abandon_all() -> None:
@@ -62,7 +62,7 @@ def abandon_all() -> None:
         scratch.abandon()
 
 
-class ScratchDatabaseManager:
+class ScratchDbManager:
     """Creates, copies and drops the scratch databases of one exploration on the server of ``url``. ``token`` makes their names
     unique, and is in lower-case hexadecimal."""
 

@@ -16,7 +16,7 @@ from psycopg.rows import tuple_row
 from bothends.base.config.urls import mask
 from bothends.errors import ConfigError, StoreUnavailable
 from bothends.explorer.databases.saved_states import ROWS_MAX
-from bothends.explorer.databases.snapshots import UserDatabaseCloneScript, check_size
+from bothends.explorer.databases.snapshots import UserDbCloneScript, check_size
 from bothends.stores.faults import DatabaseErrorKind, fault_of
 from bothends.stores.postgresql.connection import CONNECT_TIMEOUT_S
 
@@ -95,7 +95,7 @@ _SEQUENCES = """select format('select %%L, last_value, is_called from %%s', name
     where relkind = 'S' and has_table_privilege(c.oid, 'select') and has_schema_privilege(relnamespace, 'usage')"""
 
 
-def read(source: psycopg.Connection[Any] | str, left: frozenset[str]) -> UserDatabaseCloneScript:
+def read(source: psycopg.Connection[Any] | str, left: frozenset[str]) -> UserDbCloneScript:
     """Copies the definitions and rows of a PostgreSQL database, except for the schemas in ``left``. ``source`` is a connection
     or a URL. Raises ConfigError and StoreUnavailable."""
     if isinstance(source, str):
@@ -126,12 +126,12 @@ def has_written(connection: psycopg.Connection[Any]) -> bool:
     return cursor.fetchall()[0][0] is not None
 
 
-def _read(cursor: psycopg.Cursor[Any], left: frozenset[str]) -> UserDatabaseCloneScript:
+def _read(cursor: psycopg.Cursor[Any], left: frozenset[str]) -> UserDbCloneScript:
     def ask(text: str) -> list[Any]:
         return cursor.execute((_SCHEMAS + text).encode(), {"left": list(left)}).fetchall()
 
     cursor.execute("set local search_path = pg_catalog; set local datestyle = iso; set local lock_timeout = '10s'")
-    snapshot = UserDatabaseCloneScript()
+    snapshot = UserDbCloneScript()
     snapshot.steps.append(partial(_define, snapshot, [text for (text,) in ask(_DEFINITIONS)]))
     for name, columns, is_readable in ask(_TABLES):
         if not is_readable:
@@ -154,7 +154,7 @@ def as_option(setting: str) -> str:
     return "-c" + setting.replace("\\", "\\\\").replace(" ", "\\ ")
 
 
-def _define(snapshot: UserDatabaseCloneScript, statements: list[str], connection: psycopg.Connection[Any]) -> None:
+def _define(snapshot: UserDbCloneScript, statements: list[str], connection: psycopg.Connection[Any]) -> None:
     """Runs the DDL ``statements``, and retries those that failed because they need a later one, until a round makes no
     progress. What still fails is listed in ``snapshot.left_out``."""
     connection.execute("set check_function_bodies = off")

@@ -16,7 +16,7 @@ from typing import Any, TypeVar, cast
 
 from bothends.errors import ConfigError
 from bothends.explorer.databases.base import BaseScratchDatabase
-from bothends.explorer.databases.connections import CheckerDbContextProtocol
+from bothends.explorer.databases.connections import DbSimulationStateProtocol
 from bothends.explorer.databases.saved_states import (
     ROWS_MAX,
     CheckerStateSnapshot,
@@ -27,14 +27,14 @@ from bothends.explorer.databases.saved_states import (
     quoted,
     texts,
 )
-from bothends.explorer.databases.snapshots import UserDatabaseCloneScript, check_size
+from bothends.explorer.databases.snapshots import UserDbCloneScript, check_size
 from bothends.explorer.databases.sqlite.drivers import (
-    FaultInjectingSqliteStore,
+    FaultySqliteStore,
     recording_sqlite_class,
     without_attaching,
     without_waiting,
 )
-from bothends.explorer.world.brokers import FaultInjectingBroker
+from bothends.explorer.world.brokers import FaultyBroker
 from bothends.explorer.world.clock import install_sqlite_clock
 from bothends.service import Consumer, Service
 from bothends.stores import Store, open_store
@@ -54,9 +54,9 @@ class SqliteScratchDatabase(BaseScratchDatabase):
 
     lease_s = LEASE_S
 
-    def __init__(self, services: Sequence[Service], url: str, scene: CheckerDbContextProtocol) -> None:
+    def __init__(self, services: Sequence[Service], url: str, scene: DbSimulationStateProtocol) -> None:
         self._store: Store = open_store(url)
-        self._explored = FaultInjectingSqliteStore(self._store, scene)
+        self._explored = FaultySqliteStore(self._store, scene)
         self.stores: Sequence[Store] = [cast(Store, self._explored)]
         self._scene = scene
         self._with_sessions = any(service.session_factory is not None for service in services)
@@ -197,7 +197,7 @@ class SqliteScratchDatabase(BaseScratchDatabase):
                 self._users.discard(driver)
 
     def saved_state(
-        self, consumers: Sequence[Consumer], broker: FaultInjectingBroker, calls: Iterable[RecordedExternalCall]
+        self, consumers: Sequence[Consumer], broker: FaultyBroker, calls: Iterable[RecordedExternalCall]
     ) -> CheckerStateSnapshot:
         store = self._store
         saved_state = CheckerStateSnapshot()
@@ -250,7 +250,7 @@ def _referring(saved_state: CheckerStateSnapshot) -> Steps[None]:
     saved_state.given_out |= {key for key, target in saved_state.refers.items() if target in saved_state.given_out}
 
 
-def read(connection: sqlite3.Connection) -> UserDatabaseCloneScript:
+def read(connection: sqlite3.Connection) -> UserDbCloneScript:
     """Copies the definitions and rows of an SQLite database, except for the tables of bothends. Raises ConfigError."""
     cursor = sqlite3.Cursor(connection)
     cursor.row_factory = None
@@ -262,7 +262,7 @@ def read(connection: sqlite3.Connection) -> UserDatabaseCloneScript:
         ) from error
 
 
-def _read(cursor: sqlite3.Cursor) -> UserDatabaseCloneScript:
+def _read(cursor: sqlite3.Cursor) -> UserDbCloneScript:
     objects = cursor.execute(
         "select type, name, sql from sqlite_master where sql is not null and tbl_name not like 'bothends\\_%' escape '\\' "
         "and (name not like 'sqlite\\_%' escape '\\' or name = 'sqlite_sequence') order by name = 'sqlite_sequence', rowid"
@@ -278,7 +278,7 @@ def _read(cursor: sqlite3.Cursor) -> UserDatabaseCloneScript:
             rows = cursor.execute(f"select +{', +'.join(names)} from {quoted(name)} limit {ROWS_MAX + 1}").fetchall()
             check_size(name, rows)
         steps.append(partial(_table, name, sql, names, rows))
-    return UserDatabaseCloneScript(steps + [partial(_execute, sql) for kind, _, sql in objects if kind != "table"])
+    return UserDbCloneScript(steps + [partial(_execute, sql) for kind, _, sql in objects if kind != "table"])
 
 
 def _execute(sql: str, connection: sqlite3.Connection) -> None:

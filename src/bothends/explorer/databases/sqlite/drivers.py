@@ -16,10 +16,10 @@ from typing import Any, TypeVar
 
 from bothends.explorer.databases.connections import (
     SETTING_UP,
-    AsyncFaultInjectingConnection,
-    BaseFaultInjectingConnection,
-    CheckerDbContextProtocol,
-    FaultInjectingConnection,
+    AsyncFaultyConnection,
+    BaseFaultyConnection,
+    DbSimulationStateProtocol,
+    FaultyConnection,
 )
 from bothends.explorer.world.boundaries import FaultPointKind
 from bothends.explorer.world.clock import install_sqlite_clock
@@ -35,7 +35,7 @@ _TRIES = 50
 """How many times a statement tries to get a lock within the busy timeout."""
 
 
-C = TypeVar("C", bound="FaultInjectingSqliteConnection | FaultInjectingAiosqliteConnection")
+C = TypeVar("C", bound="FaultySqliteConnection | FaultyAiosqliteConnection")
 
 
 def broken_sqlite(*, lost: bool) -> sqlite3.Error:
@@ -54,7 +54,7 @@ def broken_sqlite(*, lost: bool) -> sqlite3.Error:
 class _SqliteRecordingState:
     """The attributes that the checker adds to each recorded ``sqlite3`` connection."""
 
-    scene: CheckerDbContextProtocol | None = None
+    scene: DbSimulationStateProtocol | None = None
     ours = False
     """Whether bothends is executing a statement, which has already passed the recording."""
 
@@ -65,7 +65,7 @@ def without_waiting(driver: sqlite3.Connection) -> None:
     sqlite3.Connection.execute(driver, "pragma busy_timeout = 0").fetchall()
 
 
-def without_attaching(driver: sqlite3.Connection, scene: CheckerDbContextProtocol) -> None:
+def without_attaching(driver: sqlite3.Connection, scene: DbSimulationStateProtocol) -> None:
     """Makes the guard check ATTACH and VACUUM INTO on this connection, since they open a file without Python's knowledge."""
 
     def authorize(action: int, name: str | None, *_: Any) -> int:
@@ -83,7 +83,7 @@ def _locked(error: sqlite3.Error) -> bool:
     return getattr(error, "sqlite_errorcode", 0) & 0xFF in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED)
 
 
-def _wait_for_lock(scene: CheckerDbContextProtocol, do: Callable[[], Any]) -> Any:
+def _wait_for_lock(scene: DbSimulationStateProtocol, do: Callable[[], Any]) -> Any:
     """Calls ``do`` again while its statement fails on a locked database, with simulated sleeps in which another thread of the
     handler can commit."""
     for _ in range(_TRIES - 1):
@@ -99,7 +99,7 @@ def _wait_for_lock(scene: CheckerDbContextProtocol, do: Callable[[], Any]) -> An
 def _run_user_statement(
     driver: Any, text: str, do: Callable[[], Any], *, commits: bool = False, is_single: bool = False
 ) -> Any:
-    scene: CheckerDbContextProtocol | None = driver.scene
+    scene: DbSimulationStateProtocol | None = driver.scene
     if scene is None or driver.ours or not scene.recording.running:
         return do()
     if (is_formatting(text) or SETTING_UP.get()) and not (scene.recording.dead or scene.recording.over):
@@ -223,7 +223,7 @@ def recording_sqlite_class(base: Any) -> type[Any]:
 # Statements of bothends
 
 
-class _SqliteFaultInjectionMixin(BaseFaultInjectingConnection):
+class _SqliteFaultMixin(BaseFaultyConnection):
     driver: Any
 
     def lost(self) -> Exception:
@@ -235,7 +235,7 @@ class _SqliteFaultInjectionMixin(BaseFaultInjectingConnection):
         return text.startswith("pragma synchronous")
 
 
-class FaultInjectingSqliteConnection(_SqliteFaultInjectionMixin, FaultInjectingConnection):
+class FaultySqliteConnection(_SqliteFaultMixin, FaultyConnection):
     def saying(self, ours: bool) -> None:
         self.driver.ours = ours
 
@@ -251,11 +251,11 @@ class FaultInjectingSqliteConnection(_SqliteFaultInjectionMixin, FaultInjectingC
         sqlite3.Connection.rollback(driver)
 
 
-class FaultInjectingAiosqliteConnection(_SqliteFaultInjectionMixin, AsyncFaultInjectingConnection):
+class FaultyAiosqliteConnection(_SqliteFaultMixin, AsyncFaultyConnection):
     ended = False
     """Whether the driver's connection is closed and its thread has ended."""
 
-    def __init__(self, inner: Any, scene: CheckerDbContextProtocol) -> None:
+    def __init__(self, inner: Any, scene: DbSimulationStateProtocol) -> None:
         super().__init__(inner, scene)
         self.underneath = inner.driver._conn
         """The connection below aiosqlite. aiosqlite drops its reference when it is told to close, even if closing fails."""
@@ -276,23 +276,23 @@ class FaultInjectingAiosqliteConnection(_SqliteFaultInjectionMixin, AsyncFaultIn
             await self.inner.close()
 
 
-class FaultInjectingSqliteStore:
+class FaultySqliteStore:
     """Wraps the SQLite store ``inner``, so that statements on its connections are recorded and can be hit by faults."""
 
-    def __init__(self, inner: Store, scene: CheckerDbContextProtocol) -> None:
+    def __init__(self, inner: Store, scene: DbSimulationStateProtocol) -> None:
         self._inner = inner
         self._scene = scene
         self.url = inner.url
         self.schema = inner.schema
         self.dialect = inner.dialect
-        self._open: list[tuple[str, FaultInjectingSqliteConnection | FaultInjectingAiosqliteConnection]] = []
+        self._open: list[tuple[str, FaultySqliteConnection | FaultyAiosqliteConnection]] = []
 
     def end(self, process: str, run_async: Callable[[Coroutine[Any, Any, Any]], Any]) -> None:
         """Ends the connections of a dead process, so that the database rolls back."""
         ended = [connection for name, connection in self._open if name == process]
         self._open = [(name, connection) for name, connection in self._open if name != process]
         for connection in ended:
-            if isinstance(connection, FaultInjectingSqliteConnection):
+            if isinstance(connection, FaultySqliteConnection):
                 connection.close()
                 sqlite3.Connection.close(connection.driver)
             elif not connection.ended:
@@ -310,7 +310,7 @@ class FaultInjectingSqliteStore:
         inner: Any = self._inner.connect(name=name, factory=recording_sqlite_class(base))
         inner.turns = None  # The pauses between writers' turns would depend on earlier runs.
         self._prepare(inner.driver)
-        return self._kept(FaultInjectingSqliteConnection(inner, self._scene))
+        return self._kept(FaultySqliteConnection(inner, self._scene))
 
     async def connect_async(self, *, name: str = "bothends", factory: type[Any] | None = None) -> AsyncConnection:
         base: Any = factory or sqlite3.Connection
@@ -318,7 +318,7 @@ class FaultInjectingSqliteStore:
         driver = inner.driver
         inner.turns = None
         await driver._execute(self._prepare, driver._conn)  # runs in aiosqlite's thread
-        return self._kept(FaultInjectingAiosqliteConnection(inner, self._scene))
+        return self._kept(FaultyAiosqliteConnection(inner, self._scene))
 
     def _kept(self, connection: C) -> C:
         self._open.append((self._scene.recording.process, connection))

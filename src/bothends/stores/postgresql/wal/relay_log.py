@@ -29,7 +29,7 @@ _DUE = (  # the log has microseconds since 2000; too many for one interval, so d
 _TYPES = {"key": "bytea", "body": "bytea", "headers": "bytea", "version": "int"}
 
 
-class WalReaderStatus(NamedTuple):
+class WalReaderOwnership(NamedTuple):
     """Which relay currently reads the write-ahead log, and whether it is ready."""
 
     relay: int | None
@@ -60,7 +60,7 @@ class WalRelaySteps:
         self._log = f"{self._s}.relay_log where messages = {str(messages).lower()}"
         self._me = f"me as materialized (select id from {self._s}.relays where id = :me for key share)"
 
-    def reader(self, family: Sequence[str]) -> Steps[WalReaderStatus]:
+    def reader(self, family: Sequence[str]) -> Steps[WalReaderOwnership]:
         """Returns which relay reads the write-ahead log. ``family`` has the values of ``wants`` with which relays read the same
         log."""
         result = yield Sql(
@@ -68,7 +68,7 @@ class WalRelaySteps:
             f"{self._s}.relays where wants <> all(:family))::int from {self._log}",
             {"family": list(family)},
         )
-        return WalReaderStatus(*result.rows[0])
+        return WalReaderOwnership(*result.rows[0])
 
     def take(self, me: int) -> Steps[bool]:
         """Makes relay ``me`` the one that reads the write-ahead log, if no other does. Returns whether it did."""
