@@ -3,6 +3,8 @@
 The label has a checksum of the names in each handler's code, and bothends writes some handlers itself.
 """
 
+import subprocess
+import sys
 from dataclasses import dataclass
 
 from bothends import Service, event
@@ -33,3 +35,23 @@ def test_a_saga_keeps_its_label():
     shop = Service("shop")
     shop.saga("g", state=St, key="id").starts(Started)(begin)
     assert application_of(shop.consumers["g"]) == "saga.py:St saga.py:St saga.py:begin #d0a83764"
+
+
+def test_a_queue_of_django_tasks_keeps_its_label():
+    program = """
+import django
+from django.conf import settings
+from bothends.engine.worker.application_identity import application_of
+
+settings.configure(
+    INSTALLED_APPS=["bothends.django"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "unused.db"}},
+    BOTHENDS={"SERVICE": "shop"},
+    TASKS={"default": {"BACKEND": "bothends.django.tasks.Backend"}},
+)
+django.setup()
+from bothends.django import service
+print(application_of(service.consumers["tasks.default"]))
+"""
+    label = subprocess.check_output([sys.executable, "-c", program], text=True).strip()
+    assert label == "task_backend.py:Backend._handler.<locals>.run_task #ef6f1d84"
