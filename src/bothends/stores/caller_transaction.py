@@ -363,11 +363,8 @@ class _DriverErrorExplainer:
         # SQLite has no code for a missing table or column; it reports them with its generic error code.
         unknown_in_sqlite = attribute_of(driver_error, "sqlite_errorcode") == sqlite3.SQLITE_ERROR
         if unknown_in_sqlite or sqlstate_of(error) in _NO_SUCH_THING:
-            error.add_note(
-                hint(
-                    "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them"
-                )
-            )
+            advice = "The tables of bothends may be missing: see `bothends schema status`; `bothends schema apply` creates them"
+            error.add_note(hint(advice))
 
 
 _EXPLAINING = _DriverErrorExplainer()
@@ -389,10 +386,8 @@ def _check_sqlalchemy(connection: sqlalchemy.Connection) -> None:
     else:
         autocommits = _sqlite_commits_by_itself(driver)
     if autocommits:
-        raise _no_transaction(
-            "SQLAlchemy in AUTOCOMMIT",
-            "with engine.begin() as connection: ..., on an engine without isolation_level='AUTOCOMMIT'",
-        )
+        remedy = "with engine.begin() as connection: ..., on an engine without isolation_level='AUTOCOMMIT'"
+        raise _no_transaction("SQLAlchemy in AUTOCOMMIT", remedy)
     # sqlite3 sends no BEGIN before a SAVEPOINT. The savepoint then is the outermost transaction, so releasing it commits the
     # event, and the caller's later rollback cannot undo that.
     if connection.dialect.name == "sqlite" and connection.in_nested_transaction() and not _sqlite_has_begun(connection, driver):

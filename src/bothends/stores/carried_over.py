@@ -65,9 +65,8 @@ def carried(
     other transactions from changing it. An unreadable row raises ConfigError; with ``to_show`` it gives None, and ``status``
     reports it."""
     lock_clause = "{lock}" if lock else ""
-    result = yield texts.sql(
-        f"select value from {{s}}.meta where name = :name {lock_clause}", name=meta.carried_over_row(consumer.id)
-    )
+    query = f"select value from {{s}}.meta where name = :name {lock_clause}"
+    result = yield texts.sql(query, name=meta.carried_over_row(consumer.id))
     if not result.rows:
         return None
     note: MigratedConsumerState | list[str] | None = meta.parsed(result.rows[0][0], NOTE)
@@ -75,18 +74,14 @@ def carried(
         raise meta.unreadable(meta.carried_over_row(consumer.id))
     if not isinstance(note, list):
         return note
-    return MigratedConsumerState(
-        consumer.group, consumer.group[max(0, consumer.group.rfind(f"{consumer.service}.")) :], tuple(note)
-    )
+    service_at = max(0, consumer.group.rfind(f"{consumer.service}."))
+    return MigratedConsumerState(consumer.group, consumer.group[service_at:], tuple(note))
 
 
 def keep(texts: SqlBuilder, consumer: int, note: MigratedConsumerState) -> Steps[None]:
     """Stores the state of a migrated consumer. Runs in the caller's transaction, after ``carried`` has locked the row."""
-    yield texts.change(
-        "update {s}.meta set value = :value where name = :name",
-        name=meta.carried_over_row(consumer),
-        value=msgspec.json.encode(note).decode(),
-    )
+    query = "update {s}.meta set value = :value where name = :name"
+    yield texts.change(query, name=meta.carried_over_row(consumer), value=msgspec.json.encode(note).decode())
 
 
 def id_name(note: MigratedConsumerState | None, group: str) -> str:
@@ -99,10 +94,8 @@ def id_name(note: MigratedConsumerState | None, group: str) -> str:
 
 def latest_source(texts: SqlBuilder, consumer: int) -> Steps[str | None]:
     """Returns the source of the message that the consumer has processed last, or None if its inbox has none."""
-    result = yield texts.sql(
-        "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1",
-        consumer=consumer,
-    )
+    query = "select source from {s}.inbox where consumer = :consumer and state = 'p' order by changed_at desc limit 1"
+    result = yield texts.sql(query, consumer=consumer)
     return str(result.rows[0][0]) if result.rows else None
 
 
@@ -114,19 +107,12 @@ def shorten_keys(texts: SqlBuilder, consumer: int) -> Steps[None]:
         select = f"select distinct key from {{s}}.{table} {keyed} and length(key) > {KEY_MAX} limit 1000"
         while rows := (yield texts.sql(select, consumer=consumer)).rows:
             for [key] in rows:
-                yield texts.change(
-                    f"update {{s}}.{table} set key = :short {keyed} and key = :key",
-                    consumer=consumer,
-                    key=bytes(key),
-                    short=queue_key(bytes(key)),
-                )
+                query = f"update {{s}}.{table} set key = :short {keyed} and key = :key"
+                yield texts.change(query, consumer=consumer, key=bytes(key), short=queue_key(bytes(key)))
 
 
 def with_effects(texts: SqlBuilder, consumer: int, names: Sequence[tuple[str, str]]) -> Steps[set[tuple[str, str]]]:
     """Returns those of these messages (source, id) for which the consumer has begun a call to another system."""
-    result = yield texts.sql(
-        "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}",
-        consumer=consumer,
-        **texts.names(names),
-    )
+    query = "select source, message_id from {s}.effects where consumer = :consumer and (message_id, source) in {names}"
+    result = yield texts.sql(query, consumer=consumer, **texts.names(names))
     return {(source, id) for source, id in result.rows}

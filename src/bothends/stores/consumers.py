@@ -94,11 +94,8 @@ def seen(texts: SqlBuilder, kind: Seen, consumer: int) -> Steps[dict[str, float]
     """Returns the names of this ``kind`` (such as workers, handlers or event types) that the consumer's workers have reported,
     each with the seconds since its last report, the latest first."""
     prefix = seen_row(kind, consumer, "")
-    result = yield texts.sql(
-        f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc, name limit :most",
-        **beginning(prefix),
-        most=SEEN_MAX,
-    )
+    query = f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc, name limit :most"
+    result = yield texts.sql(query, **beginning(prefix), most=SEEN_MAX)
     ages_s = {}
     for name, at, now_s in result.rows:
         if (at_s := unix_of(at)) is None:
@@ -143,12 +140,8 @@ def band_readers_are_gone(texts: SqlBuilder, consumer: int) -> Steps[bool]:
 
 def topics_of(texts: SqlBuilder, service: str, name: str) -> Steps[set[str]]:
     """Returns the topics with which this consumer was last started, under any group prefix. Empty if it never was."""
-    result = yield texts.sql(
-        "select topics from {s}.consumers where service = :service and substr(name, length(name) - :more) = :name",
-        service=service,
-        more=len(name) - 1,
-        name=name,
-    )
+    query = "select topics from {s}.consumers where service = :service and substr(name, length(name) - :more) = :name"
+    result = yield texts.sql(query, service=service, more=len(name) - 1, name=name)
     return {topic for (topics,) in result.rows for topic in json.loads(topics)}
 
 
@@ -163,9 +156,8 @@ def reading_history(texts: SqlBuilder, consumer: int) -> Steps[ConsumerStartAndT
     """Returns a consumer's original start position and every topic that it has read. Both are empty if the consumer has no
     row."""
     result = yield texts.sql("select start_at, topic_ids from {s}.consumers where id = :id", id=consumer)
-    return next(
-        (ConsumerStartAndTopics(start, list(json.loads(ids))) for start, ids in result.rows), ConsumerStartAndTopics("", [])
-    )
+    histories = (ConsumerStartAndTopics(start, list(json.loads(ids))) for start, ids in result.rows)
+    return next(histories, ConsumerStartAndTopics("", []))
 
 
 def reset_ages_s(texts: SqlBuilder, name: str, topic: str) -> Steps[list[float]]:
@@ -185,7 +177,5 @@ def has_inbox_rows(texts: SqlBuilder, consumer: int) -> Steps[bool]:
 
 def clear_starts(texts: SqlBuilder, consumer: int) -> Steps[None]:
     """Deletes the rows in ``meta`` that record the starts of the consumer's workers. Skips rows that are locked."""
-    yield texts.change(
-        f"delete from {{s}}.meta where {BEGINS} and name in (select name from {{s}}.meta where {BEGINS} {{skip}})",
-        **beginning(seen_row("start", consumer, "")),
-    )
+    query = f"delete from {{s}}.meta where {BEGINS} and name in (select name from {{s}}.meta where {BEGINS} {{skip}})"
+    yield texts.change(query, **beginning(seen_row("start", consumer, "")))

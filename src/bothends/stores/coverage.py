@@ -149,9 +149,8 @@ class ConsumerCoveredPeriods(NamedTuple):
 
 def answered(texts: SqlBuilder, consumer: int) -> Steps[ConsumerCoveredPeriods]:
     """Reads the consumer's coverage from the database."""
-    result = yield texts.sql(
-        "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id", id=consumer
-    )
+    query = "select {unix}, purged_until, {age:started_at}, start_at from {s}.consumers where id = :id"
+    result = yield texts.sql(query, id=consumer)
     now_s, purged_until, age_s, declared = result.rows[0] if result.rows else (0.0, 0.0, 0.0, "")
     by_topic = yield from _read(texts, meta.ANSWERS, consumer)
     return ConsumerCoveredPeriods(
@@ -168,9 +167,8 @@ def answered(texts: SqlBuilder, consumer: int) -> Steps[ConsumerCoveredPeriods]:
 def _reading(row: dated_rows.TimestampedMetaRow) -> TopicHandlerPeriods:
     """Builds a topic's coverage from its row in ``meta``. Caps ``oldest`` at the time of the row, because it is a record's
     timestamp, which any producer may have set."""
-    coverage = TopicHandlerPeriods(
-        {type_: HandlerCoveragePeriod(*fields[:6]) for type_, fields in row.fields[0].items()}, *row.fields[1:3]
-    )
+    periods = {type_: HandlerCoveragePeriod(*fields[:6]) for type_, fields in row.fields[0].items()}
+    coverage = TopicHandlerPeriods(periods, *row.fields[1:3])
     return coverage if coverage.oldest is None else coverage._replace(oldest=min(coverage.oldest, row.at_s))
 
 
@@ -194,9 +192,8 @@ def note_start(texts: SqlBuilder, consumer: int, topic: str, *, skipped: bool = 
     previous = (yield from _starts(texts, consumer)).get(topic, TopicReadingStartTime(0.0))
     at = (yield texts.sql("select {unix}")).rows[0][0] + ahead_s
     until = max(previous.skipped_until, at if skipped else NEVER)
-    yield from dated_rows.write(
-        texts, meta.topic_row(meta.READS, consumer, topic), [until > NEVER, max(previous.at, at), until]
-    )
+    name = meta.topic_row(meta.READS, consumer, topic)
+    yield from dated_rows.write(texts, name, [until > NEVER, max(previous.at, at), until])
 
 
 def _starts(texts: SqlBuilder, consumer: int) -> Steps[dict[str, TopicReadingStartTime]]:
@@ -230,9 +227,8 @@ def note_retired(texts: SqlBuilder, types: Iterable[str]) -> Steps[None]:
 
 def retired(texts: SqlBuilder) -> Steps[dict[str, float]]:
     """Returns, by event type, when an operator last removed a consumer that had a handler for that type."""
-    return {
-        row.name.removeprefix(meta.RETIRED): row.at_s for row in (yield from dated_rows.read(texts, meta.RETIRED, _ROWS_MAX))
-    }
+    rows = yield from dated_rows.read(texts, meta.RETIRED, _ROWS_MAX)
+    return {row.name.removeprefix(meta.RETIRED): row.at_s for row in rows}
 
 
 # Single events
@@ -263,12 +259,8 @@ def forget_dropped(texts: SqlBuilder, consumer: int, names: Sequence[tuple[str, 
 
 
 def is_dropped(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[bool]:
-    result = yield texts.sql(
-        "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-    )
+    query = "select 1 from {s}.dropped where consumer = :consumer and id = :id and source = :source"
+    result = yield texts.sql(query, consumer=consumer, source=name[0], id=name[1])
     return bool(result.rows)
 
 
@@ -290,9 +282,8 @@ def note_recovery(
     if lost or not set(previous.partitions).isdisjoint(chosen):
         until = (yield from last_read(texts, consumer)) if lost else previous.until
         partitions = sorted({*previous.partitions, *lost}.difference(chosen))
-        yield from dated_rows.write(
-            texts, meta.topic_row(meta.RECOVERED, consumer, topic), LostOffsetReplayRange(until, partitions)
-        )
+        name = meta.topic_row(meta.RECOVERED, consumer, topic)
+        yield from dated_rows.write(texts, name, LostOffsetReplayRange(until, partitions))
 
 
 def recoveries(texts: SqlBuilder, consumer: int) -> Steps[dict[str, LostOffsetReplayRange]]:
@@ -310,11 +301,8 @@ def has_unverified_events(texts: SqlBuilder, consumer: int) -> Steps[bool]:
 def verify_from_now(texts: SqlBuilder, consumer: int, topic: str) -> Steps[None]:
     """Records that the consumer's events of this topic are only verified from now on, because earlier checks left out events
     that it may yet get. Runs in the caller's transaction."""
-    yield texts.change(
-        "update {s}.sources set since = until where consumer = :consumer and topic = :topic and since < until",
-        consumer=consumer,
-        topic=topic,
-    )
+    query = "update {s}.sources set since = until where consumer = :consumer and topic = :topic and since < until"
+    yield texts.change(query, consumer=consumer, topic=topic)
 
 
 def record_probe(

@@ -62,11 +62,8 @@ def write(texts: SqlBuilder, name: str, fields: Sequence[object]) -> Steps[None]
 
 def read(texts: SqlBuilder, prefix: str, most: int) -> Steps[list[TimestampedMetaRow]]:
     """Returns up to ``most`` timestamped ``meta`` rows whose names begin with ``prefix``, the latest first."""
-    result = yield texts.sql(
-        f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit :most",
-        **beginning(prefix),
-        most=most,
-    )
+    query = f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit :most"
+    result = yield texts.sql(query, **beginning(prefix), most=most)
     rows = []
     for name, value, now_s in result.rows:
         if (row := parsed(name, value, now_s)) is not None:

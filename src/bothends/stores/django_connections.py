@@ -222,9 +222,8 @@ def forget_session(wrapper: Any) -> None:
     callbacks = wrapper.run_on_commit
     wrapper.connection = None
     try:
-        cast(
-            "Any", super(_BorrowedConnectionMixin, wrapper) if isinstance(wrapper, _BorrowedConnectionMixin) else wrapper
-        ).close()
+        backend: Any = super(_BorrowedConnectionMixin, wrapper) if isinstance(wrapper, _BorrowedConnectionMixin) else wrapper
+        backend.close()
     finally:
         wrapper.connection = driver
         wrapper.run_on_commit = callbacks
@@ -233,9 +232,8 @@ def forget_session(wrapper: Any) -> None:
 def lent(wrapper: Any, driver: object) -> Any:
     """Returns a new Django connection with the backend and settings of ``wrapper``, which runs on the worker's connection
     ``driver``."""
-    options = {
-        name: value for name, value in wrapper.settings_dict["OPTIONS"].items() if name not in ("pool", "isolation_level")
-    }
+    configured = wrapper.settings_dict["OPTIONS"]
+    options = {name: value for name, value in configured.items() if name not in ("pool", "isolation_level")}
     settings = wrapper.settings_dict | {"OPTIONS": options, "AUTOCOMMIT": True, "CONN_HEALTH_CHECKS": False}
     connection = _lent_class(wrapper.__class__)(settings, wrapper.alias)
     connection.bothends_driver = driver

@@ -226,14 +226,10 @@ class GroupRows:
         )
         if not renewed.count:
             return None
-        live = yield self._sql(
-            f"select name, token, topics from {{s}}.group_members where group_name = :group_name and {_LIVE}",
-            group_name=group,
-            lease_s=lease_s,
-        )
-        readers = {member: (member_token, json.loads(member_topics)) for member, member_token, member_topics in live.rows} | {
-            name: (load.token(token), listed)
-        }
+        query = f"select name, token, topics from {{s}}.group_members where group_name = :group_name and {_LIVE}"
+        live = yield self._sql(query, group_name=group, lease_s=lease_s)
+        readers = {member: (member_token, json.loads(member_topics)) for member, member_token, member_topics in live.rows}
+        readers[name] = (load.token(token), listed)
         free = [
             member_topics for member, (_, member_topics) in readers.items() if member != name and _BUSY not in member_topics
         ]
@@ -335,11 +331,8 @@ class GroupRows:
 
     def leave(self, group: str, token: str) -> Steps[None]:
         """Ends the membership, which frees the member's partitions."""
-        yield self._sql(
-            "delete from {s}.group_members where group_name = :group_name and token = :token and {patience}",
-            group_name=group,
-            token=token,
-        )
+        query = "delete from {s}.group_members where group_name = :group_name and token = :token and {patience}"
+        yield self._sql(query, group_name=group, token=token)
 
     def positions(self, group: str) -> Steps[list[GroupPartitionOffset]]:
         result = yield self._sql(
@@ -350,11 +343,8 @@ class GroupRows:
 
     def has_read(self, group: str, topic: str) -> Steps[bool]:
         """Returns whether the group has a position in this topic, or in a deleted one of the same name."""
-        result = yield self._sql(
-            "select count(*) from {s}.group_positions where group_name = :group_name and topic = :topic",
-            group_name=group,
-            topic=topic,
-        )
+        query = "select count(*) from {s}.group_positions where group_name = :group_name and topic = :topic"
+        result = yield self._sql(query, group_name=group, topic=topic)
         return bool(result.rows[0][0])
 
     def set_position(self, group: str, topic: str, log: str, number: int, position: int, *, lease_s: float) -> Steps[bool]:
@@ -374,11 +364,8 @@ class GroupRows:
 
     def forget(self, group: str, *, lease_s: float) -> Steps[bool]:
         """Deletes the group's positions. Returns False, and changes nothing, if it has a live member."""
-        yield self._sql(
-            f"delete from {{s}}.group_positions where group_name = :group_name and {_DESERTED} and {{patience}}",
-            group_name=group,
-            lease_s=lease_s,
-        )
+        query = f"delete from {{s}}.group_positions where group_name = :group_name and {_DESERTED} and {{patience}}"
+        yield self._sql(query, group_name=group, lease_s=lease_s)
         return (yield from self.is_deserted(group, lease_s=lease_s))
 
     def is_deserted(self, group: str, *, lease_s: float) -> Steps[bool]:

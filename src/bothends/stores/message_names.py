@@ -58,13 +58,8 @@ def is_named(admin: AdminSteps, name: str, column: Column, table: str = "") -> t
 
 def is_parked(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
     """Returns whether a message with this (source, id) and body hash is parked."""
-    result = yield texts.sql(
-        "select 1 from {s}.parked where consumer = :consumer and id = :id and source = :source and hash = :hash limit 1",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-        hash=hash,
-    )
+    query = "select 1 from {s}.parked where consumer = :consumer and id = :id and source = :source and hash = :hash limit 1"
+    result = yield texts.sql(query, consumer=consumer, source=name[0], id=name[1], hash=hash)
     return bool(result.rows)
 
 

@@ -24,21 +24,15 @@ def claim(admin: AdminSteps, cause: str, *, within_s: float, most: int) -> Steps
     for row in (yield from dated_rows.read(admin, meta.NOTICE, _ROWS_MAX)):
         # Each delete checks the row's value, so that it spares a row that another caller has rewritten since it was read.
         if row.age_s >= within_s:
-            yield admin.change(
-                "delete from {s}.meta where name = :name and value < :before",
-                name=row.name,
-                before=str(int(row.at_s + within_s / 2)),
-            )
+            query = "delete from {s}.meta where name = :name and value < :before"
+            yield admin.change(query, name=row.name, before=str(int(row.at_s + within_s / 2)))
         elif (
             row.name == meta.NOTICE + cause
             and row.fields
             and (row.age_s >= _NOTIFY_TIMEOUT_S or lives(str(row.fields[0]), has_server) is False)
         ):
-            yield admin.change(
-                f"delete from {{s}}.meta where name = :name and {admin.contains('value', 'teller')}",
-                name=row.name,
-                teller=json.dumps(row.fields[0]),
-            )
+            query = f"delete from {{s}}.meta where name = :name and {admin.contains('value', 'teller')}"
+            yield admin.change(query, name=row.name, teller=json.dumps(row.fields[0]))
         else:
             active_claims += 1
     if active_claims >= most:

@@ -56,12 +56,8 @@ def write_due(texts: SqlBuilder, consumer: int, name: Name, failure: bytes, key_
 def read_due(texts: SqlBuilder, consumer: int, name: Name) -> Steps[bytes | None]:
     """Returns the failure that ``write_due`` stored for a message whose ``on_dead`` callback is still due, or None. Runs
     outside a transaction."""
-    result = yield texts.sql(
-        f"select result from {{s}}.effects where {_ROW} and state = 'not_sent' and result is not null",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-    )
+    query = f"select result from {{s}}.effects where {_ROW} and state = 'not_sent' and result is not null"
+    result = yield texts.sql(query, consumer=consumer, source=name[0], id=name[1])
     return bytes(result.rows[0][0]) if result.rows else None
 
 
@@ -103,18 +99,12 @@ def read_precedents(texts: SqlBuilder, consumer: int, name: Name) -> Steps[DeadL
 def close(texts: SqlBuilder, consumer: int, name: Name, state: OnDeadCallbackState) -> Steps[None]:
     """Stores the final state of a message's ``on_dead`` callback, which rules out any later call. Runs in the caller's
     transaction, after ``lock``."""
-    yield texts.change(
-        f"update {{s}}.effects set state = :state, changed_at = {{now}} where {_ROW}",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-        state=state.value,
-    )
+    query = f"update {{s}}.effects set state = :state, changed_at = {{now}} where {_ROW}"
+    yield texts.change(query, consumer=consumer, source=name[0], id=name[1], state=state.value)
 
 
 def withdraw(texts: SqlBuilder, consumer: int, name: Name) -> Steps[None]:
     """Deletes a message's ``on_dead`` row if the callback is still due, so that a later dead letter of the message may get the
     call. Runs in the caller's transaction."""
-    yield texts.change(
-        f"delete from {{s}}.effects where {_ROW} and state = 'not_sent'", consumer=consumer, source=name[0], id=name[1]
-    )
+    query = f"delete from {{s}}.effects where {_ROW} and state = 'not_sent'"
+    yield texts.change(query, consumer=consumer, source=name[0], id=name[1])

@@ -56,9 +56,8 @@ def note(texts: SqlBuilder, since: float, last_seq: int | None = None) -> Steps[
     timers = "exists (select 1 from {s}.timers)"
     now_s, last_row, last_message, has_timers = (yield texts.sql(f"select {{unix}}, {rows}, {messages}, {timers}")).rows[0]
     if last_row or last_message or has_timers:
-        yield from dated_rows.write(
-            texts, f"{meta.RESTORED}{now_s}", [last_row if last_seq is None else last_seq, last_message, since]
-        )
+        fields = [last_row if last_seq is None else last_seq, last_message, since]
+        yield from dated_rows.write(texts, f"{meta.RESTORED}{now_s}", fields)
 
 
 def note_if_quiet(texts: SqlBuilder) -> Steps[None]:
@@ -85,7 +84,6 @@ def is_numbered_when_due(time: bytes) -> bool:
 
 def due_times(texts: SqlBuilder, seqs: Sequence[int]) -> Steps[dict[int, float]]:
     """Returns the due time of each delayed event among the outbox numbers ``seqs``."""
-    result = yield texts.sql(
-        "select seq, {unix} - {age:deliver_at} from {s}.delayed where seq {any:seqs}", seqs=texts.values(seqs)
-    )
+    query = "select seq, {unix} - {age:deliver_at} from {s}.delayed where seq {any:seqs}"
+    result = yield texts.sql(query, seqs=texts.values(seqs))
     return dict(result.rows)

@@ -260,11 +260,9 @@ def _no_relay_runs(store: Store) -> Steps[None]:
     leased = yield store.admin.sql(
         "select host, pid, process from {s}.relays where -{age:lease_until} between 0 and lease_s + 1 order by id limit 100"
     )
-    if running := [
-        f"process {pid} on {host}"
-        for host, pid, process in leased.rows
-        if lives(process, store.dialect.has_server) is not False
-    ]:
+    has_server = store.dialect.has_server
+    running = [f"process {pid} on {host}" for host, pid, process in leased.rows if lives(process, has_server) is not False]
+    if running:
         raise _RelaysStillRunning(f"a relay is running ({running[0]}); {NOT_ROLLING}")
 
 

@@ -180,6 +180,5 @@ def pyformat(text: str) -> str:
 def fetched(cursor: Any, statement: Sql) -> SqlResult:
     """Returns the result of a DB-API cursor, with bytes in place of psycopg2's memoryviews."""
     rows = cursor.fetchall() if statement.rows and cursor.description else []
-    return SqlResult(
-        [tuple(bytes(value) if type(value) is memoryview else value for value in row) for row in rows], cursor.rowcount
-    )
+    converted = [tuple(bytes(value) if type(value) is memoryview else value for value in row) for row in rows]
+    return SqlResult(converted, cursor.rowcount)

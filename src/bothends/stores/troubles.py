@@ -82,20 +82,16 @@ def unreadable(texts: SqlBuilder) -> Steps[list[HealthProblem]]:
         meta.CARRIED_OVER: NOTE,
     }
     for kind in (*dated_rows.KINDS, *plain):
-        result = yield texts.sql(
-            f"select name, value from {{s}}.meta where {BEGINS} order by name limit :most", **beginning(kind), most=_ROWS_MAX
-        )
+        query = f"select name, value from {{s}}.meta where {BEGINS} order by name limit :most"
+        result = yield texts.sql(query, **beginning(kind), most=_ROWS_MAX)
         for name, value in result.rows:
             if (meta.parsed(value, plain[kind]) if kind in plain else dated_rows.parsed(name, value, 0.0)) is None:
                 names.append(name)
     if not names:
         return []
     rows, first = ("1 row", "") if len(names) == 1 else (f"{len(names)} rows", "the first is ")
-    return [
-        HealthProblem(
-            "row_unreadable", f"{rows} of the table meta cannot be read: {first}{names[0]!r}", meta.UNREADABLE_ROW_FIX
-        )
-    ]
+    message = f"{rows} of the table meta cannot be read: {first}{names[0]!r}"
+    return [HealthProblem("row_unreadable", message, meta.UNREADABLE_ROW_FIX)]
 
 
 def clear(texts: SqlBuilder, place: str, reporter: str) -> Steps[None]:
@@ -105,10 +101,8 @@ def clear(texts: SqlBuilder, place: str, reporter: str) -> Steps[None]:
 def clear_stops(texts: SqlBuilder, place: str) -> Steps[None]:
     """Deletes the problems that stopped or killed processes have stored for ``place``. Writes only if there are any."""
     stored = yield from noted(texts)
-    yield from _delete(
-        texts,
-        [problem.row for problem in stored if problem.place == place and (not problem.reporter or problem.age_s > _KEPT_S)],
-    )
+    rows = [problem.row for problem in stored if problem.place == place and (not problem.reporter or problem.age_s > _KEPT_S)]
+    yield from _delete(texts, rows)
 
 
 def note_stop(store: Store, place: str, error: Exception, connect: ConnectionFactory | None = None) -> None:
@@ -124,10 +118,8 @@ def note_stop(store: Store, place: str, error: Exception, connect: ConnectionFac
     try:
         with closing((connect or store.connect)(name=f"bothends {who} stop")) as connection:
             schema.need(store, connection=connection)
-            run(
-                note(store.admin, place, "", HealthProblem(kind, f"a {who} has stopped: {safe_error_text(error)}", fix)),
-                connection,
-            )
+            problem = HealthProblem(kind, f"a {who} has stopped: {safe_error_text(error)}", fix)
+            run(note(store.admin, place, "", problem), connection)
     except Exception as failure:
         _log.debug("stop_not_noted", error=failure)
 

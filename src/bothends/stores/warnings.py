@@ -33,11 +33,8 @@ def clear(texts: SqlBuilder, place: str, kind: str) -> Steps[None]:
 
 def lasting(texts: SqlBuilder) -> Steps[list[tuple[str, HealthProblem]]]:
     """Returns the stored warnings that have not expired, each with the ``place`` that it is about."""
-    result = yield texts.sql(
-        f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by name limit :most",
-        **beginning(meta.WARNING),
-        most=_ROWS_MAX,
-    )
+    query = f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by name limit :most"
+    result = yield texts.sql(query, **beginning(meta.WARNING), most=_ROWS_MAX)
     warnings = []
     for name, value, now_s in result.rows:
         if (row := dated_rows.parsed(name, value, now_s)) is not None and row.at_s > now_s:

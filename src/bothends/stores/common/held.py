@@ -110,9 +110,8 @@ class HeldEventSteps(ABC):
         """Executes changes to any tables atomically if the relay's registration ``me`` still exists, and returns whether it
         does. No change may depend on what another one writes. Without ``flush`` the commit need not wait for the disk."""
         end = "" if flush else self._unflushed
-        return self._fenced(
-            me, [self._texts.sql(change.text + self._fence + change.end + end, **change.params) for change in changes]
-        )
+        statements = [self._texts.sql(change.text + self._fence + change.end + end, **change.params) for change in changes]
+        return self._fenced(me, statements)
 
     def _change(self, me: int, text: str, **params: Any) -> Steps[bool]:
         return self.fenced(me, [FenceableStatement(text, params)])
@@ -199,11 +198,8 @@ class HeldEventSteps(ABC):
 
     def get_behind(self, me: int, seqs: Sequence[int]) -> Steps[bool]:
         """Changes held rows from ``unavailable`` to ``behind``, so that they wait for an earlier row of their key."""
-        return self._change(
-            me,
-            "update {s}.held set state = 'behind' where seq {any:seqs} and state = 'unavailable'",
-            seqs=self._texts.values(seqs),
-        )
+        query = "update {s}.held set state = 'behind' where seq {any:seqs} and state = 'unavailable'"
+        return self._change(me, query, seqs=self._texts.values(seqs))
 
     def release(self, me: int, seqs: Sequence[int]) -> Steps[bool]:
         """Deletes held rows that have now been published."""
@@ -211,13 +207,8 @@ class HeldEventSteps(ABC):
 
     def suspect(self, me: int, seqs: Sequence[int], reason: str, error: str) -> Steps[bool]:
         """Changes held rows to ``retrying``. The broker refused them as part of a batch, so each is published singly next."""
-        return self._change(
-            me,
-            "update {s}.held set state = 'retrying', reason = :reason, error = :error where seq {any:seqs}",
-            seqs=self._texts.values(seqs),
-            reason=reason,
-            error=error,
-        )
+        query = "update {s}.held set state = 'retrying', reason = :reason, error = :error where seq {any:seqs}"
+        return self._change(me, query, seqs=self._texts.values(seqs), reason=reason, error=error)
 
     def retry(
         self,
@@ -290,7 +281,6 @@ class HeldEventSteps(ABC):
         gone = self._texts.values([*seqs, *(hold[0] for hold in holds)])
         changes = [self._texts.sql("delete from {s}.delayed where seq {any:gone}" + self._fence, gone=gone)]
         if holds:
-            changes.insert(
-                0, self._texts.sql(held_rows(self._texts, "delayed", fence=self._fence), **holding(self._texts, holds))
-            )
+            hold_rows = self._texts.sql(held_rows(self._texts, "delayed", fence=self._fence), **holding(self._texts, holds))
+            changes.insert(0, hold_rows)
         return self._fenced(me, changes)

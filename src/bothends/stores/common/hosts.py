@@ -124,11 +124,9 @@ class HostSteps:
             )
             for id, paused, full, parked, late_s, planned_s, lines, outages, unseen_s, _, _ in result.rows
         }
-        return (
-            ConsumerStatePollResult(news, bool(result.rows[0][-2]), result.rows[0][-1])
-            if result.rows
-            else ConsumerStatePollResult(news, False, None)
-        )
+        if not result.rows:
+            return ConsumerStatePollResult(news, False, None)
+        return ConsumerStatePollResult(news, bool(result.rows[0][-2]), result.rows[0][-1])
 
     def report(self, reports: Sequence[ProcessedCountReport]) -> Steps[set[int]]:
         """Stores the progress reports of several consumers at once, like ``InboxSteps.consumed``. Returns the consumers whose

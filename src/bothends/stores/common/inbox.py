@@ -107,9 +107,8 @@ class InboxSteps(RateLimitSteps):
         """Records which topics a consumer reads, with the ids that the ``broker`` has given them. Returns the topics whose id
         has changed, and writes an audit row for each: such a topic was deleted and created again, and events that the consumer
         had not handled are lost. Runs in the caller's transaction. Safe to repeat."""
-        result = yield from self._texts.change_returning(
-            "update {s}.consumers set topic_ids = topic_ids where id = :id", returning="topic_ids, name, broker", id=consumer
-        )
+        query = "update {s}.consumers set topic_ids = topic_ids where id = :id"
+        result = yield from self._texts.change_returning(query, returning="topic_ids, name, broker", id=consumer)
         text, name, stored_broker = result.rows[0]
         before: dict[str, str] = json.loads(text) if stored_broker == broker else {}
         before = {topic: "" for topic, id in topic_ids.items() if id.startswith(QUEUE_DELETED)} | before
@@ -123,12 +122,8 @@ class InboxSteps(RateLimitSteps):
                 name=name,
                 detail=json.dumps({"topic": topic, "before": before[topic], "now": topic_ids[topic]}),
             )
-        yield self._texts.change(
-            "update {s}.consumers set topic_ids = :ids, broker = :broker where id = :id",
-            id=consumer,
-            broker=broker,
-            ids=json.dumps(before | dict(topic_ids)),
-        )
+        query = "update {s}.consumers set topic_ids = :ids, broker = :broker where id = :id"
+        yield self._texts.change(query, id=consumer, broker=broker, ids=json.dumps(before | dict(topic_ids)))
         return recreated
 
     def topic_ids(self, consumer: int) -> Steps[dict[str, str]]:
@@ -152,9 +147,8 @@ class InboxSteps(RateLimitSteps):
             copies=copies,
             redelivered=redelivered,
         )
-        yield self._texts.change(
-            "delete from {s}.consumer_hours where consumer = :consumer and hour < :hour - 24", consumer=consumer, hour=hour
-        )
+        query = "delete from {s}.consumer_hours where consumer = :consumer and hour < :hour - 24"
+        yield self._texts.change(query, consumer=consumer, hour=hour)
 
     @abstractmethod
     def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[ProgressReportReply]:
@@ -257,11 +251,8 @@ class InboxSteps(RateLimitSteps):
     def void(self, worker: str, runs: Sequence[int]) -> Steps[None]:
         """Voids start markers of a live worker that has given up their messages, so that a later crash does not make these
         messages crash suspects. Runs outside a transaction. Safe to repeat."""
-        yield self._texts.change(
-            "update {s}.runs set voided = true where worker = :worker and id {any:runs}",
-            worker=worker,
-            runs=self._texts.values(runs),
-        )
+        query = "update {s}.runs set voided = true where worker = :worker and id {any:runs}"
+        yield self._texts.change(query, worker=worker, runs=self._texts.values(runs))
 
     def open_runs(self, consumer: int, worker: str) -> Steps[list[UnfinishedHandlerRun]]:
         """Returns up to 10,000 start markers of other workers that are not voided. First deletes obsolete markers: those older
@@ -307,9 +298,8 @@ class InboxSteps(RateLimitSteps):
         for id, name, messages, alone, crashes, lapses, age_s, connected in reversed(result.rows):
             alive = bool(connected if local_liveness[name] is None else local_liveness[name])
             is_frozen = alive and connected is not None and not connected
-            markers.append(
-                UnfinishedHandlerRun(id, name, messages, bool(alone), crashes, alive, lapses, float(age_s), is_frozen)
-            )
+            marker = UnfinishedHandlerRun(id, name, messages, bool(alone), crashes, alive, lapses, float(age_s), is_frozen)
+            markers.append(marker)
         return markers
 
     # The handler transaction
@@ -334,11 +324,8 @@ class InboxSteps(RateLimitSteps):
     def take_out(self, consumer: int, names: Sequence[Name]) -> Steps[None]:
         """Deletes inbox rows that this transaction has inserted for messages whose handlers did not run after all. Runs in the
         caller's transaction, after ``admit``."""
-        yield self._texts.change(
-            "delete from {s}.inbox where consumer = :consumer and (id, source) in {names}",
-            consumer=consumer,
-            **self._texts.names(names),
-        )
+        query = "delete from {s}.inbox where consumer = :consumer and (id, source) in {names}"
+        yield self._texts.change(query, consumer=consumer, **self._texts.names(names))
 
     def known(self, consumer: int, names: Sequence[Name]) -> Steps[dict[Name, InboxEntryState]]:
         """Returns the inbox state and payload hash of those messages (source, id) that are in the inbox. Runs in or outside a

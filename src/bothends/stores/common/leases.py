@@ -138,12 +138,8 @@ class RelayLeaseSteps(ABC):
         sends."""
         if not (yield from self.renew(me, **renewal)):
             return None
-        result = yield self._texts.sql(
-            f"select {PROBE}, o.id, o.process from (select 1) one left join ({_OTHERS}) o on true order by o.id",
-            me=me,
-            back_s=float(timers_back_s),
-            ahead_s=float(renewal["lease_s"]),
-        )
+        query = f"select {PROBE}, o.id, o.process from (select 1) one left join ({_OTHERS}) o on true order by o.id"
+        result = yield self._texts.sql(query, me=me, back_s=float(timers_back_s), ahead_s=float(renewal["lease_s"]))
         others = [(id, process) for _, id, process in result.rows if id is not None]
         return RelayLeaseRenewalResult(others, timer_in_s=due_in_s(result.rows[0][0]))
 
@@ -160,11 +156,8 @@ class RelayLeaseSteps(ABC):
 
     def give_up(self, me: int, lanes: Sequence[int]) -> Steps[None]:
         """Releases those of ``lanes`` that belong to relay ``me``. Safe to repeat."""
-        yield self._texts.change(
-            "update {s}.relay_lanes set relay = null where relay = :me and lane {any:lanes}",
-            me=me,
-            lanes=self._texts.values(lanes),
-        )
+        query = "update {s}.relay_lanes set relay = null where relay = :me and lane {any:lanes}"
+        yield self._texts.change(query, me=me, lanes=self._texts.values(lanes))
 
     @abstractmethod
     def leave(self, me: int) -> Steps[None]:
@@ -190,9 +183,8 @@ class RelayLeaseSteps(ABC):
 
     def stamp(self, name: str, value: str) -> Steps[str]:
         """Stores ``value`` in the ``meta`` row ``name`` unless that row exists, and returns the row's value. Safe to repeat."""
-        yield from self._texts.insert_new(
-            "insert into {s}.meta (name, value) values (:name, :value)", unique="name", name=name, value=value
-        )
+        query = "insert into {s}.meta (name, value) values (:name, :value)"
+        yield from self._texts.insert_new(query, unique="name", name=name, value=value)
         if (recorded := (yield from self.recorded(name))) is None:
             raise StoreUnavailable(
                 "a row that was just written cannot be read back; if a proxy sends reads to a standby, exempt this database"

@@ -115,9 +115,8 @@ class StandaloneInboxSteps:
         """Looks up the consumer's row, caches its group name, and returns whether the row exists."""
         rows = yield from recorded(self._admin.table)
         names = (key.consumer, *key.former)
-        row = by_name(rows, *names) or next(
-            (candidate for name in names for candidate in rows if _with_prefix(candidate, name)), None
-        )
+        prefixed = (candidate for name in names for candidate in rows if _with_prefix(candidate, name))
+        row = by_name(rows, *names) or next(prefixed, None)
         self._groups[key.consumer] = key.consumer if row is None else row.group
         return row is not None
 
@@ -136,11 +135,8 @@ class StandaloneInboxSteps:
                 known=similar_names[-10:],
                 do="nothing if it is new; a renamed one needs inbox.alias, or copies take effect again",
             )
-        yield from self._admin.insert_new(
-            "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now})",
-            name=key.consumer,
-            service=service,
-        )
+        query = "insert into {s}.consumers (name, group_name, service, seen_at) values (:name, :name, :service, {now})"
+        yield from self._admin.insert_new(query, name=key.consumer, service=service)
 
 
 def _with_prefix(row: StoredConsumer, name: str) -> bool:

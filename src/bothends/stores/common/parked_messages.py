@@ -192,11 +192,8 @@ class ParkedMessageSteps(ABC):
     def put_back(self, consumer: int, names: Sequence[Name]) -> Steps[None]:
         """Sets inbox rows back to ``k`` (parked), for messages whose handlers did not run in this transaction. Runs in the
         caller's transaction, after ``take``."""
-        yield self._texts.change(
-            "update {s}.inbox set state = 'k' where consumer = :consumer and (id, source) in {names}",
-            consumer=consumer,
-            **self._texts.names(names),
-        )
+        query = "update {s}.inbox set state = 'k' where consumer = :consumer and (id, source) in {names}"
+        yield self._texts.change(query, consumer=consumer, **self._texts.names(names))
 
     def hold(self, consumer: int, lease: BlockedKeyLease) -> Steps[bool]:
         """Locks a leased key's row until the transaction ends. Returns False if another worker has the lease by now; the caller
@@ -208,26 +205,16 @@ class ParkedMessageSteps(ABC):
         """Deletes a key's parked messages at these positions. Sets the dead letters ``redriven`` to ``done``, because their
         messages have succeeded. Runs in the caller's transaction, after ``hold``."""
         if redriven:
-            yield self._texts.change(
-                "update {s}.dead_letters set state = 'done', changed_at = {now} where id {any:redriven}",
-                redriven=self._texts.values(redriven),
-            )
-        yield self._of(
-            f"delete from {{s}}.parked where {KEY} and position {{any:positions}}",
-            consumer,
-            key,
-            positions=self._texts.values(positions),
-        )
+            query = "update {s}.dead_letters set state = 'done', changed_at = {now} where id {any:redriven}"
+            yield self._texts.change(query, redriven=self._texts.values(redriven))
+        query = f"delete from {{s}}.parked where {KEY} and position {{any:positions}}"
+        yield self._of(query, consumer, key, positions=self._texts.values(positions))
 
     def free(self, consumer: int, key: OrderingKey) -> Steps[bool]:
         """Unblocks a key if none of its messages are parked, and returns whether it did. If another transaction parks a message
         of the key at this moment, the key must stay blocked. Runs in the caller's transaction, after ``hold``."""
-        result = yield from self._texts.change_returning(
-            f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})",
-            returning="1",
-            consumer=consumer,
-            **key_values(key),
-        )
+        query = f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})"
+        result = yield from self._texts.change_returning(query, returning="1", consumer=consumer, **key_values(key))
         return bool(result.rows)
 
     def postpone(self, consumer: int, message: ParkedOrDeadMessage) -> Steps[None]:
@@ -249,21 +236,14 @@ class ParkedMessageSteps(ABC):
     def reset(self, consumer: int, lease: BlockedKeyLease, *, state: str, delay_s: float) -> Steps[None]:
         """Ends the lease on a blocked key, and sets the key's state and the delay until its next run. Runs in the caller's
         transaction, after ``hold``."""
-        yield self._of(
-            f"update {{s}}.blocked_keys set state = :state, lease_until = null, next_at = {{in:delay_s}} {_LEASE}",
-            consumer,
-            lease.key,
-            epoch=lease.epoch,
-            state=state,
-            delay_s=delay_s,
-        )
+        query = f"update {{s}}.blocked_keys set state = :state, lease_until = null, next_at = {{in:delay_s}} {_LEASE}"
+        yield self._of(query, consumer, lease.key, epoch=lease.epoch, state=state, delay_s=delay_s)
 
     def begin_schema_patience(self, consumer: int, key: OrderingKey) -> Steps[None]:
         """Marks a key's messages that were in a wait queue as parked from now on, so that their time in the queue does not
         count against the time allowed for an unknown schema version. Runs in the caller's transaction, after ``hold``."""
-        yield self._of(
-            f"update {{s}}.parked set reason = 'behind', parked_at = {{now}} where {KEY} and reason = 'waiting'", consumer, key
-        )
+        query = f"update {{s}}.parked set reason = 'behind', parked_at = {{now}} where {KEY} and reason = 'waiting'"
+        yield self._of(query, consumer, key)
 
     def wake_schema(self, consumer: int) -> Steps[None]:
         """Makes keys that are blocked by an unknown schema version due, because a worker is running that may know that version.
@@ -294,9 +274,8 @@ class ParkedMessageSteps(ABC):
     def set_full(self, consumer: int, full: bool) -> Steps[None]:
         """Records whether the consumer is paused because too many messages are parked. Runs outside a transaction. Safe to
         repeat."""
-        yield self._texts.change(
-            "update {s}.consumers set parked_full = :full where id = :consumer", consumer=consumer, full=full
-        )
+        query = "update {s}.consumers set parked_full = :full where id = :consumer"
+        yield self._texts.change(query, consumer=consumer, full=full)
 
 
 class RedrivableDeadLetter(NamedTuple):
@@ -308,13 +287,8 @@ class RedrivableDeadLetter(NamedTuple):
 
 def was_edited_to(texts: SqlBuilder, consumer: int, name: tuple[str, str], hash: bytes) -> Steps[bool]:
     """Returns whether a dead letter of the message was given a body with this hash."""
-    result = yield texts.sql(
-        f"select 1 from {{s}}.dead_letters {_OF_MESSAGE} and edited_hash = :hash limit 1",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-        hash=hash,
-    )
+    query = f"select 1 from {{s}}.dead_letters {_OF_MESSAGE} and edited_hash = :hash limit 1"
+    result = yield texts.sql(query, consumer=consumer, source=name[0], id=name[1], hash=hash)
     return bool(result.rows)
 
 

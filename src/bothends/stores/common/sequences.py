@@ -119,13 +119,8 @@ class EntityVersionSteps:
         """Stores each entity's last applied version, and makes parked messages due that waited for that version. Runs in the
         caller's transaction, after ``lock``."""
         for entity, reached in entities.items():
-            yield self._texts.change(
-                "update {s}.sequences set reached = :reached where consumer = :consumer and topic = :topic and key = :key",
-                consumer=consumer,
-                topic=entity.topic,
-                key=entity.key,
-                reached=reached,
-            )
+            query = "update {s}.sequences set reached = :reached where consumer = :consumer and topic = :topic and key = :key"
+            yield self._texts.change(query, consumer=consumer, topic=entity.topic, key=entity.key, reached=reached)
             yield self._texts.change(
                 "update {s}.blocked_keys set state = 'retrying', next_at = {now} where consumer = :consumer "
                 "and topic = :topic and key > :low and key < :high and state = 'gap'",
@@ -153,13 +148,7 @@ class EntityVersionSteps:
         """Stores the time up to which a periodic job's runs are planned, and which schedule applies after it. Runs in the
         caller's transaction, after ``lock`` of ``JOB``."""
         yield from self.advance(consumer, {JOB: planned_s})
-        yield self._texts.change(
-            "delete from {s}.sequences where consumer = :consumer and topic = :topic", consumer=consumer, topic=_SCHEDULE
-        )
-        yield self._texts.change(
-            "insert into {s}.sequences (consumer, topic, key, reached) values (:consumer, :topic, :key, :reached)",
-            consumer=consumer,
-            topic=_SCHEDULE,
-            key=schedule,
-            reached=planned_s,
-        )
+        query = "delete from {s}.sequences where consumer = :consumer and topic = :topic"
+        yield self._texts.change(query, consumer=consumer, topic=_SCHEDULE)
+        query = "insert into {s}.sequences (consumer, topic, key, reached) values (:consumer, :topic, :key, :reached)"
+        yield self._texts.change(query, consumer=consumer, topic=_SCHEDULE, key=schedule, reached=planned_s)

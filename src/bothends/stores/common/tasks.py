@@ -146,9 +146,8 @@ def is_parked_and_not_begun(store: Store, call: TaskCallRow) -> Steps[bool]:
         source=call.source,
     )
     for consumer, *columns in result.rows:
-        return bool(
-            (yield from select_not_begun(store, consumer, [WaitingMessageRunHistory((call.source, call.id), *columns)]))
-        )
+        history = WaitingMessageRunHistory((call.source, call.id), *columns)
+        return bool((yield from select_not_begun(store, consumer, [history])))
     return False
 
 
@@ -165,29 +164,23 @@ def cancel(store: Store, source: str, id: str, *, at: str) -> Steps[bool]:
     progress = _effective_progress(call, seen)
     if progress.status != "waiting" or any(marker.worker_lives is not False for marker in markers):
         return False
-    yield admin.change(
-        f"update {{s}}.tasks set state = 'cancelled', unique_key = null, outcome = :outcome where {_ONE}",
-        id=id,
-        source=source,
-        outcome=progress._replace(status="cancelled", finished_at=at).text(),
-    )
+    query = f"update {{s}}.tasks set state = 'cancelled', unique_key = null, outcome = :outcome where {_ONE}"
+    yield admin.change(query, id=id, source=source, outcome=progress._replace(status="cancelled", finished_at=at).text())
     return True
 
 
 def cancelled(admin: AdminSteps, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
     """Returns (source, id) of the cancelled task calls among ``ids``."""
-    result = yield admin.sql(
-        "select source, id from {s}.tasks where id {text:ids} and state = 'cancelled'", ids=admin.values(ids)
-    )
+    query = "select source, id from {s}.tasks where id {text:ids} and state = 'cancelled'"
+    result = yield admin.sql(query, ids=admin.values(ids))
     return [(source, id) for source, id in result.rows]
 
 
 def make_due(admin: AdminSteps, source: str, id: str) -> Steps[None]:
     """Records that a delayed task call is due now, because its event is published ahead of its time. Runs in the caller's
     transaction."""
-    yield admin.change(
-        f"update {{s}}.tasks set due = {{unix}}, check_at = {{unix}} where {_ONE} and state = 'open'", id=id, source=source
-    )
+    query = f"update {{s}}.tasks set due = {{unix}}, check_at = {{unix}} where {_ONE} and state = 'open'"
+    yield admin.change(query, id=id, source=source)
 
 
 def begin(admin: AdminSteps, source: str, id: str, *, is_marked: bool = True) -> Steps[bool]:
@@ -198,9 +191,8 @@ def begin(admin: AdminSteps, source: str, id: str, *, is_marked: bool = True) ->
     meanwhile.
     """
     key = "unique_key" if is_marked else "null"
-    result = yield from admin.change_returning(
-        f"update {{s}}.tasks set unique_key = {key} where {_ONE}", returning="state, outcome", id=id, source=source
-    )
+    query = f"update {{s}}.tasks set unique_key = {key} where {_ONE}"
+    result = yield from admin.change_returning(query, returning="state, outcome", id=id, source=source)
     state: str
     state, outcome = result.rows[0] if result.rows else ("open", None)
     if _was_discarded(state, outcome):
@@ -325,9 +317,5 @@ def copy_progress(admin: AdminSteps, source: str, id: str, progress: DjangoTaskS
     """Stores the progress of an unfinished task call, as read from another database's inbox. Without ``may_join``, equal calls
     are no longer merged into it."""
     key = "unique_key" if may_join else "null"
-    yield admin.change(
-        f"update {{s}}.tasks set outcome = :outcome, unique_key = {key} where {_ONE} and state = 'open'",
-        id=id,
-        source=source,
-        outcome=progress.text(),
-    )
+    query = f"update {{s}}.tasks set outcome = :outcome, unique_key = {key} where {_ONE} and state = 'open'"
+    yield admin.change(query, id=id, source=source, outcome=progress.text())

@@ -107,22 +107,14 @@ class WaitQueueSteps(ParkedMessageSteps):
     def leave_line(self, consumer: int, lease: BlockedKeyLease) -> Steps[None]:
         """Takes a leased key out of its wait queue. The key stays due, and its time in the queue does not count as time spent
         failing. Runs outside a transaction. Safe to repeat."""
-        yield self._of(
-            f"update {{s}}.blocked_keys set line = null, since = {{now}} where {KEY} and epoch = :epoch",
-            consumer,
-            lease.key,
-            epoch=lease.epoch,
-        )
+        query = f"update {{s}}.blocked_keys set line = null, since = {{now}} where {KEY} and epoch = :epoch"
+        yield self._of(query, consumer, lease.key, epoch=lease.epoch)
 
     def list_lines(self, consumer: int, *, after: str, most: int) -> Steps[list[str]]:
         """Returns the names of up to ``most`` wait queues that sort after ``after``. Reads one index entry for each. Runs
         outside a transaction."""
-        result = yield self._texts.sql(
-            f"{NAMED_LINES} select name from named where name is not null order by number",
-            consumer=consumer,
-            after=after,
-            most=most,
-        )
+        query = f"{NAMED_LINES} select name from named where name is not null order by number"
+        result = yield self._texts.sql(query, consumer=consumer, after=after, most=most)
         return [name for (name,) in result.rows]
 
     def first_turns(self, consumer: int, lines: Collection[str]) -> Steps[dict[str, WaitQueueHeadPositions]]:

@@ -60,10 +60,8 @@ def is_beyond_relays(store: Store, lanes: Mapping[EventTable, Mapping[int, int]]
     still unpublished, and no relay can have one in its memory before this transaction ends. Their lanes are locked too, so that
     no relay takes one meanwhile."""
     admin = store.admin
-    owners = yield admin.sql(
-        "select lane, relay from {s}.relay_lanes where lane {any:lanes} order by lane {lock}",
-        lanes=admin.values({lane for rows in lanes.values() for lane in rows.values()}),
-    )
+    query = "select lane, relay from {s}.relay_lanes where lane {any:lanes} order by lane {lock}"
+    owners = yield admin.sql(query, lanes=admin.values({lane for rows in lanes.values() for lane in rows.values()}))
     free = {lane for lane, relay in owners.rows if relay is None}
     for table, rows in lanes.items():
         chosen = f"from {{s}}.{table} e where e.seq {{any:seqs}}"
@@ -87,9 +85,8 @@ def delete_events(admin: AdminSteps, table: EventTable, seqs: Collection[int]) -
 def delete_timer(admin: AdminSteps, source: str, name: str, id: str) -> Steps[bool]:
     """Deletes a timer if it still carries the event ``id``. Returns False if the timer has fired, or was set again with another
     event."""
-    deleted = yield admin.sql(
-        "delete from {s}.timers where source = :source and name = :name and id = :id", source=source, name=name, id=id
-    )
+    query = "delete from {s}.timers where source = :source and name = :name and id = :id"
+    deleted = yield admin.sql(query, source=source, name=name, id=id)
     return bool(deleted.count)
 
 
@@ -102,14 +99,8 @@ def erase_kept(admin: AdminSteps, page: int, ids: Collection[str]) -> Steps[None
         for row in rows:
             by_type.setdefault(row[_TYPE], []).append(row[_ID].decode(errors="replace"))
         events = msgspec.msgpack.encode(rows)
-        yield admin.change(
-            "update {s}.kept set count = :count, size = :size, ids = :ids, events = :events where id = :page",
-            page=page,
-            count=len(rows),
-            size=len(events),
-            ids=msgspec.json.encode(by_type),
-            events=events,
-        )
+        query = "update {s}.kept set count = :count, size = :size, ids = :ids, events = :events where id = :page"
+        yield admin.change(query, page=page, count=len(rows), size=len(events), ids=msgspec.json.encode(by_type), events=events)
 
 
 # A consumer's messages
@@ -117,23 +108,16 @@ def erase_kept(admin: AdminSteps, page: int, ids: Collection[str]) -> Steps[None
 
 def lock_unless_leased(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[bool]:
     """Locks a blocked key, so that no worker can lease it. Returns False if a worker has a lease on it already."""
-    result = yield admin.sql(
-        f"select {IS_LEASED} from {{s}}.blocked_keys where {KEY} {{lock}}",
-        **queue._asdict(),
-        **admin.lease_clock(),
-        longest_s=LEASE_MAX_S,
-    )
+    query = f"select {IS_LEASED} from {{s}}.blocked_keys where {KEY} {{lock}}"
+    result = yield admin.sql(query, **queue._asdict(), **admin.lease_clock(), longest_s=LEASE_MAX_S)
     return not any(is_leased for (is_leased,) in result.rows)
 
 
 def lock_parked(admin: AdminSteps, queue: ConsumerOrderingKey, position: int) -> Steps[tuple[int | None] | None]:
     """Locks a parked message. Returns a 1-tuple with the id of the dead letter from which it was redriven, if any; None if the
     message is no longer parked."""
-    result = yield admin.sql(
-        f"select dead_letter from {{s}}.parked where {KEY} and position = :position {{lock}}",
-        **queue._asdict(),
-        position=position,
-    )
+    query = f"select dead_letter from {{s}}.parked where {KEY} and position = :position {{lock}}"
+    result = yield admin.sql(query, **queue._asdict(), position=position)
     return next(((letter,) for (letter,) in result.rows), None)
 
 
@@ -161,10 +145,8 @@ def erase_dead_letters(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
         headers=pack_headers([]),
         error=erased.ERROR,
     )
-    yield admin.change(
-        "update {s}.audit set reason = '' where target {text:targets} and reason <> ''",
-        targets=admin.values(f"dead letter {id}" for id in ids),
-    )
+    query = "update {s}.audit set reason = '' where target {text:targets} and reason <> ''"
+    yield admin.change(query, targets=admin.values(f"dead letter {id}" for id in ids))
     yield from _erase_spent_decisions(admin)
 
 
@@ -200,9 +182,8 @@ def _erase_scheduled_act(admin: AdminSteps, id: int) -> Steps[None]:
     what became of the event."""
     for (text,) in (yield admin.sql("select detail from {s}.audit where id = :id", id=id)).rows:
         detail = json.loads(text) | {"name": None, "timer": None, "key_digest": None}
-        yield admin.change(
-            "update {s}.audit set detail = :detail, reason = '' where id = :id", id=id, detail=json.dumps(detail)
-        )
+        query = "update {s}.audit set detail = :detail, reason = '' where id = :id"
+        yield admin.change(query, id=id, detail=json.dumps(detail))
 
 
 def _erase_spent_decisions(admin: AdminSteps) -> Steps[None]:
@@ -221,12 +202,8 @@ def count_results(admin: AdminSteps, consumers: Collection[int], names: Sequence
     """Counts, by table, the rows that ``erase_results`` would change. Runs outside a transaction."""
     counts = Counter[str]()
     for table, (condition, _) in _RESULTS.items():
-        result = yield admin.sql(
-            f"select count(*) from {{s}}.{table} where {condition}",
-            consumers=admin.values(consumers),
-            **admin.names(names),
-            **_ERASED,
-        )
+        query = f"select count(*) from {{s}}.{table} where {condition}"
+        result = yield admin.sql(query, consumers=admin.values(consumers), **admin.names(names), **_ERASED)
         counts[table] = result.rows[0][0]
     return +counts
 
@@ -246,18 +223,15 @@ def fail_not_begun(admin: AdminSteps, names: Sequence[Name]) -> Steps[None]:
     """Stores a failure reply for each of these requests that has no reply, so that waiting callers learn that it was not
     carried out."""
     params = _ERASED | admin.names(names) | {"reply": erased.NOT_BEGUN_REPLY.body}
-    yield admin.change(
-        f"update {{s}}.requests set {_RESULTS['requests'][1]} where (id, source) in {{names}} and reply is null", **params
-    )
+    query = f"update {{s}}.requests set {_RESULTS['requests'][1]} where (id, source) in {{names}} and reply is null"
+    yield admin.change(query, **params)
 
 
 def waiting_requests(admin: AdminSteps, names: Sequence[Name]) -> Steps[list[Name]]:
     """Returns those of these messages (source, id) that are requests for whose reply a caller still waits. Runs outside a
     transaction."""
-    result = yield admin.sql(
-        "select source, id from {s}.requests where (id, source) in {names} and replied_at is null and deadline > {now}",
-        **admin.names(names),
-    )
+    query = "select source, id from {s}.requests where (id, source) in {names} and replied_at is null and deadline > {now}"
+    result = yield admin.sql(query, **admin.names(names))
     return [(source, id) for source, id in result.rows]
 
 

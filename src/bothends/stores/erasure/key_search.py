@@ -246,9 +246,8 @@ def received_scan(
         return short in short_keys or (is_call or wanted.has_keyless(id, headers) if key is None else key in wanted.keys)
 
     keyless = _if_keyless(admin, "e.record_key", "e.id" if table == "parked" else "e.message_id", wanted)
-    return ErasureTableScan(
-        table, f"case when e.keyed then e.key end, e.record_key, {keyless}", selects, {"marker": wanted.marker}
-    )
+    columns = f"case when e.keyed then e.key end, e.record_key, {keyless}"
+    return ErasureTableScan(table, columns, selects, {"marker": wanted.marker})
 
 
 def received_rows(admin: AdminSteps, table: ReceivedTable, refs: Sequence[Ref]) -> Steps[list[ParkedOrDeadMessageRow]]:
@@ -266,9 +265,8 @@ def received_rows(admin: AdminSteps, table: ReceivedTable, refs: Sequence[Ref]) 
 def digest_scan(table: DigestTable, consumer: int | None, selects: Callable[[bytes | None], bool]) -> ErasureTableScan:
     """Returns the scan that finds rows of ``table`` by the digest of their message's key. The inbox is scanned for one
     ``consumer``."""
-    return ErasureTableScan(
-        table, "e.key_digest", selects, {"consumer": consumer}, "true" if consumer is None else "e.consumer = :consumer"
-    )
+    within = "true" if consumer is None else "e.consumer = :consumer"
+    return ErasureTableScan(table, "e.key_digest", selects, {"consumer": consumer}, within)
 
 
 def saga_scan(admin: AdminSteps, wanted: ErasureCriteria, ids: Collection[str]) -> ErasureTableScan:
@@ -278,9 +276,8 @@ def saga_scan(admin: AdminSteps, wanted: ErasureCriteria, ids: Collection[str]) 
     def selects(key: bytes, id: str, has_marker: bool) -> bool:
         return has_marker or key in wanted.keys or id in ids
 
-    return ErasureTableScan(
-        "sagas", f"e.key, e.id, {_has_marker(admin, 'e.record', wanted.marker)}", selects, {"marker": wanted.marker}
-    )
+    columns = f"e.key, e.id, {_has_marker(admin, 'e.record', wanted.marker)}"
+    return ErasureTableScan("sagas", columns, selects, {"marker": wanted.marker})
 
 
 def saga_instances(
@@ -306,10 +303,8 @@ def _stored_keys(record: bytes) -> Iterator[bytes]:
 def task_scan(admin: AdminSteps, wanted: ErasureCriteria) -> ErasureTableScan:
     """Returns the scan that finds task calls whose id is a ``wanted`` key, or whose arguments or result may contain one."""
     marker = wanted.marker.decode() if wanted.marker.isascii() else ""  # this table's JSON escapes all other characters
-    has_marker = f"{_has_marker(admin, 'e.call', marker)} or {_has_marker(admin, 'e.outcome', marker)}"
-    return ErasureTableScan(
-        "tasks", f"e.id, {has_marker}", lambda id, has: has or id.encode() in wanted.keys, {"marker": marker}
-    )
+    columns = f"e.id, {_has_marker(admin, 'e.call', marker)} or {_has_marker(admin, 'e.outcome', marker)}"
+    return ErasureTableScan("tasks", columns, lambda id, has: has or id.encode() in wanted.keys, {"marker": marker})
 
 
 def task_calls(admin: AdminSteps, refs: Sequence[Ref]) -> Steps[list[tuple[str, str, str, str, str | None]]]:

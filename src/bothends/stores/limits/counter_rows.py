@@ -35,9 +35,8 @@ class RateLimitLastGrantTimes(NamedTuple):
 
 def _to_slots(rows: Sequence[tuple[str, float, str, float]]) -> RateLimitLastGrantTimes:
     latest = {name: slot_at for name, slot_at, _, _ in rows}
-    return RateLimitLastGrantTimes(
-        latest, {name: SharedLimitTurns.parse(turns) for name, _, turns, _ in rows}, max(row[3] for row in rows)
-    )
+    parsed_turns = {name: SharedLimitTurns.parse(turns) for name, _, turns, _ in rows}
+    return RateLimitLastGrantTimes(latest, parsed_turns, max(row[3] for row in rows))
 
 
 def _as_rows(names: Collection[str]) -> str:
@@ -59,9 +58,8 @@ def read_slots(texts: SqlBuilder, counters: Collection[str]) -> Steps[RateLimitL
 def read_overrides(texts: SqlBuilder) -> Steps[dict[str, RateAndConcurrencyBounds]]:
     """Returns the limits that operators have set in place of the declared ones, by the name of the limit. Runs in or outside a
     transaction."""
-    result = yield texts.sql(
-        f"select name, value from {{s}}.meta where {meta.BEGINS} limit {_OVERRIDES_MAX}", **meta.beginning(meta.LIMIT)
-    )
+    query = f"select name, value from {{s}}.meta where {meta.BEGINS} limit {_OVERRIDES_MAX}"
+    result = yield texts.sql(query, **meta.beginning(meta.LIMIT))
     stored = {name.removeprefix(meta.LIMIT): json.loads(value) for name, value in result.rows}
     return {name: RateAndConcurrencyBounds(fields["rate"], fields["running"]) for name, fields in stored.items()}
 

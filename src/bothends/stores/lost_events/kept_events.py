@@ -90,9 +90,8 @@ def now_s(texts: SqlBuilder) -> Steps[float]:
 def keeps(texts: SqlBuilder) -> Steps[dict[str, ResendRetentionPolicy]]:
     """Returns, by source, how long its published events are kept. An unreadable row stops no relay: all events of that source
     are kept, but no period counts as completely kept."""
-    result = yield texts.sql(
-        f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most", **beginning(meta.KEEP), most=_SOURCES_MAX
-    )
+    query = f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} limit :most"
+    result = yield texts.sql(query, **beginning(meta.KEEP), most=_SOURCES_MAX)
     return {
         name.removeprefix(meta.KEEP): ResendRetentionPolicy(math.inf, True, at, at)
         if fields is None
@@ -169,9 +168,8 @@ def list_pages(
         {"page": head.id, "number": number, "size": len(group)} for number, group in enumerate(pages, first) for head in group
     ]
     casts = ("text", "text", "text", "float", "bigint", "bigint", "float", "float", "boolean")
-    values = ", ".join(
-        f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in zip(ManifestCountersRow._fields, casts, strict=True)
-    )
+    typed_fields = zip(ManifestCountersRow._fields, casts, strict=True)
+    values = ", ".join(f"cast(:{name} as {{type:{sql_type}}})" for name, sql_type in typed_fields)
     changed = ", ".join(f"{name} = excluded.{name}" for name in ("listed", "listed_at", "busy_at", "ended"))
     return held.fenced(
         me,
@@ -192,12 +190,8 @@ def list_pages(
 
 def note_added(texts: SqlBuilder, topic: ManifestCountersRow, number: int) -> Steps[None]:
     """Records that the topic's manifests up to ``number`` have been added to the outbox. Safe to repeat."""
-    yield texts.change(
-        "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number",
-        source=topic.source,
-        topic=topic.topic,
-        number=number,
-    )
+    query = "update {s}.kept_topics set added = :number where source = :source and topic = :topic and added < :number"
+    yield texts.change(query, source=topic.source, topic=topic.topic, number=number)
 
 
 # Reading
@@ -228,9 +222,8 @@ def first_page(
     """Returns the id of the source's first page of kept events since the time ``since``, or, if ``manifest`` is given, since
     that manifest of the topic. None if there is no such page."""
     if manifest is None:
-        result = yield texts.sql(
-            "select min(id + 0) from {s}.kept where source = :source and at >= :since", source=source, since=since or 0.0
-        )
+        query = "select min(id + 0) from {s}.kept where source = :source and at >= :since"
+        result = yield texts.sql(query, source=source, since=since or 0.0)
     else:
         result = yield texts.sql(
             "select min(id + 0) from {s}.kept where source = :source and topic = :topic and manifest > 0 "
@@ -290,12 +283,8 @@ def events_of(texts: SqlBuilder, pages: Sequence[int]) -> Steps[dict[int, list[l
 def attributes_of(texts: SqlBuilder, source: str, topic: str, manifest: int, ids: set[str]) -> Steps[dict[str, str | None]]:
     """Returns, by event id, the attributes of those ``ids`` in one manifest that are kept here. Reads only the pages that
     contain one of them."""
-    pages = yield texts.sql(
-        "select id, ids from {s}.kept where source = :source and topic = :topic and manifest = :manifest and manifest > 0",
-        source=source,
-        topic=topic,
-        manifest=manifest,
-    )
+    query = "select id, ids from {s}.kept where source = :source and topic = :topic and manifest = :manifest and manifest > 0"
+    pages = yield texts.sql(query, source=source, topic=topic, manifest=manifest)
     attributes: dict[str, str | None] = {}
     for page, listed in pages.rows:
         if not all(map(ids.isdisjoint, msgspec.json.decode(listed).values())):
@@ -409,7 +398,5 @@ def put_first(admin: AdminSteps, rows: Sequence[OutboxRow]) -> Steps[None]:
             for seq, row in enumerate(rows[begin : begin + _PUT_MAX], last + 1 + begin)
         ]
         values = ", ".join(f"({', '.join(f':{name}_{n}' for name in names)}, 'unavailable')" for n in range(len(batch)))
-        yield admin.change(
-            f"insert into {{s}}.held ({', '.join(names)}, state) values {values}",
-            **{f"{name}_{n}": row[name] for n, row in enumerate(batch) for name in names},
-        )
+        query = f"insert into {{s}}.held ({', '.join(names)}, state) values {values}"
+        yield admin.change(query, **{f"{name}_{n}": row[name] for n, row in enumerate(batch) for name in names})

@@ -78,11 +78,8 @@ def incomplete_manifests(
 def delete_missing(admin: AdminSteps, consumer: int) -> Steps[list[DismissedManifest]]:
     """Locks the consumer's manifests, deletes those that have missing events, and returns them."""
     yield from admin.lock(f"manifests {consumer}")
-    gone = yield from admin.change_returning(
-        "delete from {s}.manifests where consumer = :consumer and missing = true",
-        returning="origin, count, pages",
-        consumer=consumer,
-    )
+    query = "delete from {s}.manifests where consumer = :consumer and missing = true"
+    gone = yield from admin.change_returning(query, returning="origin, count, pages", consumer=consumer)
     return [DismissedManifest(*row) for row in gone.rows]
 
 
@@ -94,9 +91,5 @@ def now_s(texts: SqlBuilder) -> Steps[float]:
 def close_gaps(texts: SqlBuilder, origin: int, *, ended: bool, unverified: int) -> Steps[None]:
     """Stops expecting the manifests of a source that have not arrived, and adds ``unverified`` to its count of events that
     cannot be checked."""
-    yield texts.change(
-        "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id",
-        id=origin,
-        ended=ended,
-        more=unverified,
-    )
+    query = "update {s}.sources set gaps = '[]', ended = :ended, unverified = unverified + :more where id = :id"
+    yield texts.change(query, id=origin, ended=ended, more=unverified)

@@ -145,9 +145,8 @@ def receive(
             previous = lacking[0]  # it was lost before a failover
         elif previous is None:
             began = local(manifest.began)
-            previous = yield from _new_source(
-                texts, consumer, manifest, family, began, since, from_first=now_s - began <= young_s
-            )
+            is_young = now_s - began <= young_s
+            previous = yield from _new_source(texts, consumer, manifest, family, began, since, from_first=is_young)
             known.append(previous)
         updated = _advanced(previous, manifest, local(manifest.until))
         if updated is None:
@@ -312,12 +311,8 @@ def checked(texts: SqlBuilder, consumer: int, topics: Sequence[str], *, listens:
 def pending(texts: SqlBuilder, consumer: int) -> Steps[tuple[int, int]]:
     """Returns how many of the consumer's manifests still await their check against the inbox, up to 10,000, and the id of the
     newest of these."""
-    result = yield texts.sql(
-        f"select count(*), coalesce(max(id), 0) from (select id from {{s}}.manifests where {_IN_ORDER} limit {_ROWS_MAX}) w",
-        consumer=consumer,
-        missing=False,
-        after=0,
-    )
+    query = f"select count(*), coalesce(max(id), 0) from (select id from {{s}}.manifests where {_IN_ORDER} limit {_ROWS_MAX}) w"
+    result = yield texts.sql(query, consumer=consumer, missing=False, after=0)
     return result.rows[0][0], result.rows[0][1]
 
 
@@ -401,6 +396,5 @@ def settle(
     else:
         done = yield texts.sql("delete from {s}.manifests where id = :id", id=was.id)
     if unverified and done.count:
-        yield texts.change(
-            "update {s}.sources set unverified = unverified + :more where id = :id", id=was.origin, more=unverified
-        )
+        query = "update {s}.sources set unverified = unverified + :more where id = :id"
+        yield texts.change(query, id=was.origin, more=unverified)

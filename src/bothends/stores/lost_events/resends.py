@@ -42,11 +42,8 @@ def latest_audit(texts: SqlBuilder) -> Steps[tuple[int, float]]:
 
 def has_resend_after(texts: SqlBuilder, source: str, audit_id: int) -> Steps[bool]:
     """Returns whether a later audit row than this one records a resend of the source's events."""
-    result = yield texts.sql(
-        "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1",
-        seen=audit_id,
-        source=source,
-    )
+    query = "select 1 from {s}.audit where id > :seen and verb = 'outbox resend' and target = :source limit 1"
+    result = yield texts.sql(query, seen=audit_id, source=source)
     return bool(result.rows)
 
 
@@ -101,17 +98,13 @@ class ResendPlan:
 
     def later(self, event: PlannedResendEvent, place: int) -> Iterator[tuple[int, str]]:
         """Yields (place, id) of the events with the same topic and key as ``event`` that come after ``place``."""
-        return self._file.execute(
-            "select place, id from events where topic = ? and key = ? and place > ? order by place",
-            (event.topic, event.key, place),
-        )
+        query = "select place, id from events where topic = ? and key = ? and place > ? order by place"
+        return self._file.execute(query, (event.topic, event.key, place))
 
     def others(self, event: PlannedResendEvent, most: int) -> int:
         """Counts the events with the same topic and key as ``event`` that are not chosen for the resend, up to ``most``."""
-        counted = self._file.execute(
-            "select count(*) from (select 1 from events where topic = ? and key = ? and not chosen limit ?)",
-            (event.topic, event.key, most),
-        )
+        query = "select count(*) from (select 1 from events where topic = ? and key = ? and not chosen limit ?)"
+        counted = self._file.execute(query, (event.topic, event.key, most))
         return int(counted.fetchone()[0])
 
     def close(self) -> None:

@@ -22,14 +22,8 @@ class Pause(TypedDict):
 
 def add(admin: AdminSteps, *, by: str, reason: str, verb: str, target: str, detail: str) -> Steps[None]:
     """Writes a row to the audit log of operators' changes. Runs in the caller's transaction."""
-    yield admin.change(
-        "insert into {s}.audit (by, reason, verb, target, detail) values (:by, :reason, :verb, :target, :detail)",
-        by=by,
-        reason=reason,
-        verb=verb,
-        target=target,
-        detail=detail,
-    )
+    query = "insert into {s}.audit (by, reason, verb, target, detail) values (:by, :reason, :verb, :target, :detail)"
+    yield admin.change(query, by=by, reason=reason, verb=verb, target=target, detail=detail)
 
 
 def audit_rows(admin: AdminSteps, limit: int = 100, *, before: int | None = None) -> Steps[list[dict[str, Any]]]:
@@ -44,9 +38,8 @@ def audit_rows(admin: AdminSteps, limit: int = 100, *, before: int | None = None
 
 def of_target(admin: AdminSteps, target: str) -> Steps[list[dict[str, Any]]]:
     """Returns the 20 newest audit rows about ``target``."""
-    result = yield admin.sql(
-        "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20", target=target
-    )
+    query = "select {at:at}, by, verb, reason from {s}.audit where target = :target order by id desc limit 20"
+    result = yield admin.sql(query, target=target)
     return named(result, "at by verb reason")
 
 

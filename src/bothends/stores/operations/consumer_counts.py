@@ -128,10 +128,8 @@ def parked(admin: AdminSteps, consumer: int, count_max: int) -> Steps[int]:
 
 def first_parked(texts: SqlBuilder, consumer: int) -> Steps[tuple[str, str] | None]:
     """Returns the id and the last error of the consumer's first parked message."""
-    result = yield texts.sql(
-        "select id, error from {s}.parked where consumer = :consumer order by topic, key, keyed, position limit 1",
-        consumer=consumer,
-    )
+    query = "select id, error from {s}.parked where consumer = :consumer order by topic, key, keyed, position limit 1"
+    result = yield texts.sql(query, consumer=consumer)
     return next(((id, error) for id, error in result.rows), None)
 
 
@@ -177,9 +175,8 @@ def last_processed_id(texts: SqlBuilder, consumer: int) -> Steps[str | None]:
     """Returns the highest id among the consumer's processed messages. For a periodic job, the id of a run is its planned
     time."""
     # COALESCE keeps the planner from using the index of processed rows, which it would read whole.
-    result = yield texts.sql(
-        "select max(id) from {s}.inbox where consumer = :consumer and coalesce(state = 'p', false)", consumer=consumer
-    )
+    query = "select max(id) from {s}.inbox where consumer = :consumer and coalesce(state = 'p', false)"
+    result = yield texts.sql(query, consumer=consumer)
     highest: str | None = result.rows[0][0]
     return highest
 

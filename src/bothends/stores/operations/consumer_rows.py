@@ -53,22 +53,16 @@ def every(admin: AdminSteps) -> Steps[list[ListedConsumer]]:
 
 def set_paused(admin: AdminSteps, consumer: int, paused: bool) -> Steps[bool]:
     """Pauses or resumes a consumer. Returns False if it was in that state already. Runs in the caller's transaction."""
-    done = yield admin.sql(
-        "update {s}.consumers set paused = :paused where id = :id and paused <> :paused", id=consumer, paused=paused
-    )
+    query = "update {s}.consumers set paused = :paused where id = :id and paused <> :paused"
+    done = yield admin.sql(query, id=consumer, paused=paused)
     return done.count == 1
 
 
 def change_identity(admin: AdminSteps, identity: str) -> Steps[None]:
     """Gives the database a new identity, which marks it as a copy: all its consumers then count as having last run in another
     database. Runs in the caller's transaction."""
-    yield from admin.upsert(
-        f"insert into {{s}}.meta (name, value) values ('{DATABASE_ID}', :id)",
-        unique="name",
-        update="value = excluded.value",
-        returning=COUNT,
-        id=identity,
-    )
+    query = f"insert into {{s}}.meta (name, value) values ('{DATABASE_ID}', :id)"
+    yield from admin.upsert(query, unique="name", update="value = excluded.value", returning=COUNT, id=identity)
     # A consumer that was migrated from the first release, and has not run since, has no database recorded yet.
     yield admin.sql("update {s}.consumers set database = 'original' where database = '' and topics <> '[]'")
 
@@ -86,21 +80,16 @@ def count_rows_by_kind(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]
         counts[kind] = yield from counted(admin, f"{{s}}.{rows} consumer = :consumer", consumer=consumer)
     if instances := (yield from count_open(admin, consumer)):
         counts["sagas"] = instances
-    lost = yield admin.sql(
-        "select cast(sum(count) as {type:bigint}) from {s}.manifests where consumer = :consumer and missing = true",
-        consumer=consumer,
-    )
+    query = "select cast(sum(count) as {type:bigint}) from {s}.manifests where consumer = :consumer and missing = true"
+    lost = yield admin.sql(query, consumer=consumer)
     return counts | ({"missing": lost.rows[0][0]} if lost.rows[0][0] else {})
 
 
 def mark_forgotten(admin: AdminSteps, consumer: int) -> Steps[None]:
     """Marks a consumer as removed, by clearing its names and its service. The purge then deletes its rows. Runs in the caller's
     transaction."""
-    yield admin.sql(
-        "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id",
-        id=consumer,
-        mark=f"forgotten:{consumer}",
-    )
+    query = "update {s}.consumers set service = '', name = :mark, group_name = :mark, former = '[]' where id = :id"
+    yield admin.sql(query, id=consumer, mark=f"forgotten:{consumer}")
 
 
 class FutureWorkCountKey(NamedTuple):
@@ -127,10 +116,8 @@ def find_owed(admin: AdminSteps, *, whole: bool) -> Steps[dict[FutureWorkCountKe
         ("timer", "{s}.timers", "order by due_at", "true"),
     ):
         rows = table if whole else f"(select * from {table} o {order} limit {SAMPLE})"
-        groups = yield admin.sql(
-            f"select count(*), topic, type, version from {rows} e where {condition} group by topic, type, version",
-            scan_max=2**62 if whole else SAMPLE,
-        )
+        query = f"select count(*), topic, type, version from {rows} e where {condition} group by topic, type, version"
+        groups = yield admin.sql(query, scan_max=2**62 if whole else SAMPLE)
         counts.update({FutureWorkCountKey._make((kind, *names, None)): count for count, *names in groups.rows})
     sagas = yield from find_consumers(admin)
     for row in (yield from recorded(admin.table)):

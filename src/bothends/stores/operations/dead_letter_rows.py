@@ -229,10 +229,8 @@ def page(
 
 def find(admin: AdminSteps, letter_id: int) -> Steps[DeadLetter | None]:
     """Returns the dead letter with this id, or None."""
-    row = yield admin.sql(
-        f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer where d.id = :id",
-        id=letter_id,
-    )
+    query = f"select {_COLUMNS} from {{s}}.dead_letters d join {{s}}.consumers c on c.id = d.consumer where d.id = :id"
+    row = yield admin.sql(query, id=letter_id)
     return _letter(row.rows[0]) if row.rows else None
 
 
@@ -270,18 +268,16 @@ def body_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterBody]:
 
 def contents_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterContents]:
     """Returns the body, headers, failure history and hashes of a dead letter, which must exist."""
-    result = yield admin.sql(
-        "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
-    )
+    query = "select body, headers, history, hash, edited_hash, {at:changed_at} from {s}.dead_letters where id = :id"
+    result = yield admin.sql(query, id=letter_id)
     body, headers, history, hash_, edited_hash, changed_at = result.rows[0]
     return DeadLetterContents(body, unpack_headers(bytes(headers)), history, hash_, edited_hash, changed_at)
 
 
 def envelope_of(admin: AdminSteps, letter_id: int) -> Steps[DeadLetterReplyFields]:
     """Returns the fields needed to reply to the message of a dead letter, which must exist."""
-    result = yield admin.sql(
-        "select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id", id=letter_id
-    )
+    query = "select message_id, type, headers, {at:changed_at} from {s}.dead_letters where id = :id"
+    result = yield admin.sql(query, id=letter_id)
     [(message_id, type_, headers, changed_at)] = result.rows
     return DeadLetterReplyFields(message_id, type_, unpack_headers(bytes(headers)), changed_at)
 
@@ -349,21 +345,15 @@ def holding(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[list[int]]:
 
 def replace_body(admin: AdminSteps, letter_id: int, body: bytes | None, edited_hash: bytes) -> Steps[None]:
     """Replaces a dead letter's body. The hash of the original body is kept. Runs in the caller's transaction."""
-    yield admin.sql(
-        "update {s}.dead_letters set body = :body, edited_hash = :hash, changed_at = {now} where id = :id",
-        body=body,
-        hash=edited_hash,
-        id=letter_id,
-    )
+    query = "update {s}.dead_letters set body = :body, edited_hash = :hash, changed_at = {now} where id = :id"
+    yield admin.sql(query, body=body, hash=edited_hash, id=letter_id)
 
 
 def mark_redriven(admin: AdminSteps, letter_id: int) -> Steps[None]:
     """Marks a dead letter as redriven, which means that its message is parked again, and counts the redrive. Runs in the
     caller's transaction."""
-    yield admin.sql(
-        "update {s}.dead_letters set state = 'redriven', redrives = redrives + 1, changed_at = {now} where id = :id",
-        id=letter_id,
-    )
+    query = "update {s}.dead_letters set state = 'redriven', redrives = redrives + 1, changed_at = {now} where id = :id"
+    yield admin.sql(query, id=letter_id)
 
 
 def mark_discarded(admin: AdminSteps, letter_id: int) -> Steps[None]:
@@ -379,17 +369,14 @@ def close(admin: AdminSteps, letter_id: int, state: Literal["done", "discarded"]
 def mark_skipped(admin: AdminSteps, ids: Sequence[int]) -> Steps[None]:
     """Gives dead letters the reason ``skipped``, so that they no longer block their key. Runs in the caller's transaction."""
     params: dict[str, Any] = {}
-    yield admin.sql(
-        f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} where id in ({listed(params, 'id', ids)})",
-        **params,
-    )
+    query = f"update {{s}}.dead_letters set reason = 'skipped', changed_at = {{now}} where id in ({listed(params, 'id', ids)})"
+    yield admin.sql(query, **params)
 
 
 def reopen_skipped(admin: AdminSteps, letter_id: int) -> Steps[None]:
     """Reopens a redriven dead letter, with the reason ``skipped``. Runs in the caller's transaction."""
-    yield admin.sql(
-        "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id", id=letter_id
-    )
+    query = "update {s}.dead_letters set state = 'open', reason = 'skipped', changed_at = {now} where id = :id"
+    yield admin.sql(query, id=letter_id)
 
 
 def add_skipped(admin: AdminSteps, queue: ConsumerOrderingKey, position: int) -> Steps[int]:

@@ -69,10 +69,8 @@ def lock_idle_keys(admin: AdminSteps, consumer: int, keys: Collection[OrderingKe
 def not_begun(store: Store, consumer: int, messages: Collection[tuple[str, int | None]]) -> Steps[set[int]]:
     """Returns the positions of those ``messages`` (id, position) that are still parked and have never started. Runs in the
     caller's transaction, after their keys are locked."""
-    result = yield store.admin.sql(
-        f"select position, source, id, history, crashes, redrives from {{s}}.parked where {_MESSAGES}",
-        **_of_messages(store.admin, consumer, messages),
-    )
+    query = f"select position, source, id, history, crashes, redrives from {{s}}.parked where {_MESSAGES}"
+    result = yield store.admin.sql(query, **_of_messages(store.admin, consumer, messages))
     waiting = {position: WaitingMessageRunHistory((source, id), *rest) for position, source, id, *rest in result.rows}
     names = yield from select_not_begun(store, consumer, waiting.values())
     return {position for position, message in waiting.items() if message.name in names and not message.has_run}
@@ -87,10 +85,8 @@ def delete(
     A key without further messages is unblocked. A key that has lost its first message no longer waits for that message's limit
     or retry.
     """
-    yield admin.change(
-        f"delete from {{s}}.parked where {_MESSAGES}",
-        **_of_messages(admin, consumer, [(message.id, message.position) for message in messages]),
-    )
+    query = f"delete from {{s}}.parked where {_MESSAGES}"
+    yield admin.change(query, **_of_messages(admin, consumer, [(message.id, message.position) for message in messages]))
     yield admin.change(
         "update {s}.inbox set state = 'x', changed_at = {now} where consumer = :consumer and (id, source) in {names} "
         "and coalesce(state = 'k', false)",
@@ -102,9 +98,8 @@ def delete(
         yield admin.change(f"delete from {{s}}.blocked_keys as k where {condition} and {empty}", **params)
         # A worker whose lease has run out may still have these messages in its memory, and must not commit.
         yield admin.change(f"update {{s}}.blocked_keys set epoch = epoch + 1 where {condition} and epoch > 0", **params)
-    for condition, params in _conditions(
-        consumer, {message.queue for message in messages if heads[message.queue] == message.position}
-    ):
+    without_head = {message.queue for message in messages if heads[message.queue] == message.position}
+    for condition, params in _conditions(consumer, without_head):
         yield admin.change(
             "update {s}.blocked_keys set state = 'retrying', since = {now}, next_at = {in:restart_s} "
             f"where {condition} and coalesce(state <> 'held', false)",

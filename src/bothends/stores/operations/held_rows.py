@@ -117,6 +117,5 @@ def save_request(admin: AdminSteps, seq: int, what: Request) -> Steps[None]:
 def replace_body(admin: AdminSteps, seq: int, body: bytes | None) -> Steps[None]:
     """Replaces the body of a held event that relays have given up on, and requests its retry. Runs in the caller's
     transaction."""
-    yield admin.sql(
-        "update {s}.held set body = :body, owner_request = 'retry' where seq = :seq and state = 'dead'", body=body, seq=seq
-    )
+    query = "update {s}.held set body = :body, owner_request = 'retry' where seq = :seq and state = 'dead'"
+    yield admin.sql(query, body=body, seq=seq)

@@ -39,24 +39,21 @@ def result_of(admin: AdminSteps, message: InboxKey) -> Steps[bytes | None]:
 def mark_parked(admin: AdminSteps, message: InboxKey) -> Steps[bool]:
     """Changes a dead or discarded message's inbox row to parked. Returns False if it is in another state. Runs in the caller's
     transaction."""
-    changed = yield admin.sql(
-        f"update {{s}}.inbox set state = 'k', changed_at = {{now}} where {INBOX} and state in ('d', 'x')", **message._asdict()
-    )
+    query = f"update {{s}}.inbox set state = 'k', changed_at = {{now}} where {INBOX} and state in ('d', 'x')"
+    changed = yield admin.sql(query, **message._asdict())
     return bool(changed.count)
 
 
 def mark_dead(admin: AdminSteps, message: InboxKey) -> Steps[None]:
     """Changes a message's inbox row to dead, if it is parked. Runs in the caller's transaction."""
-    yield admin.sql(
-        f"update {{s}}.inbox set state = 'd', changed_at = {{now}} where {INBOX} and state = 'k'", **message._asdict()
-    )
+    query = f"update {{s}}.inbox set state = 'd', changed_at = {{now}} where {INBOX} and state = 'k'"
+    yield admin.sql(query, **message._asdict())
 
 
 def mark_discarded(admin: AdminSteps, message: InboxKey) -> Steps[None]:
     """Changes a message's inbox row to discarded, if it is dead. Runs in the caller's transaction."""
-    yield admin.sql(
-        f"update {{s}}.inbox set state = 'x', changed_at = {{now}} where {INBOX} and state = 'd'", **message._asdict()
-    )
+    query = f"update {{s}}.inbox set state = 'x', changed_at = {{now}} where {INBOX} and state = 'd'"
+    yield admin.sql(query, **message._asdict())
 
 
 class ExternalCallState(NamedTuple):
@@ -70,18 +67,15 @@ class ExternalCallState(NamedTuple):
 
 def states(admin: AdminSteps, message: InboxKey, *, lock: bool) -> Steps[list[ExternalCallState]]:
     """Returns the states of a message's external calls. ``lock`` locks their rows until the transaction ends."""
-    result = yield admin.sql(
-        f"select name, state, decided_by from {{s}}.effects where {_CALLS} {'{lock}' if lock else ''}", **message._asdict()
-    )
+    query = f"select name, state, decided_by from {{s}}.effects where {_CALLS} {'{lock}' if lock else ''}"
+    result = yield admin.sql(query, **message._asdict())
     return [ExternalCallState(*row) for row in result.rows]
 
 
 def details(admin: AdminSteps, message: InboxKey) -> Steps[list[dict[str, Any]]]:
     """Returns up to 100 of a message's external calls (``ctx.once``) as dicts, sorted by name."""
-    result = yield admin.sql(
-        f"select name, state, key, error, runs, decided_by from {{s}}.effects where {_CALLS} order by name limit 100",
-        **message._asdict(),
-    )
+    query = f"select name, state, key, error, runs, decided_by from {{s}}.effects where {_CALLS} order by name limit 100"
+    result = yield admin.sql(query, **message._asdict())
     return named(result, "name state key error runs decided_by")
 
 

@@ -130,9 +130,8 @@ def resume_key(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[None]:
     """Resumes a key that the caller's transaction has locked: unblocks it if no message is parked, and otherwise makes its
     first message due now."""
     params = queue._asdict()
-    freed = yield admin.sql(
-        f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})", **params
-    )
+    query = f"delete from {{s}}.blocked_keys where {KEY} and not exists (select 1 from {{s}}.parked where {KEY})"
+    freed = yield admin.sql(query, **params)
     if not freed.count:
         yield admin.sql(f"update {{s}}.blocked_keys set state = 'retrying', next_at = {{now}} where {KEY}", **params)
 
@@ -146,10 +145,8 @@ def end_lease(admin: AdminSteps, queue: ConsumerOrderingKey) -> Steps[None]:
 def void_markers(admin: AdminSteps, runs: Sequence[int]) -> Steps[None]:
     """Voids start markers, so that their crashes are charged to no message. Skips markers that a worker has locked. Runs in the
     caller's transaction."""
-    yield admin.sql(
-        "update {s}.runs set voided = true where id in (select id from {s}.runs where id {any:runs} {skip})",
-        runs=admin.values(runs),
-    )
+    query = "update {s}.runs set voided = true where id in (select id from {s}.runs where id {any:runs} {skip})"
+    yield admin.sql(query, runs=admin.values(runs))
 
 
 def parked(admin: AdminSteps, queue: ConsumerOrderingKey, limit: int) -> Steps[list[dict[str, Any]]]:
@@ -226,12 +223,8 @@ def park_letter(admin: AdminSteps, queue: ConsumerOrderingKey, letter_id: int) -
 
 def replace_body(admin: AdminSteps, queue: ConsumerOrderingKey, position: int, body: bytes | None) -> Steps[None]:
     """Replaces the body of a parked message. Runs in the caller's transaction."""
-    yield admin.sql(
-        f"update {{s}}.parked set body = :body where {KEY} and position = :position",
-        **queue._asdict(),
-        position=position,
-        body=body,
-    )
+    query = f"update {{s}}.parked set body = :body where {KEY} and position = :position"
+    yield admin.sql(query, **queue._asdict(), position=position, body=body)
 
 
 def delete_parked(admin: AdminSteps, queue: ConsumerOrderingKey, position: int) -> Steps[None]:

@@ -157,10 +157,8 @@ def count_by_topic(admin: AdminSteps) -> Steps[dict[str, int]]:
         f"{{s}}.delayed where {NOT_WITHDRAWN} order by seq",
         "{s}.timers order by due_at",
     ):
-        result = yield admin.sql(
-            f"select topic, count(*) from (select topic from {rows} limit :cap) counted group by topic",
-            cap=COUNT_MAX,
-        )
+        query = f"select topic, count(*) from (select topic from {rows} limit :cap) counted group by topic"
+        result = yield admin.sql(query, cap=COUNT_MAX)
         stopped = sum(count for _, count in result.rows) >= COUNT_MAX
         for topic, count in result.rows:
             counts[topic] = counts.get(topic, 0) + at_least(count, stopped)

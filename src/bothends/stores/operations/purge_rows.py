@@ -318,9 +318,8 @@ class ServiceRetentionPeriods(NamedTuple):
 def stored_retentions(admin: AdminSteps) -> Steps[dict[str, ServiceRetentionPeriods]]:
     """Returns the retention periods that services have stored, by service name. Raises ConfigError for a row that cannot be
     read."""
-    rows = yield admin.sql(
-        f"select name, value from {{s}}.meta where {BEGINS} limit :most", **beginning(RETENTION), most=_SERVICES_MAX
-    )
+    query = f"select name, value from {{s}}.meta where {BEGINS} limit :most"
+    rows = yield admin.sql(query, **beginning(RETENTION), most=_SERVICES_MAX)
     retentions = {}
     for name, value in rows.rows:
         if (fields := meta.parsed(value, meta.ServiceRetentionFields)) is None:

@@ -170,9 +170,8 @@ def _job(row: tuple[Any, ...]) -> RedriveJob:
 
 def cancel(admin: AdminSteps, job: int) -> Steps[bool]:
     """Marks a redrive job as cancelled. Returns False if it is not running. Runs in the caller's transaction."""
-    ended = yield admin.sql(
-        "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'", job=job
-    )
+    query = "update {s}.redrive_jobs set state = 'cancelled', changed_at = {now} where id = :job and state = 'running'"
+    ended = yield admin.sql(query, job=job)
     return bool(ended.count)
 
 
@@ -197,9 +196,8 @@ def take_over(admin: AdminSteps, job: int, due_in_s: float) -> Steps[bool]:
 def lock(admin: AdminSteps, job: int) -> Steps[LockedRedriveJob | None]:
     """Locks a redrive job to run one batch. Returns None if it has nothing left to do, or another process has locked it. Runs
     in the caller's transaction."""
-    locked = yield admin.sql(
-        "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}", job=job
-    )
+    query = "select decisions, paced, {unix} from {s}.redrive_jobs where id = :job and next_at is not null {skip}"
+    locked = yield admin.sql(query, job=job)
     return next((LockedRedriveJob(json.loads(decisions), paced, now_s) for decisions, paced, now_s in locked.rows), None)
 
 
@@ -253,11 +251,8 @@ def fates(admin: AdminSteps, job: int) -> Steps[list[tuple[int, Fate | None]]]:
 
 def delete_sent(admin: AdminSteps, job: int, letters: Iterable[int]) -> Steps[None]:
     """Removes redriven dead letters from a redrive job, once their outcomes are counted. Runs in the caller's transaction."""
-    yield admin.change(
-        "delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}",
-        job=job,
-        ended=admin.values(letters),
-    )
+    query = "delete from {s}.redrive_letters where job = :job and sent = 1 and letter {any:ended}"
+    yield admin.change(query, job=job, ended=admin.values(letters))
 
 
 def next_unsent(admin: AdminSteps, job: int, count: int) -> Steps[list[DeadLetterToRedrive]]:

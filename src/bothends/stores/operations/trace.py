@@ -116,9 +116,8 @@ def added_events(texts: SqlBuilder, table: OutboxTable, ids: Sequence[str]) -> S
 
 
 def inbox_rows(texts: SqlBuilder, consumer: int, id: str) -> Steps[list[TracedInboxRow]]:
-    result = yield texts.sql(
-        f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}", consumer=consumer, id=id
-    )
+    query = f"select source, state, {{at:changed_at}} from {{s}}.inbox where id {_OF_ONE_EVENT}"
+    result = yield texts.sql(query, consumer=consumer, id=id)
     return [TracedInboxRow._make(row) for row in result.rows]
 
 
@@ -160,11 +159,8 @@ def _decode_task_name(row: Sequence[Any]) -> Iterable[Any]:
 def received_sources(texts: SqlBuilder, consumer: int, ids: Sequence[str]) -> Steps[list[tuple[str, str]]]:
     """Returns (id, source) of those of these events that the consumer's inbox has."""
     params: dict[str, Any] = {}
-    result = yield texts.sql(
-        f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({listed(params, 'id', ids)}) limit 1000",
-        consumer=consumer,
-        **params,
-    )
+    query = f"select id, source from {{s}}.inbox where consumer = :consumer and id in ({listed(params, 'id', ids)}) limit 1000"
+    result = yield texts.sql(query, consumer=consumer, **params)
     return [(id, source) for id, source in result.rows]
 
 
@@ -173,12 +169,8 @@ def content_of(
 ) -> Steps[TracedEventContent | None]:
     """Returns the body and headers of an event in ``table``, or None if it is not there. The tables of the outbox need no
     ``consumer``."""
-    result = yield texts.sql(
-        f"select body, headers from {{s}}.{_CONTENT[table]} = :id and source = :source limit 1",
-        id=id,
-        source=source,
-        consumer=consumer,
-    )
+    query = f"select body, headers from {{s}}.{_CONTENT[table]} = :id and source = :source limit 1"
+    result = yield texts.sql(query, id=id, source=source, consumer=consumer)
     if not result.rows:
         return None
     body, headers = result.rows[0]
@@ -199,9 +191,8 @@ def key_in_all_tables(texts: SqlBuilder, key: bytes) -> Steps[list[EventFoundByK
         ("parked", "id", "record_key", "{at:parked_at}"),
         ("dead_letters", "message_id", "record_key", "{at:at}"),
     ):
-        rows = yield texts.sql(
-            f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}", key=key
-        )
+        query = f"select {id_}, type, {at} from {{s}}.{table} where {column} = :key limit {_KEY_EVENTS_MAX}"
+        rows = yield texts.sql(query, key=key)
         for row in rows.rows:
             events.setdefault(row[0], EventFoundByKey(row[0], row[1], row[2], table))
     return list(events.values())
@@ -227,8 +218,7 @@ def key_at_consumer(texts: SqlBuilder, consumer: int, topic: str, key: bytes) ->
         "id, type, {at:parked_at}, 'parked' from {s}.parked where",
         "message_id, type, {at:at}, 'dead letters' from {s}.dead_letters where state = 'open' and",
     ):
-        rows = yield texts.sql(
-            f"select {select} {KEY} limit {_KEY_EVENTS_MAX}", consumer=consumer, topic=topic, keyed=True, key=queue_key(key)
-        )
+        query = f"select {select} {KEY} limit {_KEY_EVENTS_MAX}"
+        rows = yield texts.sql(query, consumer=consumer, topic=topic, keyed=True, key=queue_key(key))
         events += map(EventFoundByKey._make, rows.rows)
     return events

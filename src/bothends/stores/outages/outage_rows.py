@@ -115,13 +115,8 @@ def write(texts: SqlBuilder, consumer: int, name: str, circuit: CircuitBreakerRe
         )
     else:
         assignments = ", ".join(f"{column} = :{column}" for column in values)
-        done = yield texts.sql(
-            f"update {{s}}.outages set version = version + 1, {assignments} {_AS_READ}",
-            consumer=consumer,
-            handler=name,
-            version=version,
-            **values,
-        )
+        query = f"update {{s}}.outages set version = version + 1, {assignments} {_AS_READ}"
+        done = yield texts.sql(query, consumer=consumer, handler=name, version=version, **values)
     return done.count == 1
 
 
@@ -148,11 +143,8 @@ def digest_of(key: OrderingKey) -> str:
 
 def read_leased_keys(texts: SqlBuilder, consumer: int) -> Steps[set[str]]:
     """Returns the digests of the keys on which a worker has a lease. The lease of a killed worker runs out."""
-    result = yield texts.sql(
-        f"select topic, keyed, key from ({_DUE}) due where lease_until > {{leaseclock}}",
-        consumer=consumer,
-        **texts.lease_clock(),
-    )
+    query = f"select topic, keyed, key from ({_DUE}) due where lease_until > {{leaseclock}}"
+    result = yield texts.sql(query, consumer=consumer, **texts.lease_clock())
     return {digest_of(OrderingKey(*row)) for row in result.rows}
 
 
@@ -181,9 +173,8 @@ def probe_now(texts: SqlBuilder, consumer: int) -> Steps[bool]:
 def probe_with(texts: SqlBuilder, consumer: int, key: OrderingKey) -> Steps[None]:
     """Makes this key the probe of the consumer's open circuit breakers, so that it runs although they are open. Runs in the
     caller's transaction."""
-    yield texts.change(
-        f"update {{s}}.outages set version = version + 1, probe = :probe {_OPEN}", consumer=consumer, probe=digest_of(key)
-    )
+    query = f"update {{s}}.outages set version = version + 1, probe = :probe {_OPEN}"
+    yield texts.change(query, consumer=consumer, probe=digest_of(key))
 
 
 class OutageStatus(TypedDict):

@@ -43,9 +43,8 @@ try:
     from bothends.stores.postgresql.round_trips import SqlPipelineSender
 except ImportError as error:  # pragma: no cover - the extras are installed in our tests
     _WITHOUT_WHEEL = "free-threaded Python has no psycopg-binary, so install libpq, and pip install 'psycopg[pool]<3.4'"
-    raise MissingExtra(
-        "PostgreSQL", "postgresql", how=_WITHOUT_WHEEL if "t" in getattr(sys, "abiflags", "") else None
-    ) from error
+    _FREE_THREADED = "t" in getattr(sys, "abiflags", "")
+    raise MissingExtra("PostgreSQL", "postgresql", how=_WITHOUT_WHEEL if _FREE_THREADED else None) from error
 
 
 CONNECT_TIMEOUT_S = 5
@@ -303,9 +302,8 @@ class PostgresqlConnection(_PostgresqlConnectionBase):
 
     def set_up(self, *, ends_with_client: bool) -> None:
         socket = self.driver.pgconn.socket  # psycopg's own wait may not wake while the server is silent
-        drive(
-            self._setting_up(ends_with_client=ends_with_client), lambda sql: waiting.wait_poll(self._in_time(sql), socket, 0.1)
-        )
+        steps = self._setting_up(ends_with_client=ends_with_client)
+        drive(steps, lambda sql: waiting.wait_poll(self._in_time(sql), socket, 0.1))
 
     def execute(self, statement: Sql, /) -> SqlResult:
         if self.pooler is not None and (calls := self._with_state(self.pooler, statement)) is not None:

@@ -488,9 +488,8 @@ def _sent_by(cursor: Any) -> BoundSqlStatement:
     sent = cursor._query
     if not sent.params or isinstance(cursor, _MERGING):
         return BoundSqlStatement(sent.query).as_one()
-    return BoundSqlStatement(
-        sent.query, [None if value is None else bytes(value) for value in sent.params], sent.types, sent.formats
-    )
+    values = [None if value is None else bytes(value) for value in sent.params]
+    return BoundSqlStatement(sent.query, values, sent.types, sent.formats)
 
 
 def _run(driver: Any, *statements: Sql | BoundSqlStatement) -> Generator[Any, Any, None]:

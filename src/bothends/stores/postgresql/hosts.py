@@ -129,10 +129,8 @@ class PostgresqlMultiConsumerSteps(HostSteps):
         workers = {seen_row("worker", consumer, worker): consumer for consumer in applications}
         application_rows = [seen_row("application", consumer, name) for consumer, name in applications.items()]
         done = yield self._texts.sql(_ALIVE, names=texts([*workers, *application_rows]))
-        result = yield self._texts.sql(
-            f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit {CONSUMERS_MAX}",
-            **beginning(seen_prefix("application")),
-        )
+        query = f"select name, value, {{unix}} from {{s}}.meta where {BEGINS} order by value desc limit {CONSUMERS_MAX}"
+        result = yield self._texts.sql(query, **beginning(seen_prefix("application")))
         live = defaultdict(list)
         for row, at, now_s in result.rows:
             consumer, _, name = row.removeprefix(seen_prefix("application")).partition(":")
@@ -191,9 +189,8 @@ class PostgresqlMultiConsumerSteps(HostSteps):
             consumer: received_manifests.after_heartbeats(sources, received[consumer], now_s)
             for consumer, sources in known.items()
         }
-        if rows := [
-            source._asdict() | {"gaps": json.dumps(source.gaps)} for sources in later.values() for source in sources or ()
-        ]:
+        rows = [source._asdict() | {"gaps": json.dumps(source.gaps)} for sources in later.values() for source in sources or ()]
+        if rows:
             yield self._texts.change(_ADVANCED, later=json.dumps(rows))
         return {consumer for consumer, sources in later.items() if sources is not None}
 
@@ -232,9 +229,8 @@ class PostgresqlRunningHandlers(RunningSteps):
     def note(self, notes: Sequence[CurrentCallInBatch]) -> Steps[bool]:
         """Stores in each session's heartbeat row which handler call it is running, and returns False if a row was locked. If a
         session has both an ended call and a new one, the new one is stored."""
-        latest = {
-            note.session: note for note in sorted(notes, key=lambda note: note.call is not None) if note.session is not None
-        }
+        ended_first = sorted(notes, key=lambda note: note.call is not None)
+        latest = {note.session: note for note in ended_first if note.session is not None}
         locked = yield self._texts.sql(
             _NOTE,
             names=texts(latest),

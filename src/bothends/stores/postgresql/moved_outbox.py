@@ -143,10 +143,8 @@ def _start_over(texts: PostgresqlAdminSteps) -> Steps[None]:
             "where c.lane = {s}.lane(o.key, o.seq) and o.seq <= c.hwm and pg_visible_in_snapshot(o.xid, c.snapshot)"
         )
         yield texts.change(f"update {{s}}.outbox o set xid = pg_current_xact_id() where {_FUTURE}")
-    yield texts.change(
-        "insert into {s}.relay_progress (relay, lanes, hwm, snapshot) values (0, :every::bigint, 0, pg_current_snapshot())",
-        every=signed(EVERY_LANE),
-    )
+    query = "insert into {s}.relay_progress (relay, lanes, hwm, snapshot) values (0, :every::bigint, 0, pg_current_snapshot())"
+    yield texts.change(query, every=signed(EVERY_LANE))
 
 
 def missing_identities(texts: PostgresqlAdminSteps) -> Steps[dict[str, bool]]:

@@ -236,21 +236,16 @@ class PostgresqlRelayLeases(RelayLeaseSteps):
         return (yield from identity()).text
 
     def is_current(self, identity: str) -> Steps[bool]:
-        result = yield self._admin.sql(
-            f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {TABLE_OID}))",
-            cluster=meta.IDENTITY,
-            identity=identity,
-            table=meta.OUTBOX_TABLE,
-        )
+        query = f"select count(*) from {{s}}.meta where (name, value) in ((:cluster, :identity), (:table, {TABLE_OID}))"
+        result = yield self._admin.sql(query, cluster=meta.IDENTITY, identity=identity, table=meta.OUTBOX_TABLE)
         return bool(result.rows[0][0] == 2)
 
     def rewind_all(self, name: str, identity: str) -> Steps[bool]:
         admin = self._admin
         yield from admin.give_way(_LOCK_S, _SILENT_S)
         yield from self.stamp(name, "")
-        [(before, table)] = (
-            yield admin.sql(f"select value, {TABLE_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
-        ).rows
+        stamped = yield admin.sql(f"select value, {TABLE_OID} from {{s}}.meta where name = :name {{lock}}", name=name)
+        [(before, table)] = stamped.rows
         former_table = yield from self.recorded(meta.OUTBOX_TABLE)
         yield from self.stamp(meta.OUTBOX_TABLE, table)
         quiet_since = yield from restores.quiet_since(admin)

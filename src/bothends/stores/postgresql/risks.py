@@ -102,11 +102,8 @@ def risks(*, pooled: bool) -> Steps[list[ConfigurationRisk]]:
             )
         )
     if is_standby:
-        detected.append(
-            ConfigurationRisk(
-                "error", "standby", "this server is a standby, and accepts no writes", "use the URL of the primary"
-            )
-        )
+        message = "this server is a standby, and accepts no writes"
+        detected.append(ConfigurationRisk("error", "standby", message, "use the URL of the primary"))
     elif has_standby and (not settings["synchronous_standby_names"] or settings["synchronous_commit"] == "local"):
         detected.append(
             ConfigurationRisk(

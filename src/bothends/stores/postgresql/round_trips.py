@@ -59,9 +59,8 @@ class SqlPipelineSender:
     def __init__(self, driver: Any) -> None:
         self._driver = driver
         self._guard = driver if isinstance(driver, Guard) else None
-        self._transformer = Transformer(
-            _PsycopgAdaptContext(AdaptersMap(driver.adapters), driver)
-        )  # caches dumpers and loaders
+        context = _PsycopgAdaptContext(AdaptersMap(driver.adapters), driver)
+        self._transformer = Transformer(context)  # caches dumpers and loaders
         self._result_format = getattr(driver, "results", Format.TEXT)
         self.codec = codec_of(driver.info.parameter_status("server_encoding") or "UTF8")
 

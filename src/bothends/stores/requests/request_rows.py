@@ -106,9 +106,8 @@ def record_reply(texts: SqlBuilder, source: str, id: str, reply: EncodedReply) -
     """Counts a reply to a request, and stores it if it is the first. Only a stored failure is ever replaced, by the answer that
     comes after an operator has redriven the request; an erased reply is not. Returns False if there is no such request. Runs in
     the caller's transaction."""
-    result = yield from texts.change_returning(
-        f"update {{s}}.requests set replies = replies + 1 {_ONE}", returning="reply_type, reply", id=id, source=source
-    )
+    query = f"update {{s}}.requests set replies = replies + 1 {_ONE}"
+    result = yield from texts.change_returning(query, returning="reply_type, reply", id=id, source=source)
     if any(
         reply_type is None or (reply_type == FAILED != reply.type and body != erased.REPLY.body)
         for reply_type, body in result.rows
@@ -141,34 +140,23 @@ class RequestFailure(NamedTuple):
 
 def store_reply(texts: SqlBuilder, consumer: int, name: tuple[str, str], result: bytes, key_digest: bytes) -> Steps[None]:
     """Writes the encoded reply into the inbox row of the request ``name`` (source, id). Runs in the caller's transaction."""
-    yield texts.change(
-        f"update {{s}}.inbox set result = :result, key_digest = :key_digest {_ROW}",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-        result=result,
-        key_digest=key_digest,
-    )
+    query = f"update {{s}}.inbox set result = :result, key_digest = :key_digest {_ROW}"
+    yield texts.change(query, consumer=consumer, source=name[0], id=name[1], result=result, key_digest=key_digest)
 
 
 def read_state(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestInboxRow | None]:
     """Returns the inbox state and stored reply of the request ``name`` (source, id), or None if it is not in the inbox. Runs in
     the caller's transaction."""
-    result = yield texts.sql(
-        f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}", consumer=consumer, source=name[0], id=name[1]
-    )
+    query = f"select cast(state as {{type:text}}), result from {{s}}.inbox {_ROW}"
+    result = yield texts.sql(query, consumer=consumer, source=name[0], id=name[1])
     return RequestInboxRow(*result.rows[0]) if result.rows else None
 
 
 def read_failure(texts: SqlBuilder, consumer: int, name: tuple[str, str]) -> Steps[RequestFailure | None]:
     """Returns the reason and error of a request's latest dead letter, ignoring conflicts; None if it has none. Runs in the
     caller's transaction."""
-    result = yield texts.sql(
-        f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1",
-        consumer=consumer,
-        source=name[0],
-        id=name[1],
-    )
+    query = f"select reason, error from {{s}}.dead_letters {_OF_MESSAGE} and reason <> 'conflict' order by id desc limit 1"
+    result = yield texts.sql(query, consumer=consumer, source=name[0], id=name[1])
     return RequestFailure(*result.rows[0]) if result.rows else None
 
 

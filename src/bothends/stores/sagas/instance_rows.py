@@ -91,9 +91,8 @@ def lock_by_ids(texts: SqlBuilder, consumer: int, ids: Collection[str]) -> Steps
     the planner might prefer an index on that column. Runs in the caller's transaction."""
     if not ids:
         return []
-    result = yield texts.sql(
-        f"select {COLUMNS} from {{s}}.sagas where id {{text:ids}} order by key {{lock}}", ids=texts.values(ids)
-    )
+    query = f"select {COLUMNS} from {{s}}.sagas where id {{text:ids}} order by key {{lock}}"
+    result = yield texts.sql(query, ids=texts.values(ids))
     return [row_of(row) for row in result.rows if row[0] == consumer]
 
 

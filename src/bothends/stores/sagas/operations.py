@@ -29,11 +29,8 @@ _CLOSED = f"{_ALL} and closed is not null order by closed desc"
 
 def find(admin: AdminSteps, consumer: int, key: bytes, *, lock: bool = False) -> Steps[SagaRow | None]:
     lock_clause = "{lock}" if lock else ""
-    result = yield admin.sql(
-        f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and key = :key {lock_clause}",
-        consumer=consumer,
-        key=key,
-    )
+    query = f"select {COLUMNS} from {{s}}.sagas where consumer = :consumer and key = :key {lock_clause}"
+    result = yield admin.sql(query, consumer=consumer, key=key)
     return row_of(result.rows[0]) if result.rows else None
 
 
@@ -91,11 +88,8 @@ def count_troubles(admin: AdminSteps, consumer: int) -> Steps[dict[str, int]]:
 
 def delete(admin: AdminSteps, consumer: int, key: bytes) -> Steps[None]:
     """Deletes a saga instance if it is closed or has not started, so that no message can still change it."""
-    yield admin.change(
-        "delete from {s}.sagas where consumer = :consumer and key = :key and (closed is not null or status = 'unstarted')",
-        consumer=consumer,
-        key=key,
-    )
+    query = "delete from {s}.sagas where consumer = :consumer and key = :key and (closed is not null or status = 'unstarted')"
+    yield admin.change(query, consumer=consumer, key=key)
 
 
 def delete_steps(admin: AdminSteps, consumer: int, key: bytes, names: Sequence[str]) -> Steps[None]:
@@ -106,12 +100,8 @@ def delete_steps(admin: AdminSteps, consumer: int, key: bytes, names: Sequence[s
         return
     steps = tuple(step for step in row.record.instance.steps if step.name not in names)
     row.record.instance = msgspec.structs.replace(row.record.instance, steps=steps)
-    yield admin.change(
-        "update {s}.sagas set record = :record where consumer = :consumer and key = :key",
-        consumer=consumer,
-        key=key,
-        record=msgspec.msgpack.encode(row.record),
-    )
+    query = "update {s}.sagas set record = :record where consumer = :consumer and key = :key"
+    yield admin.change(query, consumer=consumer, key=key, record=msgspec.msgpack.encode(row.record))
 
 
 class ListedSagaInstance(NamedTuple):

@@ -56,10 +56,8 @@ class SqliteInbox(InboxSteps):
     def database(self) -> Steps[str]:
         """Returns the database's identity: a stored random id, and the file's inode. A copy of the file has the same id and
         another inode."""
-        yield Sql(
-            "insert into bothends_meta (name, value) values ('id', lower(hex(randomblob(8)))) on conflict (name) do nothing",
-            rows=False,
-        )
+        query = "insert into bothends_meta (name, value) values ('id', lower(hex(randomblob(8)))) on conflict (name) do nothing"
+        yield Sql(query, rows=False)
         result = yield Sql(
             "select value, (select file from pragma_database_list where name = 'main') from bothends_meta where name = 'id'"
         )
@@ -67,16 +65,12 @@ class SqliteInbox(InboxSteps):
         return f"{id}/{os.stat(file).st_ino if file else 0}"
 
     def consumed(self, consumer: int, processed: int, *, joined: bool = False) -> Steps[ProgressReportReply]:
-        result = yield Sql(
-            f"select paused, {NOW}, seen_at from bothends_consumers where id = :consumer", {"consumer": consumer}
-        )
+        query = f"select paused, {NOW}, seen_at from bothends_consumers where id = :consumer"
+        result = yield Sql(query, {"consumer": consumer})
         paused, now, seen_at = result.rows[0]
         if processed:
-            yield Sql(
-                f"update bothends_consumers set processed = processed + :processed, seen_at = {NOW} where id = :consumer",
-                {"consumer": consumer, "processed": processed},
-                rows=False,
-            )
+            query = f"update bothends_consumers set processed = processed + :processed, seen_at = {NOW} where id = :consumer"
+            yield Sql(query, {"consumer": consumer, "processed": processed}, rows=False)
         elif joined and abs(now - seen_at) > _SEEN_EVERY_S:
             yield from self._write_heartbeat(
                 Sql(f"update bothends_consumers set seen_at = {NOW} where id = :consumer", {"consumer": consumer}, rows=False)
@@ -146,10 +140,8 @@ class SqliteInbox(InboxSteps):
                 params,
             )
             fresh.update((source, id) for source, id in result.rows)
-        result = yield Sql(
-            "select topic, keyed, key from bothends_blocked_keys where consumer = :consumer limit :most",
-            {"consumer": consumer, "most": WAITING_MAX + 1},
-        )
+        query = "select topic, keyed, key from bothends_blocked_keys where consumer = :consumer limit :most"
+        result = yield Sql(query, {"consumer": consumer, "most": WAITING_MAX + 1})
         waiting = frozenset(OrderingKey(topic, bool(keyed), key) for topic, keyed, key in result.rows)
         return InboxAdmission(fresh, "", waiting if len(result.rows) <= WAITING_MAX else None)
 
@@ -257,12 +249,8 @@ class SqliteInbox(InboxSteps):
     ) -> Steps[list[BlockedKeyLease]]:
         """Leases blocked keys that are due for a retry. Checks with a read first, since an update takes the file's write lock
         even if it finds no row."""
-        result = yield self._texts.sql(
-            f"select 1 from {{s}}.blocked_keys where {self._due} limit 1",
-            consumer=consumer,
-            twice_s=2 * lease_s,
-            **self._texts.lease_clock(),
-        )
+        query = f"select 1 from {{s}}.blocked_keys where {self._due} limit 1"
+        result = yield self._texts.sql(query, consumer=consumer, twice_s=2 * lease_s, **self._texts.lease_clock())
         return (
             (yield from super().lease_due(consumer, worker, lease_s=lease_s, most=most, claim_s=claim_s)) if result.rows else []
         )

@@ -201,9 +201,8 @@ class SqliteOutboxReader:
         first = min(seqs)
         last = max(seqs)
         if last - first == len(seqs) - 1:  # no gap: deleting a range takes only two thirds of the time
-            return Sql(
-                "delete from bothends_outbox where seq between :first and :last", {"first": first, "last": last}, rows=False
-            )
+            query = "delete from bothends_outbox where seq between :first and :last"
+            return Sql(query, {"first": first, "last": last}, rows=False)
         return self._texts.change("delete from {s}.outbox where seq {any:seqs}", seqs=self._texts.values(seqs))
 
     def free(self) -> Steps[list[str]]:

@@ -168,17 +168,11 @@ def content_of(admin: AdminSteps, entry: ScheduledEventRow) -> Steps[ScheduledEv
     """Returns the body and headers of a timer's event or a delayed event, or None if it no longer exists."""
     for table in _TABLES[entry.kind]:
         condition = "source = :source and name = :timer" if table == "timers" else "seq = :seq"
-        result = yield admin.sql(
-            f"select body, headers from {{s}}.{table} where {condition} and id = :id",
-            source=entry.source,
-            timer=entry.timer,
-            seq=entry.seq,
-            id=entry.id,
-        )
+        query = f"select body, headers from {{s}}.{table} where {condition} and id = :id"
+        result = yield admin.sql(query, source=entry.source, timer=entry.timer, seq=entry.seq, id=entry.id)
         for body, headers in result.rows:
-            return ScheduledEventContent(
-                None if body is None else bytes(body), list(unpack_headers(bytes(headers))) if headers else []
-            )
+            data = None if body is None else bytes(body)
+            return ScheduledEventContent(data, list(unpack_headers(bytes(headers))) if headers else [])
     return None
 
 

@@ -116,9 +116,8 @@ class TimerSteps(ABC):
 
     def make_due(self, source: str, name: str) -> Steps[bool]:
         """Makes a timer fire as soon as possible, and returns whether it was pending. Runs in or outside a transaction."""
-        done = yield from self._texts.change_returning(
-            f"update {{s}}.timers set due_at = {{now}} where {NAMED}", returning="moves", source=source, name=name
-        )
+        query = f"update {{s}}.timers set due_at = {{now}} where {NAMED}"
+        done = yield from self._texts.change_returning(query, returning="moves", source=source, name=name)
         return bool(done.rows)
 
     def probe(self, back_s: float, ahead_s: float) -> Steps[float | None]:
@@ -143,10 +142,8 @@ class TimerSteps(ABC):
         that reappeared after a crash could be cancelled although it has fired."""
 
     def first_due(self, back_s: float, most: int = BATCH_MAX) -> Steps[list[TimerName]]:
-        result = yield self._texts.sql(
-            f"select source, name from {{s}}.timers where {DUE} order by due_at limit (select {int(most)})",
-            back_s=float(back_s),
-        )
+        query = f"select source, name from {{s}}.timers where {DUE} order by due_at limit (select {int(most)})"
+        result = yield self._texts.sql(query, back_s=float(back_s))
         return [TimerName(*row) for row in result.rows]
 
     def first_waiting(self, most: int) -> Steps[list[WaitingTimer]]:

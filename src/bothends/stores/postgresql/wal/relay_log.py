@@ -82,10 +82,8 @@ class WalRelaySteps:
     def announce(self, me: int, ready: bool, slot: str) -> Steps[bool]:
         """Records for other relays whether the relay that reads the write-ahead log is ``ready``, and its slot. Returns False
         if ``me`` is not that relay."""
-        done = yield Sql(
-            f"update {self._s}.relay_log set ready = :ready, slot = :slot where relay = :me and messages = :messages",
-            {"me": me, "ready": ready, "slot": slot, "messages": self.messages},
-        )
+        query = f"update {self._s}.relay_log set ready = :ready, slot = :slot where relay = :me and messages = :messages"
+        done = yield Sql(query, {"me": me, "ready": ready, "slot": slot, "messages": self.messages})
         return done.count == 1
 
     def leave(self, me: int) -> Steps[None]:

@@ -112,9 +112,8 @@ class ReplicationSlotSteps:
         found_slot = None
         for is_ours, confirmed, retained, status in slots_of.rows:
             # A slot without restart_lsn was invalidated. An 'unreserved' slot can be read until its part of the log is removed.
-            found_slot = ReplicationSlotState(
-                bool(is_ours), confirmed or 0, retained or 0, status == "lost" or retained is None
-            )
+            is_lost = status == "lost" or retained is None
+            found_slot = ReplicationSlotState(bool(is_ours), confirmed or 0, retained or 0, is_lost)
         return known._replace(slot=found_slot)
 
     def retained(self, slot: str) -> Steps[int | None]:
@@ -216,9 +215,8 @@ class ReplicationSlotSteps:
 
     def drop(self, slot: str) -> Steps[bool]:
         """Drops the slot, and returns whether it existed. Raises the database's error if the slot is in use."""
-        dropped = yield Sql(
-            "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = :slot", {"slot": slot}
-        )
+        query = "select pg_drop_replication_slot(slot_name) from pg_replication_slots where slot_name = :slot"
+        dropped = yield Sql(query, {"slot": slot})
         return bool(dropped.rows)
 
     def drop_publication(self) -> Steps[None]:
