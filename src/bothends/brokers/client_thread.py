@@ -46,10 +46,9 @@ class ClientThreadPool(Generic[C]):
         connects again."""
         future: Future[T] = Future()
         if self.free() and len(self._running) >= len(self._threads):
-            self._threads.append(
-                threading.Thread(target=self._run, name=f"bothends-{self._name}", daemon=True, **empty_context())
-            )
-            self._threads[-1].start()
+            thread = threading.Thread(target=self._run, name=f"bothends-{self._name}", daemon=True, **empty_context())
+            self._threads.append(thread)
+            thread.start()
         self._running.append(future)
         self._calls.put((call, future))
         return future

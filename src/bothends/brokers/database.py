@@ -389,14 +389,8 @@ def _contiguous_rows(
             return rows
         resume = page.rows[0][0] if page.rows else page.stops
         what = f"another program has deleted the records {first} to {resume - 1} before this consumer read them"
-    raise PositionLost(
-        topic,
-        number,
-        position=offset,
-        low=page.low,
-        high=page.high,
-        what=(f"{what}. Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"),
-    )
+    what = f"{what}. Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} --to {resume}"
+    raise PositionLost(topic, number, position=offset, low=page.low, high=page.high, what=what)
 
 
 class DatabaseBroker(RecordsBroker):

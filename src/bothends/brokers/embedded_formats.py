@@ -89,14 +89,10 @@ def _wait_for_first_release(connection: sqlite3.Connection, path: str) -> None:
     first = None
     while True:
         connection.execute("begin deferred")  # one snapshot: another process may upgrade the file at any time
-        seen = (
-            None
-            if _format(connection, path) != 1
-            else connection.execute(
-                "select max(seen) from members where boot = ? and abs(? - seen) <= ?",
-                [boot_id(), boot_clock(), _FORMAT_1_LEASE_S],
-            ).fetchone()[0]
-        )
+        seen = None
+        if _format(connection, path) == 1:
+            query = "select max(seen) from members where boot = ? and abs(? - seen) <= ?"
+            seen = connection.execute(query, [boot_id(), boot_clock(), _FORMAT_1_LEASE_S]).fetchone()[0]
         connection.execute("commit")
         if seen is None:
             return

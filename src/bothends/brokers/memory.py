@@ -296,8 +296,6 @@ class MemoryBroker(LogBroker):
             return _LOGS.setdefault(self._name, MemoryLog())
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
-        return (
-            []
-            if topic
-            else [ConfigurationRisk("error", "persistence", "its events end with the process", "use memory:// in tests only")]
-        )
+        if topic:
+            return []
+        return [ConfigurationRisk("error", "persistence", "its events end with the process", "use memory:// in tests only")]

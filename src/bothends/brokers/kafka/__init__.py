@@ -12,13 +12,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
-from confluent_kafka import (
-    Consumer,
-    KafkaError,
-    KafkaException,
-    TopicCollection,
-    TopicPartition,
-)
+from confluent_kafka import Consumer, KafkaError, KafkaException, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource  # type: ignore[attr-defined]
 from confluent_kafka.cimpl import NewTopic
 
@@ -152,18 +146,10 @@ class KafkaBroker:
         if self._is_hub:
             event_hubs.check_group(group)
             database = options.get("database")
-            options |= {
-                "database": database and event_hubs.truncate_database_name(database),
-                "commit_every_s": event_hubs.COMMIT_EVERY_S,
-            }
-        return KafkaSubscription(
-            self.url,
-            logged_in(self._settings),
-            group,
-            topics,
-            topics_now=TopicRecreationDetector(self._ask_topic_ids),
-            **options,
-        )
+            options["database"] = database and event_hubs.truncate_database_name(database)
+            options["commit_every_s"] = event_hubs.COMMIT_EVERY_S
+        topics_now = TopicRecreationDetector(self._ask_topic_ids)
+        return KafkaSubscription(self.url, logged_in(self._settings), group, topics, topics_now=topics_now, **options)
 
     def subscribe_by_topic(self, group: str, topics: Sequence[str], usual: str, **options: Any) -> PerTopicKafkaSubscription:
         return PerTopicKafkaSubscription(lambda member_topics: self.subscribe(group, member_topics, **options), topics, usual)
@@ -232,14 +218,11 @@ class KafkaBroker:
                 return False
             if settings and error_of(error).code() in _SETTING_REFUSED:  # then ``risks`` names the missing setting
                 return self._create(name, partitions, {})
-            refused = self._refused(
-                error,
-                f"create the topic {name!r}",
-                (
-                    "create the event hub in Azure: az eventhubs eventhub create --resource-group GROUP --namespace-name "
-                    f"NAMESPACE --name {name} --partition-count {partitions}"
-                ),
+            instead = (
+                "create the event hub in Azure: az eventhubs eventhub create --resource-group GROUP --namespace-name "
+                f"NAMESPACE --name {name} --partition-count {partitions}"
             )
+            refused = self._refused(error, f"create the topic {name!r}", instead)
             if full := self.risks_of_needing([name]):
                 failure = refused or publish_error(error, f"topic {name!r}", right="Create")
                 refused = ConfigError(f"{full[0].what}; {full[0].fix}. In another tier: {failure}")
@@ -278,9 +261,8 @@ class KafkaBroker:
             return []  # a topic's settings include the defaults of the server
         with as_publish_errors(self._url):
             partitions = self._client.list_topics(topic, timeout=REQUEST_S).topics[topic].partitions.values()
-        return list(
-            topic_risks(self._topic_settings(topic), min((len(partition.replicas) for partition in partitions), default=1))
-        )
+        replicas = min((len(partition.replicas) for partition in partitions), default=1)
+        return list(topic_risks(self._topic_settings(topic), replicas))
 
     def risks_of_needing(self, topics: Collection[str]) -> list[ConfigurationRisk]:
         """Returns the risks of an application that needs all these topics."""
@@ -398,7 +380,7 @@ class KafkaBroker:
         finally:
             client.close()
 
-    def _connect(self, group: str, **settings: str) -> Consumer:
+    def _connect(self, group: str, **settings: Any) -> Consumer:
         return Consumer(logged_in(self._settings) | CONSUMER | {"group.id": group, "error_cb": self._on_error} | settings)
 
     def _alter(self, group: str, positions: Sequence[TopicPartition]) -> None:
@@ -418,9 +400,8 @@ class KafkaBroker:
         try:
             done = answer.result(REQUEST_S)
         except TimeoutError:
-            raise KafkaException(
-                KafkaError(KafkaError._TIMED_OUT, "the broker did not answer, and may still store the position; try again")
-            ) from None
+            why = "the broker did not answer, and may still store the position; try again"
+            raise KafkaException(KafkaError(KafkaError._TIMED_OUT, why)) from None
         if partition_error := next((result.error for result in done or () if result.error is not None), None):
             raise KafkaException(partition_error)
 
@@ -446,16 +427,7 @@ class KafkaBroker:
             )
         with self._reading:
             if self._reader is None:
-                self._reader = Consumer(
-                    logged_in(self._settings)
-                    | CONSUMER
-                    | {
-                        "group.id": READER,
-                        "enable.partition.eof": True,
-                        "fetch.wait.max.ms": 100,
-                        "error_cb": self._on_error,
-                    }
-                )
+                self._reader = self._connect(READER, **{"enable.partition.eof": True, "fetch.wait.max.ms": 100})
             try:
                 with as_publish_errors(f"{self._url}, topic {topic!r}", right="Read"):
                     return self._read(self._reader, TopicPartition(topic, partition, offset), max_records, log)

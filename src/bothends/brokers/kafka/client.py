@@ -197,14 +197,7 @@ NO_COORDINATOR = frozenset(
 )
 """Error codes that Kafka returns while it loads a group: at the first use of a cluster, and at each restart of a broker."""
 
-COLLATERAL = frozenset(
-    {
-        KafkaError._PURGE_QUEUE,
-        KafkaError._PURGE_INFLIGHT,
-        KafkaError._GAPLESS_GUARANTEE,
-        KafkaError._FATAL,
-    }
-)
+COLLATERAL = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT, KafkaError._GAPLESS_GUARANTEE, KafkaError._FATAL})
 """Error codes that say nothing about the record itself. It failed together with another record, or with the client."""
 
 
@@ -221,10 +214,9 @@ def publish_error(failure: KafkaException | KafkaError, what: str, *, right: str
     error = error_of(failure)
     code = error.code()
     if code in _DENIED:
+        blame = Blame.TOPIC if code in _TOPIC_ERRORS else Blame.BROKER
         return PublishError(
-            f"{what}: denied ({error.str()}); {_DENIED[code].format(right=right)}",
-            blame=Blame.TOPIC if code in _TOPIC_ERRORS else Blame.BROKER,
-            reason="denied",
+            f"{what}: denied ({error.str()}); {_DENIED[code].format(right=right)}", blame=blame, reason="denied"
         )
     if code in _MESSAGE_ERRORS:
         blame, reason = Blame.MESSAGE, _MESSAGE_ERRORS[code]

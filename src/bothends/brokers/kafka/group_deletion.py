@@ -24,16 +24,14 @@ def delete_group(settings: dict[str, Any], group: str, timeout_s: float) -> None
     token = settings["oauth_cb"](settings.get("sasl.oauthbearer.config")) if "oauth_cb" in settings else None
     task = json.dumps([plain, token, group, timeout_s]).encode()  # not as arguments: other users could read a password there
     try:
-        process = subprocess.run(
-            [sys.executable, "-P", __file__], input=task, capture_output=True, timeout=_START_S + timeout_s, check=False
-        )
+        command = [sys.executable, "-P", __file__]
+        process = subprocess.run(command, input=task, capture_output=True, timeout=_START_S + timeout_s, check=False)
     except subprocess.TimeoutExpired:
         raise KafkaException(KafkaError(KafkaError._TIMED_OUT)) from None
     if process.returncode != 0:
         stderr = process.stderr.decode(errors="replace").strip()[-200:]
-        raise KafkaException(
-            KafkaError(KafkaError._FAIL, f"the Kafka client ended with status {process.returncode} ({stderr}); try again")
-        )
+        why = f"the Kafka client ended with status {process.returncode} ({stderr}); try again"
+        raise KafkaException(KafkaError(KafkaError._FAIL, why))
     code = int(process.stdout.split()[-1])
     if code not in (KafkaError.NO_ERROR, KafkaError.GROUP_ID_NOT_FOUND):
         raise KafkaException(KafkaError(code))

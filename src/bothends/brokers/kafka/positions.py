@@ -231,11 +231,8 @@ class KafkaGroupOffsetClient:
         self._committed(list(positions)[:1])
         self._client.commit(offsets=offsets, asynchronous=True)
         if not all(commit_id in (stored.metadata or "") for stored in self._committed(list(positions))):
-            raise KafkaException(
-                KafkaError(
-                    KafkaError._FAIL, f"the broker did not store the positions of group {self._group!r}; it may be rebalancing"
-                )
-            )
+            why = f"the broker did not store the positions of group {self._group!r}; it may be rebalancing"
+            raise KafkaException(KafkaError(KafkaError._FAIL, why))
 
     # Where to begin
 
@@ -273,11 +270,9 @@ class KafkaGroupOffsetClient:
             if stored or Partition(topic, 0) in missing or time.monotonic() >= deadline:
                 break
             time.sleep(_LOOK_AGAIN_S)  # the member that has partition 0 is about to store the positions of all
-        added = (
-            [partition for partition in partitions if partition in missing and partition not in stored]
-            if stored
-            else partitions
-        )
+        added = partitions
+        if stored:
+            added = [partition for partition in partitions if partition in missing and partition not in stored]
         if stored and added:
             LOG.info("partitions_added", topic=topic, partitions=[partition.number for partition in added])
         positions = first_offsets(self._client, added, StartAt() if stored else start)

@@ -145,16 +145,11 @@ class KafkaPublisher:
                     self._rest = entry, at
                     return
                 topic, _, value, _ = entry.records[at]
-                self._fail(
-                    entry,
-                    at,
-                    PublishError(
-                        f"topic {topic!r}: a record of {len(value or b''):,} bytes is larger than the client's whole queue "
-                        f"(queue.buffering.max.kbytes)",
-                        blame=Blame.MESSAGE,
-                        reason="too_large",
-                    ),
+                why = (
+                    f"topic {topic!r}: a record of {len(value or b''):,} bytes is larger than the client's whole queue "
+                    f"(queue.buffering.max.kbytes)"
                 )
+                self._fail(entry, at, PublishError(why, blame=Blame.MESSAGE, reason="too_large"))
             except KafkaException as refusal:
                 error = error_of(refusal)
                 if error.code() in COLLATERAL:

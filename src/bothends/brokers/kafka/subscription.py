@@ -134,17 +134,8 @@ class KafkaSubscription(OffsetSubscription):
         """Offsets at which the client has found the end of a partition, until the position has got there."""
         self._trouble: Exception | None = None
         """An error that ``poll`` raises once all fetched records are in the buffers."""
-        conf = (
-            CONSUMER_DEFAULTS
-            | settings
-            | CONSUMER
-            | {
-                "group.id": group,
-                "on_commit": self._on_commit,
-                "error_cb": self._on_error,
-                "enable.partition.eof": True,
-            }
-        )
+        conf = CONSUMER_DEFAULTS | settings | CONSUMER
+        conf |= {"group.id": group, "on_commit": self._on_commit, "error_cb": self._on_error, "enable.partition.eof": True}
         if member is not None:
             # The name includes the topics, since a member that returns under the same name gets the same partitions as before,
             # whatever it has subscribed to since.
@@ -562,27 +553,19 @@ class KafkaSubscription(OffsetSubscription):
                 return
             asked = TopicPartition(*partition)
             low, high = retry_on(NO_LEADER, lambda left_s: self._client.get_watermark_offsets(asked, timeout=left_s), _ANSWER_S)
-        raise PositionLost(
-            *partition,
-            position=position,
-            low=low,
-            high=high,
-            what=""
-            if position >= low
-            else (
+        what = ""
+        if position < low:
+            what = (
                 f"the offsets {position} to {low - 1} were removed before they were read (the log begins at {low}). Any events "
                 f"among them are lost to this consumer; Kafka does not tell whether there were only markers of transactions "
                 f"and aborted records. Lengthen the topic's retention, and go on with: bothends consumers reset CONSUMER "
                 f"--to earliest"
-            ),
-        )
+            )
+        raise PositionLost(*partition, position=position, low=low, high=high, what=what)
 
     def topic_ids(self) -> dict[str, str]:
-        return {
-            topic: self._topics.known[topic]
-            for topic in {partition.topic for partition in self._offsets}
-            if topic in self._topics.known
-        }
+        topics = {partition.topic for partition in self._offsets}
+        return {topic: self._topics.known[topic] for topic in topics if topic in self._topics.known}
 
     def close(self, *others: KafkaSubscription) -> None:
         """Stores the positions and leaves the group, together with the ``others`` of the same group. All members commit before

@@ -116,11 +116,8 @@ class SqlConsumerGroupStore(ABC):
         return {partition for partition, claim in claims.items() if (claim.log, partition.number) in stored}
 
     def give_up(self, member: ConsumerGroupMember, partitions: Sequence[Partition]) -> None:
-        self._run(
-            self._rows.give_up(
-                member.group, member.token, [(self._logs[topic], number) for topic, number in partitions if topic in self._logs]
-            )
-        )
+        released = [(self._logs[topic], number) for topic, number in partitions if topic in self._logs]
+        self._run(self._rows.give_up(member.group, member.token, released))
 
     def leave(self, member: ConsumerGroupMember) -> None:
         self._run(self._rows.leave(member.group, member.token))

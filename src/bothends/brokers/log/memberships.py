@@ -214,21 +214,13 @@ class _GroupHeartbeatTask:
 
     def _renew(self, memberships: Sequence[GroupMembership]) -> None:
         began = time.monotonic()
-        renewal = self._run(
-            self._rows.renew(
-                {membership.member.group for membership in memberships},
-                [membership.token for membership in memberships],
-                lease_s=groups.LEASE_S,
-            )
-        )
+        group_names = {membership.member.group for membership in memberships}
+        tokens = [membership.token for membership in memberships]
+        renewal = self._run(self._rows.renew(group_names, tokens, lease_s=groups.LEASE_S))
         self._connection.heard_from(renewal.server)
         for membership in memberships:
-            if membership.decided_from == (
-                renewal.digests.get(membership.token),
-                membership.logs,
-                self._connection.failovers,
-                membership.load,
-            ):
+            digest = renewal.digests.get(membership.token)
+            if membership.decided_from == (digest, membership.logs, self._connection.failovers, membership.load):
                 # Count the lease from before the statement was sent. Counted from the answer, it could last longer here than in
                 # the database, and the member would deliver records of partitions that others have taken.
                 membership.answered_at = began
@@ -328,11 +320,8 @@ class _GroupHeartbeatTask:
         membership.log_of |= {topic: log for topic, log, _ in logs}
         membership.answered(assignment_of(member, logs, share, shift), began)
         with self._to_look:
-            membership.decided_from, membership.firsts, membership.to_begin = (
-                (share.digest, logs, failovers, load),
-                {},
-                to_begin,
-            )
+            membership.decided_from = (share.digest, logs, failovers, load)
+            membership.firsts, membership.to_begin = {}, to_begin
             if membership.load is load is GroupMemberLoad.BLOCKED and share.others_are_free and not share.mine:
                 membership.load = GroupMemberLoad.ASIDE
             if to_begin:

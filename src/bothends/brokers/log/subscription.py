@@ -273,14 +273,9 @@ class LogSubscription(OffsetSubscription):
         """Returns the shared poller that can poll this subscription together with others. Returns None while the next poll
         needs a thread of its own, because it may wait, raise an error, or call ``assigned`` or ``revoked``. Never blocks."""
         shared, membership = self._shared, self._membership
-        if (
-            shared is None
-            or membership is None
-            or membership.answered_at is None
-            or not self._is_sound
-            or self._failed
-            or self._doubted
-        ):
+        if shared is None or membership is None or membership.answered_at is None:
+            return None
+        if not self._is_sound or self._failed or self._doubted:
             return None
         return shared.poller if shared.is_watching() and not membership.has_news(self._assignment) else None
 
@@ -398,13 +393,12 @@ class LogSubscription(OffsetSubscription):
             raise
         # Drop the claims that are no longer valid. A different epoch means that the partition was taken again while this member
         # was stalled, or that there was a failover. A different id means that the topic was recreated.
-        self._drop(
-            [
-                partition
-                for partition, claim in self._claims.items()
-                if partition not in assignment.held or assignment.held[partition][:2] != claim[:2]
-            ]
-        )
+        invalid = [
+            partition
+            for partition, claim in self._claims.items()
+            if partition not in assignment.held or assignment.held[partition][:2] != claim[:2]
+        ]
+        self._drop(invalid)
         self._confirmed_at = confirmed_at
         if assignment.surplus:
             self._give_up(assignment.surplus)

@@ -43,18 +43,16 @@ class LogBrokerTopicWatcher:
             if membership not in self._seen or (membership.to_begin and membership.logs is not None)
         ]:
             return -math.inf
-        return self._looked_at + (
-            LOOK_AGAIN_S if None in [membership.logs for membership in memberships] else groups.SqlConsumerGroupStore.beat_s
-        )
+        is_failing = None in [membership.logs for membership in memberships]
+        return self._looked_at + (LOOK_AGAIN_S if is_failing else groups.SqlConsumerGroupStore.beat_s)
 
     def round(self, memberships: Sequence[GroupMembership]) -> None:
         self._seen, self._looked_at = set(memberships), time.monotonic()
         for membership in memberships:
             if membership.records is not None:
                 self._look(membership.records, [membership])
-        if (
-            others := [membership for membership in memberships if membership.records is None]
-        ) and self._open_records is not None:
+        others = [membership for membership in memberships if membership.records is None]
+        if others and self._open_records is not None:
             if self._own is None:
                 self._own = self._open_records()
             self._look(self._own, others)
@@ -62,9 +60,8 @@ class LogBrokerTopicWatcher:
 
     def _look(self, records: Records, memberships: Sequence[GroupMembership]) -> None:
         try:
-            topics = _topics(
-                records, list(dict.fromkeys([name for membership in memberships for name in membership.member.topics]))
-            )
+            names = list(dict.fromkeys([name for membership in memberships for name in membership.member.topics]))
+            topics = _topics(records, names)
         except PublishError as error:
             for membership in memberships:
                 self._failed(membership, error)
@@ -109,9 +106,8 @@ class LogBrokerTopicWatcher:
         wanted: dict[BrokerTopicInfo, StartAt] = membership.to_begin
         for log, start in wanted.items():
             if (log, start.at) not in firsts:
-                firsts[log, start.at] = {
-                    partition.number: offset for partition, offset in first_offsets(records, log.topic, start).items()
-                }
+                offsets = first_offsets(records, log.topic, start)
+                firsts[log, start.at] = {partition.number: offset for partition, offset in offsets.items()}
         with self._changed:
             # The heartbeat thread may have replaced ``to_begin`` while the broker was asked. The offsets then answer an
             # outdated request, and the next round answers the new one.

@@ -79,17 +79,9 @@ def _settings_of(url: str, options: dict[str, Any]) -> tuple[MqttConnectionSetti
         raise ConfigError(f"{mask(url)!r} cannot be used: write it like mqtt://user:password@host:1883")
     user, colon, password = login.partition(":")
     number = _number(url, "the port", port or (8883 if secure else 1883), 1, 65_535)
-    return (
-        MqttConnectionSettings(
-            host,
-            number,
-            unquote(user) if login else None,
-            unquote(password) if colon else None,
-            cache(partial(_tls, **settings)) if secure else None,
-        ),
-        probe,
-        lease_s,
-    )
+    tls = cache(partial(_tls, **settings)) if secure else None
+    address = MqttConnectionSettings(host, number, unquote(user) if login else None, unquote(password) if colon else None, tls)
+    return address, probe, lease_s
 
 
 class _MqttQueueManager(ConsumerQueueManager):

@@ -183,13 +183,8 @@ class MqttConnection:
         if address.tls is not None:
             client.tls_set_context(address.tls())
         try:
-            client.connect(
-                address.host,
-                address.port,
-                _KEEPALIVE_S,
-                clean_start=not keep_s,
-                properties=properties_of(PacketTypes.CONNECT, SessionExpiryInterval=keep_s, ReceiveMaximum=WINDOW),
-            )
+            properties = properties_of(PacketTypes.CONNECT, SessionExpiryInterval=keep_s, ReceiveMaximum=WINDOW)
+            client.connect(address.host, address.port, _KEEPALIVE_S, clean_start=not keep_s, properties=properties)
             if isinstance(sock := client.socket(), socket.socket):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         except OSError as error:

@@ -73,9 +73,8 @@ def encode(record: Outgoing) -> EncodedMessage:
             reason="too_large",
         )
     spread = random.getrandbits(32) if record.key is None else zlib.crc32(record.key)
-    return EncodedMessage(
-        EncodedMqttMessage(spread, body, properties_of(PacketTypes.PUBLISH, UserProperty=pairs, **others), size), size
-    )
+    properties = properties_of(PacketTypes.PUBLISH, UserProperty=pairs, **others)
+    return EncodedMessage(EncodedMqttMessage(spread, body, properties, size), size)
 
 
 def _header(name: str, text: str) -> tuple[str, bytes]:

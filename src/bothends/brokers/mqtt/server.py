@@ -120,13 +120,9 @@ def _expiries(notes: MqttMetadataStore) -> Iterator[ConfigurationRisk]:
 def server_risks(notes: MqttMetadataStore, probe: int) -> list[ConfigurationRisk]:
     if unfit := changed_names(notes):
         return [unfit]
-    risks = [
-        queue_limit(notes.address, probe)
-        or ConfigurationRisk(
-            "unknown", "queue_size", f"MQTT does not show how many messages a session keeps; {probe} were tried", _NO_LIMIT
-        ),
-        *_expiries(notes),
-    ]
+    what = f"MQTT does not show how many messages a session keeps; {probe} were tried"
+    limit = queue_limit(notes.address, probe) or ConfigurationRisk("unknown", "queue_size", what, _NO_LIMIT)
+    risks = [limit, *_expiries(notes)]
     try:
         system_values = {
             name: message.payload for name, message in (notes.retained(_VERSION) | notes.retained(_DROPPED)).items()
@@ -136,33 +132,15 @@ def server_risks(notes: MqttMetadataStore, probe: int) -> list[ConfigurationRisk
             raise
         system_values = {}
     if (dropped := system_values.get(_DROPPED, b"")).isdigit() and int(dropped):
-        risks.append(
-            ConfigurationRisk(
-                "warning",
-                "dropped",
-                f"the MQTT server has dropped {int(dropped)} messages of some clients since its start",
-                _NO_LIMIT,
-            )
-        )
+        what = f"the MQTT server has dropped {int(dropped)} messages of some clients since its start"
+        risks.append(ConfigurationRisk("warning", "dropped", what, _NO_LIMIT))
     if system_values.get(_VERSION, b"").startswith(b"mosquitto"):
-        return [
-            *risks,
-            ConfigurationRisk(
-                "error",
-                "durability",
-                "Mosquitto confirms from memory: its crash loses the events since its last save",
-                "use another broker for events that must outlive that; else set persistence true and a short autosave_interval",
-            ),
-        ]
-    return [
-        *risks,
-        ConfigurationRisk(
-            "unknown",
-            "durability",
-            "MQTT does not show whether the server stores what it confirms",
-            "check that sessions and retained messages outlive a crash",
-        ),
-    ]
+        what = "Mosquitto confirms from memory: its crash loses the events since its last save"
+        fix = "use another broker for events that must outlive that; else set persistence true and a short autosave_interval"
+        return [*risks, ConfigurationRisk("error", "durability", what, fix)]
+    what = "MQTT does not show whether the server stores what it confirms"
+    fix = "check that sessions and retained messages outlive a crash"
+    return [*risks, ConfigurationRisk("unknown", "durability", what, fix)]
 
 
 def session_of(place: ConsumerQueueId, number: int | str) -> str:
@@ -261,11 +239,9 @@ class MqttAdmin:
             return QueueState(topics, ordered=True)
         if (note := self._notes.read(queue_note(place))) is None:
             return None
-        broken = (
-            "its topic was created again with more partitions; run: bothends topics create"
-            if note.partitions < self._needed(place.topic)
-            else ""
-        )
+        broken = ""
+        if note.partitions < self._needed(place.topic):
+            broken = "its topic was created again with more partitions; run: bothends topics create"
         return QueueState(
             session_of(place, "*"), ordered=True, id=note.id, owner=note.owner, broken=broken, lease_s=self._lease_s
         )
@@ -274,11 +250,8 @@ class MqttAdmin:
         """Creates the queue's missing sessions, and returns False if there were none. It connects only to sessions that the
         queue's metadata does not list yet, so that no worker is disconnected."""
         _filter_of(place.topic, 0)
-        topic = (
-            MqttRetainedMetadata("")
-            if queue_of(place.topic) is not None
-            else self._notes.read(topic_note(place.topic), surely=True)
-        )
+        is_foreign = queue_of(place.topic) is not None
+        topic = MqttRetainedMetadata("") if is_foreign else self._notes.read(topic_note(place.topic), surely=True)
         if topic is None:
             raise PublishError(f"topic {place.topic!r} does not exist", blame=Blame.TOPIC, reason="unknown_topic")
         needed = topic.partitions

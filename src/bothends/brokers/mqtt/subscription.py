@@ -104,10 +104,8 @@ class MqttSubscription(QueueSubscription):
             self._joined = True
         try:
             share = self._groups.beat(self._member, ())
-            held, surplus = (
-                {partition for partition in share.held if partition.number < self._counts[partition.topic]},
-                share.surplus,
-            )
+            held = {partition for partition in share.held if partition.number < self._counts[partition.topic]}
+            surplus = share.surplus
         # The heartbeat thread reports this. Other workers may have the partitions by now.
         except StoreUnavailable:
             held, surplus = set(), []

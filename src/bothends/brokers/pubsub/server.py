@@ -96,12 +96,8 @@ class PubSubAdmin:
         path = self._target.subscription(place)
         if (subscription := self._unless("unknown_topic", "get_subscription", path, {"subscription": path})) is None:
             return None
-        keep_s = max(
-            subscription.message_retention_duration.total_seconds() if subscription.message_retention_duration else 0,
-            subscription.topic_message_retention_duration.total_seconds()
-            if subscription.topic_message_retention_duration
-            else 0,
-        )
+        retentions = (subscription.message_retention_duration, subscription.topic_message_retention_duration)
+        keep_s = max(retention.total_seconds() if retention else 0 for retention in retentions)
         policy = subscription.dead_letter_policy
         return QueueState(
             path.rpartition("/")[2],
@@ -136,24 +132,16 @@ class PubSubAdmin:
             if state.broken:
                 raise ConfigError(f"{state.name!r}: {state.broken}")
             return False
-        return (
-            self._unless(
-                "exists",
-                "create_subscription",
-                path,
-                {
-                    "name": path,
-                    "topic": self._target.topic(place.topic),
-                    "enable_message_ordering": True,
-                    "ack_deadline_seconds": self._first_lease_s(),
-                    "expiration_policy": {},
-                    "labels": {ID: uuid.uuid4().hex},
-                    "message_retention_duration": {"seconds": _EMULATOR_KEEP_S if self._target.emulator else KEEP_S},
-                },
-                _CHANGE_S,
-            )
-            is not None
-        )
+        request = {
+            "name": path,
+            "topic": self._target.topic(place.topic),
+            "enable_message_ordering": True,
+            "ack_deadline_seconds": self._first_lease_s(),
+            "expiration_policy": {},
+            "labels": {ID: uuid.uuid4().hex},
+            "message_retention_duration": {"seconds": _EMULATOR_KEEP_S if self._target.emulator else KEEP_S},
+        }
+        return self._unless("exists", "create_subscription", path, request, _CHANGE_S) is not None
 
     def places(self, group: str) -> list[ConsumerQueueId]:
         prefix, project = self._target.subscriptions(group), f"projects/{self._target.project}"
@@ -189,18 +177,10 @@ class PubSubAdmin:
 
     def risks(self, topic: str | None) -> list[ConfigurationRisk]:
         if topic is None:
-            return (
-                [
-                    ConfigurationRisk(
-                        "warning",
-                        "region",
-                        "the global endpoint leads to the nearest region, and a key has order only within one",
-                        f"write pubsub://REGION-{GLOBAL}/{self._target.project}",
-                    )
-                ]
-                if self._target.endpoint == f"{GLOBAL}:443"
-                else []
-            )
+            if self._target.endpoint != f"{GLOBAL}:443":
+                return []
+            what = "the global endpoint leads to the nearest region, and a key has order only within one"
+            return [ConfigurationRisk("warning", "region", what, f"write pubsub://REGION-{GLOBAL}/{self._target.project}")]
         path = self._target.topic(topic)
         settings = self._unless("unknown_topic", "get_topic", path, {"topic": path}) if queue_of(topic) is None else None
         return [] if settings is None else list(topic_risks(settings, self._target.endpoint))
@@ -236,9 +216,8 @@ class PubSubAdmin:
 
 
 def _labels_of(database: DatabaseId) -> dict[str, str]:
-    text = (
-        base64.b32encode(f"{database.id}\n{database.name}".encode()[: 63 * len(_OWNER) * 5 // 8]).decode().rstrip("=").lower()
-    )
+    owner = f"{database.id}\n{database.name}".encode()[: 63 * len(_OWNER) * 5 // 8]
+    text = base64.b32encode(owner).decode().rstrip("=").lower()
     return {_OWNER[at // 63]: text[at : at + 63] for at in range(0, len(text), 63)}
 
 

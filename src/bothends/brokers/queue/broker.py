@@ -87,15 +87,9 @@ class ConsumerQueueManager:
         assigned: Callable[[Sequence[Partition]], None],
         revoked: Callable[[Sequence[Partition], bool], None],
     ) -> Subscription:
+        server = self._open_server()
         return QueueSubscription(
-            self._open_server(),
-            group,
-            topics,
-            url=self._url,
-            ordered=ordered,
-            database=database,
-            assigned=assigned,
-            revoked=revoked,
+            server, group, topics, url=self._url, ordered=ordered, database=database, assigned=assigned, revoked=revoked
         )
 
     def close(self) -> None:

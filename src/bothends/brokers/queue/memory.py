@@ -133,16 +133,13 @@ class MemoryQueueServer:
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         queue = MemoryQueueClient(self, place)
-        return LeasedQueueReader(
-            lambda: queue, QueueReceiveSettings(self.lease_s, _WAIT_S, 100, 100, threads=2), wake, now=self.now
-        )
+        taking = QueueReceiveSettings(self.lease_s, _WAIT_S, 100, 100, threads=2)
+        return LeasedQueueReader(lambda: queue, taking, wake, now=self.now)
 
     def risks(self, topic: str | None) -> list[ConfigurationRisk]:
-        return (
-            []
-            if topic
-            else [ConfigurationRisk("error", "persistence", "its events end with the process", "use it in tests only")]
-        )
+        if topic:
+            return []
+        return [ConfigurationRisk("error", "persistence", "its events end with the process", "use it in tests only")]
 
     def resources(self, topic: str, groups: Sequence[str]) -> list[Resource]:
         return [Resource("topic", topic, {}), *(Resource("queue", f"{group} {topic}", {"topic": topic}) for group in groups)]
@@ -179,9 +176,8 @@ class MemoryQueueClient:
         for offset, message in itertools.islice(free, most):
             message.deliveries, message.until_s = message.deliveries + 1, now_s + self._server.lease_s
             topic, key, value, headers = message.sent
-            record = Record(
-                RecordPosition(topic, 0, offset), key, value, tuple(headers), message.at_ms, self._server.identity()
-            )
+            origin = RecordPosition(topic, 0, offset)
+            record = Record(origin, key, value, tuple(headers), message.at_ms, self._server.identity())
             taken.append(QueueDelivery(record, (offset, message.deliveries), message.deliveries > 1))
         return taken
 

@@ -143,17 +143,13 @@ class QueueSubscription:
     def _refused(self, partition: Partition, error: PublishError) -> None:
         before, self._refusals[partition] = self._refusals.get(partition), error
         if error.blame is Blame.TOPIC and (before is None or before.blame is not Blame.TOPIC):
-            _log.warning(
-                "topic_unavailable",
-                consumer=self._group,
-                topic=partition.topic,
-                reason=str(error),
-                do="what the reason says"
-                if error.reason == "unavailable"
-                else "bothends topics create"
-                if queue_of(partition.topic) is None
-                else "declare the queue in the program that fills it, and let this user read it",
-            )
+            if error.reason == "unavailable":
+                fix = "what the reason says"
+            elif queue_of(partition.topic) is None:
+                fix = "bothends topics create"
+            else:
+                fix = "declare the queue in the program that fills it, and let this user read it"
+            _log.warning("topic_unavailable", consumer=self._group, topic=partition.topic, reason=str(error), do=fix)
 
     def _take(self, max_records: int) -> list[Record]:
         records: list[Record] = []
@@ -203,9 +199,8 @@ class QueueSubscription:
     def _report(self) -> None:
         """Reports an outage while any queue fails. ``status`` finds a missing one by itself."""
         problems = (*self._refusals.values(), *(reader.problem for reader in self._readers.values()))
-        if (
-            problem := next((error for error in problems if error is not None and error.reason != "unknown_topic"), None)
-        ) is not None:
+        problem = next((error for error in problems if error is not None and error.reason != "unknown_topic"), None)
+        if problem is not None:
             outages.lost(self._url, self._group, problem)
         else:
             outages.back(self._url, self._group)

@@ -44,15 +44,11 @@ def settings_of(url: str, options: dict[str, Any]) -> tuple[RabbitClusterConnect
         login, nodes = address.removesuffix(hosts + path), hosts.split(",")
         if len(nodes) > 1 and not all(nodes):
             raise ValueError("a host is empty")
-        return RabbitClusterConnector(
-            [pika.URLParameters(f"{login}{node}{path}?{urlencode(settings)}") for node in nodes]
-        ), retention
+        parameters = [pika.URLParameters(f"{login}{node}{path}?{urlencode(settings)}") for node in nodes]
+        return RabbitClusterConnector(parameters), retention
     except (ValueError, TypeError) as error:
-        why = (
-            str(error)
-            if "parameter" in str(error) or "_" in str(error)
-            else "write it like amqp://user:password@host:5672/vhost"
-        )
+        is_about_option = "parameter" in str(error) or "_" in str(error)
+        why = str(error) if is_about_option else "write it like amqp://user:password@host:5672/vhost"
         raise ConfigError(f"{mask(url)!r} cannot be used: {why}") from None
 
 
@@ -93,19 +89,11 @@ class RabbitBroker(RecordsBroker):
         return TopicRetention(topic, None, (self._retention.keep_s or 0.0) if metadata.least_s is None else metadata.least_s)
 
     def risks(self, topic: str | None = None) -> list[ConfigurationRisk]:
-        return (
-            []
-            if topic
-            else [
-                ConfigurationRisk(
-                    "unknown",
-                    "replicas",
-                    "AMQP shows neither replicas nor policies; with one node, a power failure can lose events",
-                    "check that each stream has three replicas (rabbitmq-streams stream_status), "
-                    "and that no policy limits its size",
-                )
-            ]
-        )
+        if topic:
+            return []
+        what = "AMQP shows neither replicas nor policies; with one node, a power failure can lose events"
+        fix = "check that each stream has three replicas (rabbitmq-streams stream_status), and that no policy limits its size"
+        return [ConfigurationRisk("unknown", "replicas", what, fix)]
 
     # Queues of other programs
 

@@ -169,16 +169,13 @@ class PublisherConfirmChannel:
         if self._rejected > self._reported:
             # Streams reject nothing: a queue of another program did.
             topic = self._sent[self._rejected - self._reported - 1].topic
-            return refused_topics(
-                records,
-                [topic],
-                PublishError(
-                    f"a queue that another program has bound to the exchange {topic!r} rejects messages, since it is full and "
-                    f"has x-overflow reject-publish: read it, delete it, or declare it with drop-head",
-                    blame=Blame.TOPIC,
-                    reason="queue_full",
-                ),
+            refusal = PublishError(
+                f"a queue that another program has bound to the exchange {topic!r} rejects messages, since it is full and "
+                f"has x-overflow reject-publish: read it, delete it, or declare it with drop-head",
+                blame=Blame.TOPIC,
+                reason="queue_full",
             )
+            return refused_topics(records, [topic], refusal)
         if self.refused:
             raise unavailable(self.refused)
         if not done:

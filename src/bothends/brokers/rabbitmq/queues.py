@@ -64,15 +64,9 @@ class ExternalRabbitQueues:
         assigned: Callable[[Sequence[Partition]], None],
         revoked: Callable[[Sequence[Partition], bool], None],
     ) -> Subscription:
+        factory = _RabbitQueueReaderFactory(self._nodes)
         return QueueSubscription(
-            _RabbitQueueReaderFactory(self._nodes),
-            group,
-            topics,
-            url=self._url,
-            ordered=ordered,
-            database=database,
-            assigned=assigned,
-            revoked=revoked,
+            factory, group, topics, url=self._url, ordered=ordered, database=database, assigned=assigned, revoked=revoked
         )
 
 

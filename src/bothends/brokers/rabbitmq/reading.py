@@ -122,9 +122,6 @@ class RabbitChannelReceiver:
         connection.run(lambda: self._channel.add_on_cancel_callback(self._cancelled))
         connection.ask(self._channel, "basic_qos", prefetch_count=ahead)
 
-    def _begin(self, queue: str, take: Callable[[Any, Any, Any, bytes], None], **arguments: Any) -> None:
-        self._connection.ask(self._channel, "basic_consume", queue, take, arguments=arguments)
-
     def _cancelled(self, _: Any) -> None:
         self.is_cancelled = True
         self._ended()
@@ -173,7 +170,8 @@ class RabbitStreamReader(RabbitChannelReceiver):
         super().__init__(connection, arrivals.wake, AHEAD)
         connection.add_shortcut(self._channel, self._take_usual)
         try:
-            self._begin(stream(*partition), self._take, **{"x-stream-offset": offset + _SHIFT})
+            arguments = {"x-stream-offset": offset + _SHIFT}
+            connection.ask(self._channel, "basic_consume", stream(*partition), self._take, arguments=arguments)
         except ChannelClosedByBroker as error:
             raise refusal_of(partition.topic, error) from error
 

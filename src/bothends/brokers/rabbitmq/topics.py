@@ -348,11 +348,8 @@ class RabbitTopicManager:
         missing = self._missing(name, count)
         if not (existing := [number for number in range(count) if stream(name, number) not in missing]):
             return None
-        return decoded(
-            about,
-            self._notes.fill(about, msgspec.json.encode(TopicMetadata(uuid.uuid4().hex, existing[-1] + 1))),
-            TopicMetadata,
-        )
+        note = self._notes.fill(about, msgspec.json.encode(TopicMetadata(uuid.uuid4().hex, existing[-1] + 1)))
+        return decoded(about, note, TopicMetadata)
 
     def _watch(self, name: str) -> TopicMetadata | None:
         gone: list[str] = []
@@ -419,14 +416,8 @@ class RabbitTopicManager:
             with self._notes.asking(name) as ask:
                 ask("exchange_declare", name, "topic", durable=True)
                 ask("exchange_declare", f"{name}.others", "fanout", durable=True, internal=True)
-                ask(
-                    "exchange_declare",
-                    f"{name}.partitions",
-                    "headers",
-                    durable=True,
-                    internal=True,
-                    arguments={"alternate-exchange": f"{name}.others"},
-                )
+                fallback = {"alternate-exchange": f"{name}.others"}
+                ask("exchange_declare", f"{name}.partitions", "headers", durable=True, internal=True, arguments=fallback)
                 for number in range(partitions):
                     queue = stream(name, number)
                     if topic is None:
@@ -439,9 +430,8 @@ class RabbitTopicManager:
                 _bind(ask, name, partitions)
             if missing & streams:
                 least_s = topic.least_s if topic else self._retention.keep_s or 0.0
-                self._notes.write(
-                    f"{name}.about", msgspec.json.encode(TopicMetadata(uuid.uuid4().hex, partitions, least_s=least_s))
-                )
+                metadata = TopicMetadata(uuid.uuid4().hex, partitions, least_s=least_s)
+                self._notes.write(f"{name}.about", msgspec.json.encode(metadata))
             self._seal(name, partitions)
             return True
 

@@ -80,14 +80,8 @@ def record_of(partition: Partition, log: str, id: bytes, fields: list[bytes]) ->
             origin, None if has_key == _ABSENT else key, None if has_body == _ABSENT else body, _headers(pairs[3:]), at_ms, log
         )
     named = dict(pairs)
-    return Record(
-        origin,
-        named.get(b"key"),
-        named.get(b"body"),
-        _headers([p for p in pairs if p[0] not in (b"key", b"body")]),
-        _time_of(id.partition(b"-")[0]),
-        log,
-    )
+    headers = _headers([p for p in pairs if p[0] not in (b"key", b"body")])
+    return Record(origin, named.get(b"key"), named.get(b"body"), headers, _time_of(id.partition(b"-")[0]), log)
 
 
 def own_records(partition: Partition, log: str, entries: Sequence[tuple[bytes, list[bytes]]]) -> list[Record]:
@@ -208,13 +202,8 @@ class RedisStreamTrimmer:
                 return None
             raise
         high, first, added = offset_of(info[b"last-generated-id"]) + 1, info[b"first-entry"], info[b"entries-added"]
-        return RedisStreamInfo(
-            offset_of(first[0]) if first else high,
-            high,
-            added,
-            added - info[b"length"],
-            offset_of(info[b"max-deleted-entry-id"]),
-        )
+        first_offset = offset_of(first[0]) if first else high
+        return RedisStreamInfo(first_offset, high, added, added - info[b"length"], offset_of(info[b"max-deleted-entry-id"]))
 
     def low(self, stream: str, extent: RedisStreamInfo) -> int:
         """Returns the lowest offset from which on no entry is known or suspected to be trimmed."""

@@ -59,10 +59,8 @@ class RedisRecordLog:
         self._url, self._keep_s, self._persistent = url, keep_s, persistent
         self._writes, self._topics_written = writes, written
         self._client = connect(url)
-        self._removals, self._blocking = (
-            RedisStreamTrimmer(self._client),
-            InterruptibleRedisRead(self._client.connection_pool),
-        )
+        self._removals = RedisStreamTrimmer(self._client)
+        self._blocking = InterruptibleRedisRead(self._client.connection_pool)
         self._tails = StreamChangeDetector(self._client)
         self._counts: dict[Partition, tuple[str, int, int]] = {}
         """The topic's id, an offset, and how many entries the stream has ever had below it."""
@@ -520,18 +518,12 @@ def _too_large(partition: Partition, id: bytes) -> PublishError:
 
 def _deleted(partition: Partition, offset: int, extent: RedisStreamInfo) -> PositionLost:
     topic, number = partition
-    return PositionLost(
-        topic,
-        number,
-        position=offset,
-        low=extent.deleted + 1,
-        high=extent.high,
-        what=(
-            f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read "
-            f"it (XDEL). Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} "
-            f"--to {extent.deleted + 1}"
-        ),
+    what = (
+        f"another program has deleted the entry {id_of(extent.deleted)}, and maybe earlier ones, before this consumer read "
+        f"it (XDEL). Go on with: bothends consumers reset CONSUMER --topic {topic} --partition {number} "
+        f"--to {extent.deleted + 1}"
     )
+    return PositionLost(topic, number, position=offset, low=extent.deleted + 1, high=extent.high, what=what)
 
 
 def _read_owner(group: str, text: bytes) -> DatabaseId:

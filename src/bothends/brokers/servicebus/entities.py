@@ -153,6 +153,7 @@ class ServiceBusAdmin:
         keep = min(entity.default_message_time_to_live or FOREVER for entity in (settings, *topics))
         notes, created = _notes(settings.user_metadata), counts.created_at_utc
         is_own_queue = queue_of(place.topic) is None
+        has_owner = is_own_queue and "database" in notes
         source = self._sources[place] = ServiceBusQueueInfo(
             address, bool(settings.requires_session), settings.lock_duration.total_seconds(), str(created or "")
         )
@@ -169,9 +170,7 @@ class ServiceBusAdmin:
             broken=_broken(settings, lacks_rule=is_own_queue and not rules),
             risks=tuple(queue_risks(str(address), settings, counts, rules)),
             deliveries_max=None if settings.max_delivery_count == _DELIVERIES_MAX else settings.max_delivery_count,
-            owner=DatabaseId(notes["database"], notes.get("database_name", ""))
-            if is_own_queue and "database" in notes
-            else None,
+            owner=DatabaseId(notes["database"], notes.get("database_name", "")) if has_owner else None,
         )
 
     def create(self, place: ConsumerQueueId) -> bool:
@@ -226,30 +225,21 @@ class ServiceBusAdmin:
         if (queue := queue_of(topic)) is not None:
             return [Resource("rights", "worker", {"Azure Service Bus Data Owner": queue.partition("/subscriptions/")[0]})]
         name = topic_name(topic)
+        topic_settings = {
+            "RequiresDuplicateDetection": "true",
+            "SupportOrdering": "true",
+            "EnablePartitioning": "false",
+            "MaxSizeInMegabytes": str(_TOPIC_MEGABYTES),
+        }
+        subscription_settings = {
+            "RequiresSession": "true",
+            "MaxDeliveryCount": str(_DELIVERIES_MAX),
+            "DeadLetteringOnMessageExpiration": "true",
+            "LockDuration": f"PT{self._namespace.lease_s:g}S",
+        }
         return [
-            Resource(
-                "topic",
-                name,
-                {
-                    "RequiresDuplicateDetection": "true",
-                    "SupportOrdering": "true",
-                    "EnablePartitioning": "false",
-                    "MaxSizeInMegabytes": str(_TOPIC_MEGABYTES),
-                },
-            ),
-            *(
-                Resource(
-                    "subscription",
-                    address,
-                    {
-                        "RequiresSession": "true",
-                        "MaxDeliveryCount": str(_DELIVERIES_MAX),
-                        "DeadLetteringOnMessageExpiration": "true",
-                        "LockDuration": f"PT{self._namespace.lease_s:g}S",
-                    },
-                )
-                for address in addresses
-            ),
+            Resource("topic", name, topic_settings),
+            *(Resource("subscription", address, dict(subscription_settings)) for address in addresses),
             Resource("rights", "relay and worker", {"Azure Service Bus Data Owner": name}),
         ]
 

@@ -159,11 +159,8 @@ class Namespace:
 
     def client(self, opening_s: float) -> ServiceBusClient:
         """Creates a client for sending and receiving. ``opening_s`` limits the opening of each sender or receiver."""
-        options: dict[str, Any] = {
-            "retry_total": 0,
-            "try_timeout": opening_s,
-            "ssl_context": tls_context() if self._tls else None,
-        }
+        ssl_context = tls_context() if self._tls else None
+        options: dict[str, Any] = {"retry_total": 0, "try_timeout": opening_s, "ssl_context": ssl_context}
         if self._secret:
             return ServiceBusClient.from_connection_string(self._secret, **options)
         return ServiceBusClient(self.host, self._shared_token(), **options)

@@ -237,11 +237,10 @@ class ServiceBusSessionReader:
         if self._source.has_sessions:
             # Without prefetch, the SDK gives back a message that arrives between two calls, and the next could overtake it.
             options.update(session_id=NEXT_AVAILABLE_SESSION, max_wait_time=wait_s, prefetch_count=_AHEAD, keep_alive=0)
-        receiver = (
-            client.get_subscription_receiver(*address, **options)
-            if address.subscription
-            else client.get_queue_receiver(address.name, **options)
-        )
+        if address.subscription:
+            receiver = client.get_subscription_receiver(*address, **options)
+        else:
+            receiver = client.get_queue_receiver(address.name, **options)
         try:
             open_within(wait_s + ANSWER_S, receiver)
         except OperationTimeoutError:

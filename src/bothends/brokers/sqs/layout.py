@@ -92,16 +92,11 @@ def resources(topic: str, groups: Sequence[str], arn: Callable[[str, str], str])
         name = queue_name(ConsumerQueueId(group, topic))
         queue_arn = arn("sqs", name)
         inspect_actions = ("sns:GetTopicAttributes", "sns:ListSubscriptionsByTopic", "sns:GetSubscriptionAttributes")
+        rights = dict.fromkeys((*_READING, "sqs:ListQueueTags", "sqs:TagQueue"), queue_arn)
         required += [
             Resource("SQS queue", name, queue_attributes(topic_arn, queue_arn)),
             Resource("SNS subscription", name, {"TopicArn": topic_arn, "Protocol": "sqs", "Endpoint": queue_arn} | RAW),
-            Resource(
-                "rights",
-                f"worker of {group}",
-                dict.fromkeys((*_READING, "sqs:ListQueueTags", "sqs:TagQueue"), queue_arn)
-                | dict.fromkeys(inspect_actions, topic_arn)
-                | age,
-            ),
+            Resource("rights", f"worker of {group}", rights | dict.fromkeys(inspect_actions, topic_arn) | age),
         ]
     return required
 

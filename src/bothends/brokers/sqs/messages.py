@@ -104,9 +104,8 @@ def encode(record: Outgoing) -> EncodedMessage:
         for name, value in record.headers
         if name in _COPIED and len(value) <= _COPY_MAX and isinstance(copy := _packed(value), str) and copy.strip()
     }
-    attributes[_PACKED] = _NO_ATTRIBUTE.sub(
-        lambda match: json.dumps(match[0])[1:-1], json.dumps(packed, ensure_ascii=False, separators=(",", ":"))
-    )
+    packed_json = json.dumps(packed, ensure_ascii=False, separators=(",", ":"))
+    attributes[_PACKED] = _NO_ATTRIBUTE.sub(lambda match: json.dumps(match[0])[1:-1], packed_json)
     size = len(body.encode()) + sum(len(name) + len("String") + len(value.encode()) for name, value in attributes.items())
     if size > BYTES_MAX:
         raise PublishError(
@@ -163,14 +162,11 @@ def _unwrapped(body: bytes) -> tuple[str, bytes, dict[str, bytes]] | None:
     """Returns id, body and attributes if ``body`` is a notification of SNS."""
     try:
         notification = msgspec.json.decode(body, type=_SnsEnvelope)
-        return (
-            notification.message_id,
-            _bytes(notification.message),
-            {
-                name: _from_base64(attribute.value) if attribute.type.startswith("Binary") else _bytes(attribute.value)
-                for name, attribute in notification.message_attributes.items()
-            },
-        )
+        attributes = {
+            name: _from_base64(attribute.value) if attribute.type.startswith("Binary") else _bytes(attribute.value)
+            for name, attribute in notification.message_attributes.items()
+        }
+        return notification.message_id, _bytes(notification.message), attributes
     except _UNREADABLE:
         return None
 

@@ -124,19 +124,12 @@ class SqsAdmin:
 
     def _subscription(self, place: ConsumerQueueId) -> str | None:
         queue_arn = self._clients.arn("sqs", queue_name(place))
-        return next(
-            (
-                str(subscription["SubscriptionArn"])
-                for subscription in self._pages(
-                    "sns.list_subscriptions_by_topic",
-                    f"topic {place.topic!r}",
-                    "Subscriptions",
-                    TopicArn=self._topic_arn(place.topic),
-                )
-                if subscription["Endpoint"] == queue_arn and subscription["SubscriptionArn"].startswith("arn:")
-            ),
-            None,
-        )
+        about = f"topic {place.topic!r}"
+        topic_arn = self._topic_arn(place.topic)
+        for subscription in self._pages("sns.list_subscriptions_by_topic", about, "Subscriptions", TopicArn=topic_arn):
+            if subscription["Endpoint"] == queue_arn and subscription["SubscriptionArn"].startswith("arn:"):
+                return str(subscription["SubscriptionArn"])
+        return None
 
     def _settings_of(self, subscription: str) -> dict[str, str]:
         return dict(self._call("sns.get_subscription_attributes", subscription, SubscriptionArn=subscription)["Attributes"])
@@ -153,14 +146,9 @@ class SqsAdmin:
         redrive = json.loads(attributes.get("RedrivePolicy") or "{}")
         limit = redrive.get("maxReceiveCount", _RECEIVES_DEFAULT) if redrive else None
         if limit is not None:
-            risks.append(
-                ConfigurationRisk(
-                    "warning",
-                    "sqs-redrive-policy",
-                    f"SQS moves a message out of {name!r} after {limit} deliveries, and later ones of its key overtake it",
-                    "remove the queue's redrive policy",
-                )
-            )
+            what = f"SQS moves a message out of {name!r} after {limit} deliveries, and later ones of its key overtake it"
+            fix = "remove the queue's redrive policy"
+            risks.append(ConfigurationRisk("warning", "sqs-redrive-policy", what, fix))
         broken = self._broken(place, attributes, risks) if is_own_queue else ""
         oldest_s = self._oldest_s(name, risks) if waiting else None
         owner = DatabaseId(_untagged(tags[_OWNER]), _untagged(tags.get(_OWNER_NAME, ""))) if _OWNER in tags else None
@@ -184,39 +172,24 @@ class SqsAdmin:
         if why := _why_topic_cannot_send(attributes, topic_arn, self._clients.arn("sqs", name), risks):
             return why
         if (size := int(attributes.get("MaximumMessageSize", BYTES_MAX))) < BYTES_MAX:
-            risks.append(
-                ConfigurationRisk(
-                    "error",
-                    "sqs-message-size",
-                    f"SNS confirms events of more than {size} bytes, and {name!r} drops them",
-                    f"set the queue's MaximumMessageSize to {BYTES_MAX} or more",
-                )
-            )
+            what = f"SNS confirms events of more than {size} bytes, and {name!r} drops them"
+            fix = f"set the queue's MaximumMessageSize to {BYTES_MAX} or more"
+            risks.append(ConfigurationRisk("error", "sqs-message-size", what, fix))
         try:
             if (subscription := self._subscription(place)) is None:
                 return f"it is not subscribed to {topic_arn}; {_REPAIR}"
             settings = self._settings_of(subscription)
             if settings.get("FilterPolicy", "{}") not in ("", "{}"):
-                risks.append(
-                    ConfigurationRisk(
-                        "warning",
-                        "sqs-filter",
-                        f"SNS drops events that the filter of {name!r} does not match",
-                        "check that it lets every event pass that the consumer handles",
-                    )
-                )
+                what = f"SNS drops events that the filter of {name!r} does not match"
+                fix = "check that it lets every event pass that the consumer handles"
+                risks.append(ConfigurationRisk("warning", "sqs-filter", what, fix))
             return "" if _is_raw(settings) else f"its subscription has no raw delivery; {_REPAIR}"
         except PublishError as error:
             if error.blame is Blame.BROKER:
                 raise
-            risks.append(
-                ConfigurationRisk(
-                    "unknown",
-                    "sqs-subscription",
-                    f"whether {name!r} is subscribed is not known: {error}",
-                    "allow sns:ListSubscriptionsByTopic and sns:GetSubscriptionAttributes",
-                )
-            )
+            what = f"whether {name!r} is subscribed is not known: {error}"
+            fix = "allow sns:ListSubscriptionsByTopic and sns:GetSubscriptionAttributes"
+            risks.append(ConfigurationRisk("unknown", "sqs-subscription", what, fix))
             return ""
 
     def _oldest_s(self, name: str, risks: list[ConfigurationRisk]) -> float | None:
@@ -238,14 +211,9 @@ class SqsAdmin:
                 Statistics=["Maximum"],
             ).get("Datapoints")
         except PublishError as error:
-            risks.append(
-                ConfigurationRisk(
-                    "unknown",
-                    "sqs-oldest-age",
-                    f"health cannot warn before messages of {name!r} expire: {error}",
-                    "allow cloudwatch:GetMetricStatistics, or set an alarm on ApproximateAgeOfOldestMessage",
-                )
-            )
+            what = f"health cannot warn before messages of {name!r} expire: {error}"
+            fix = "allow cloudwatch:GetMetricStatistics, or set an alarm on ApproximateAgeOfOldestMessage"
+            risks.append(ConfigurationRisk("unknown", "sqs-oldest-age", what, fix))
             return None
         return float(max(points, key=lambda point: point["Timestamp"])["Maximum"]) if points else None
 
@@ -313,11 +281,8 @@ class SqsAdmin:
             self._ask("delete_queue", name)
 
     def set_owner(self, place: ConsumerQueueId, database: DatabaseId) -> None:
-        self._ask(
-            "tag_queue",
-            queue_name(place),
-            Tags={_TOPIC: place.topic, _OWNER: _tagged(database.id), _OWNER_NAME: _tagged(database.name)},
-        )
+        tags = {_TOPIC: place.topic, _OWNER: _tagged(database.id), _OWNER_NAME: _tagged(database.name)}
+        self._ask("tag_queue", queue_name(place), Tags=tags)
 
     def reader(self, place: ConsumerQueueId, partition: Partition, wake: Callable[[], None]) -> Reader:
         account, url = self._clients.account, self._url(queue_name(place))
@@ -356,23 +321,13 @@ def _why_topic_cannot_send(
     if key.endswith("alias/aws/sqs"):
         return "SNS cannot deliver to a queue with the key alias/aws/sqs; use SSE-SQS, or a key that SNS may use"
     if None in verdict:
-        risks.append(
-            ConfigurationRisk(
-                "warning",
-                "sqs-queue-policy",
-                f"only AWS can tell whether the policy of {name!r} lets {topic_arn} send, and events are lost if it does not",
-                "see that an event arrives; `bothends topics resources` shows a statement that is enough",
-            )
-        )
+        what = f"only AWS can tell whether the policy of {name!r} lets {topic_arn} send, and events are lost if it does not"
+        fix = "see that an event arrives; `bothends topics resources` shows a statement that is enough"
+        risks.append(ConfigurationRisk("warning", "sqs-queue-policy", what, fix))
     if key:
-        risks.append(
-            ConfigurationRisk(
-                "warning",
-                "sqs-kms-key",
-                f"{name!r} is encrypted with {key}, and events are lost unless SNS may use that key",
-                "see that the key's policy allows sns.amazonaws.com kms:GenerateDataKey and kms:Decrypt",
-            )
-        )
+        what = f"{name!r} is encrypted with {key}, and events are lost unless SNS may use that key"
+        fix = "see that the key's policy allows sns.amazonaws.com kms:GenerateDataKey and kms:Decrypt"
+        risks.append(ConfigurationRisk("warning", "sqs-kms-key", what, fix))
     return ""
 
 
